@@ -1,0 +1,185 @@
+/**
+ * The two deployments that every feature is tested on:
+ *
+ * - one node without TLS or authentication;
+ * - three nodes with TLS, authentication and ACLs. Requests enter through a node that leads nothing, as a user who is not a super user.
+ *
+ * ```ts
+ * describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+ *   it('…', async () => {
+ *     const cluster = await deploy()
+ *     await cluster.fetch('/topics/orders/records')
+ * ```
+ */
+import { getCACertificates, setDefaultCACertificates } from 'node:tls'
+import { expect } from 'vitest'
+import type { NodeConfig } from '../../broker/config.ts'
+import type { StartOptions } from '../../broker/server.ts'
+import { connect, type ConnectOptions, type CreateTopicOptions, type Rule, type Tidemark } from '../../client/index.ts'
+import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
+import { ADMIN, guardedNodes } from './auth/auth-support.ts'
+import { clients, clusterOf, type TestNode } from './cluster-support.ts'
+import { authority, giveCertificate } from './tls-support.ts'
+
+// Lets `fetch` and `EventSource` verify the nodes.
+setDefaultCACertificates([...getCACertificates('default'), authority.cert])
+
+export interface DeployOptions {
+  readonly settings?: Partial<NodeConfig>
+  readonly limits?: Partial<NodeConfig['limits']>
+  readonly start?: Pick<StartOptions, 'openConsole' | 'configEntries'>
+  /**
+   * For tests that stop a leader. By default the entry node is drained, so it leads nothing, not even internal or auto-created topics, and
+   * the other two nodes hold all replicas. With `failover`, topics have three replicas, and only those from `createTopic` are led elsewhere.
+   */
+  readonly failover?: boolean
+}
+
+export interface User {
+  readonly name: string
+  /** The name of the token is `test`. */
+  readonly token: string
+  readonly headers: { readonly authorization: string }
+}
+
+type Grant = Rule extends infer One ? (One extends Rule ? Omit<One, 'user'> : never) : never
+
+/** Permissions of the default user: everything, but through ACLs. */
+const APP_GRANTS: readonly Grant[] = [
+  { operation: 'all', topic: '*' },
+  { operation: 'all', group: '*' },
+  { operation: 'all', cluster: true },
+]
+
+export class Deployment {
+  readonly nodes: readonly TestNode[]
+  /** The node that receives all requests. */
+  readonly entry: TestNode
+  readonly isSecured: boolean
+  /** Connected as the super user. */
+  admin!: Tidemark
+  /** Connected as the default user, `app`. */
+  tm!: Tidemark
+  /** Undefined on an open node. */
+  user: User | undefined
+  readonly #options: DeployOptions
+
+  private constructor(nodes: readonly TestNode[], isSecured: boolean, options: DeployOptions) {
+    this.nodes = nodes
+    this.entry = nodes[0] as TestNode
+    this.isSecured = isSecured
+    this.#options = options
+  }
+
+  static async open(options: DeployOptions = {}): Promise<Deployment> {
+    const deployment = new Deployment(await clusterOf(1, options.settings), false, options)
+    await deployment.#start()
+    deployment.tm = deployment.admin = await deployment.connect()
+    return deployment
+  }
+
+  static async secured(options: DeployOptions = {}): Promise<Deployment> {
+    const { auth, ...settings } = options.settings ?? {}
+    const nodes = await guardedNodes(3, auth, { ...(options.failover !== true && { defaultReplicas: 2 }), ...settings })
+    for (const node of nodes) await giveCertificate(node)
+    const deployment = new Deployment(nodes, true, options)
+    await deployment.#start()
+    deployment.admin = await deployment.connect({ auth: ADMIN })
+    deployment.user = await deployment.createUser('app', APP_GRANTS)
+    if (options.failover !== true) await deployment.#drainEntry()
+    deployment.tm = await deployment.connect()
+    return deployment
+  }
+
+  url(path: string, node: TestNode = this.entry): string {
+    return `${this.isSecured ? 'https' : 'http'}://${node.address}${path}`
+  }
+
+  /** Sends a request to the entry node as the default user, unless `init` has its own `authorization`. */
+  fetch(path: string, init: Omit<RequestInit, 'headers'> & { readonly headers?: Record<string, string> } = {}): Promise<Response> {
+    return fetch(this.url(path), { ...init, headers: { ...this.user?.headers, ...init.headers } })
+  }
+
+  /** A library client that bootstraps from the entry node, by default as the default user. It is closed after the test. */
+  async connect(options: ConnectOptions = {}): Promise<Tidemark> {
+    const security = { ...(this.isSecured && { tls: { ca: authority.cert } }), ...(this.user && { auth: { token: this.user.token } }) }
+    const tm = await connect(this.entry.address, { ...security, ...options })
+    clients.push(tm)
+    return tm
+  }
+
+  /** Creates a user with a token and ACLs. Resolves when every running node knows them. */
+  async createUser(name: string, grants: readonly Grant[] = []): Promise<User> {
+    const { rules, users } = this.admin.admin
+    if (grants.length > 0) await rules.add(grants.map((grant) => ({ ...grant, user: name }) as Rule))
+    const token = await users.createToken(name, 'test')
+    const headers = { authorization: `Bearer ${token}` }
+    const request = { method: 'POST', headers: { ...headers, 'content-type': 'application/json' }, body: '{}' }
+    for (const node of this.nodes.filter(({ running }) => running !== undefined)) {
+      const url = this.url('/tidemark.v1.Cluster/DescribeCluster', node)
+      await expect.poll(async () => (await fetch(url, request)).status, { interval: 20 }).toBe(200)
+    }
+    return { name, token, headers }
+  }
+
+  /** Creates a topic. On three nodes, the entry node leads none of its partitions. */
+  async createTopic(name: string, options: CreateTopicOptions = {}): Promise<void> {
+    const { admin } = this.admin
+    await admin.createTopic(name, options)
+    if (this.#options.failover !== true || this.nodes.length === 1) return
+    const { nodeId } = this.entry
+    for (const { partition, replicas } of (await admin.describeTopic(name)).partitions)
+      if (replicas[0] === nodeId) await admin.cluster.reassign(name, partition, [...replicas.slice(1), nodeId])
+    const leaders = async (): Promise<unknown[]> => {
+      await admin.cluster.electLeaders([{ topic: name }])
+      return (await admin.describeTopic(name)).partitions.map(({ leader }) => leader)
+    }
+    await expect.poll(leaders, { interval: 20 }).not.toContain(nodeId)
+  }
+
+  async leaderOf(topic: string, partition = 0): Promise<TestNode> {
+    const { leader } = (await this.admin.admin.describeTopic(topic)).partitions[partition] ?? {}
+    const node = this.nodes.find(({ nodeId }) => nodeId === leader)
+    if (node === undefined) throw new Error(`${topic}-${partition} has no leader`)
+    return node
+  }
+
+  /** Starts a stopped node again with the options of the deployment. */
+  start(node: TestNode): Promise<void> {
+    return node.start(this.#options.start)
+  }
+
+  async #start(): Promise<void> {
+    for (const node of this.nodes) node.limits = { ...this.#options.limits }
+    await Promise.all(this.nodes.map((node) => this.start(node)))
+  }
+
+  /** The audit topic is the only one that can exist this early. Its replicas have to fit on the other nodes before the drain. */
+  async #drainEntry(): Promise<void> {
+    const { admin } = this.admin
+    const others = this.nodes.slice(1).map(({ nodeId }) => nodeId)
+    if (this.entry.settings.audit !== 'off') {
+      const replicas = async (): Promise<unknown> => (await admin.describeTopic(AUDIT_TOPIC)).partitions[0]?.replicas
+      await expect.poll(replicas, { interval: 20 }).toBeDefined()
+      await admin.cluster.reassign(AUDIT_TOPIC, 0, others)
+      await expect.poll(replicas, { interval: 20 }).toEqual(others)
+    }
+    await admin.cluster.drainNode(this.entry.nodeId)
+  }
+}
+
+export interface Topology {
+  readonly name: string
+  readonly isSecured: boolean
+  readonly deploy: (options?: DeployOptions) => Promise<Deployment>
+}
+
+export const OPEN_NODE: Topology = { name: 'one open node', isSecured: false, deploy: (options) => Deployment.open(options) }
+
+export const SECURED_CLUSTER: Topology = {
+  name: 'three secured nodes',
+  isSecured: true,
+  deploy: (options) => Deployment.secured(options),
+}
+
+export const TOPOLOGIES: readonly Topology[] = [OPEN_NODE, SECURED_CLUSTER]
