@@ -13,6 +13,7 @@
 import { ActiveController } from '../controller/active-controller.ts'
 import { LazyChannels } from '../controller/lazy-channels.ts'
 import { MetadataObserver } from '../controller/metadata-observer.ts'
+import { versionWithLevel } from '../controller/metadata/feature-levels.ts'
 import { MetadataView } from '../controller/metadata-view.ts'
 import type { PeerAddress, PeerChannels } from '../controller/peer-channels.ts'
 import type { RaftStore } from '../controller/raft-store.ts'
@@ -235,7 +236,7 @@ export class NodeLifecycle {
         ...address,
         alternatives: this.#furtherAddresses(node.listening),
         rack,
-        version: VERSION,
+        version: versionWithLevel(VERSION),
         roles: [...roles],
         cleanShutdownEpoch: node.cleanShutdownEpoch,
       },

@@ -670,6 +670,13 @@ export const ERRORS = {
     text: 'this node does not know the call',
     help: 'Use the same version on both sides.',
   },
+  UPGRADE_REQUIRED: {
+    number: 35,
+    grpc: GRPC.FAILED_PRECONDITION,
+    retriable: false,
+    text: 'a node of the cluster is too old for this feature',
+    help: 'Upgrade the nodes that the message names, or remove those that are gone for good. Then repeat the request.',
+  },
 
   // Raised by the client library only, never by a node.
   BUFFER_FULL: {

@@ -21,6 +21,7 @@ export interface NodeMetadata {
   /** Where the node is reached from other networks, as `host:port`. */
   readonly alternatives: readonly string[]
   readonly rack: string
+  /** The release, followed by the node's feature level if it states one: see `feature-levels.ts`. */
   readonly version: string
   readonly roles: readonly string[]
   /** Stands for this run of the process; larger than that of every earlier registration. */

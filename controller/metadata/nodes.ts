@@ -3,11 +3,9 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { isUuid } from '../../protocol/ids.ts'
 import type { HeartbeatRequest, NodeRun, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests.ts'
 import type { Decision } from './decision.ts'
+import { BASE_FEATURE_LEVEL } from './feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
 import { heartbeatRecords, replaceRun } from './node-states.ts'
-
-/** The newest metadata that this version writes and understands. A node with a lower level refuses to go on. */
-export const FEATURE_LEVEL = 1
 
 /** The longest host name that DNS allows. */
 const HOST_MAX_LENGTH = 253
@@ -25,16 +23,7 @@ export function nameCluster(image: MetadataImage, clusterId: string): Decision<v
   if (image.clusterId !== '') return { records: [], response: undefined }
   if (image.version > 0)
     throw new TidemarkError('CORRUPT_LOG', `the metadata has ${image.version} batches, and none of them names the cluster`)
-  return { records: [{ record: { $case: 'cluster', value: { clusterId, featureLevel: FEATURE_LEVEL } } }], response: undefined }
-}
-
-/** Throws `DATA_DIR_INVALID` when a newer version has written the metadata. */
-export function checkFeatureLevel(image: MetadataImage): void {
-  if (image.featureLevel <= FEATURE_LEVEL) return
-  throw new TidemarkError(
-    'DATA_DIR_INVALID',
-    `the metadata is of feature level ${image.featureLevel}, this version knows ${FEATURE_LEVEL}; start the version that wrote it, or a newer one`,
-  )
+  return { records: [{ record: { $case: 'cluster', value: { clusterId, featureLevel: BASE_FEATURE_LEVEL } } }], response: undefined }
 }
 
 /**

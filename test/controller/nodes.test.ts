@@ -1,14 +1,7 @@
 import { describe, expect, it } from 'vitest'
+import { checkFeatureLevel, FEATURE_LEVEL } from '../../controller/metadata/feature-levels.ts'
 import { EMPTY_IMAGE, type MetadataImage, type NodeMetadata } from '../../controller/metadata/image.ts'
-import {
-  allocateProducerIds,
-  checkFeatureLevel,
-  FEATURE_LEVEL,
-  heartbeat,
-  nameCluster,
-  PRODUCER_ID_BLOCK,
-  registerNode,
-} from '../../controller/metadata/nodes.ts'
+import { allocateProducerIds, heartbeat, nameCluster, PRODUCER_ID_BLOCK, registerNode } from '../../controller/metadata/nodes.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
 import type { RegisterNodeRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { clusterOf, commit, createContext, createRequest, idOf, requestOf, runOf } from './fixtures.ts'
@@ -16,7 +9,7 @@ import { clusterOf, commit, createContext, createRequest, idOf, requestOf, runOf
 describe('nameCluster', () => {
   it('names a cluster once', () => {
     const image = commit(EMPTY_IMAGE, nameCluster(EMPTY_IMAGE, idOf(5)))
-    expect(image).toMatchObject({ clusterId: idOf(5), featureLevel: FEATURE_LEVEL })
+    expect(image).toMatchObject({ clusterId: idOf(5), featureLevel: 1 })
     expect(nameCluster(image, idOf(6)).records).toEqual([])
   })
 

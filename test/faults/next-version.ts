@@ -2,7 +2,7 @@
 import { cp, mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect } from 'vitest'
-import { FEATURE_LEVEL } from '../../controller/metadata/nodes.ts'
+import { FEATURE_LEVEL } from '../../controller/metadata/feature-levels.ts'
 import { ROOT } from './support.ts'
 
 /** What a node is made of. */
@@ -16,9 +16,11 @@ export async function makeNextVersion(directory: string): Promise<string> {
   await mkdir(sources)
   await Promise.all(ROOMS.map((room) => cp(join(ROOT, room), join(sources, room), { recursive: true })))
   await symlink(join(ROOT, 'node_modules'), join(sources, 'node_modules'), 'junction')
-  const path = join(sources, 'controller/metadata/nodes.ts')
+  const path = join(sources, 'controller/metadata/feature-levels.ts')
   const text = await readFile(path, 'utf8')
-  const patched = text.replace(`FEATURE_LEVEL = ${FEATURE_LEVEL}`, `FEATURE_LEVEL = ${NEXT_LEVEL}`)
+  const patched = text
+    .replace('const FEATURES = {', `$&\n  next: { level: ${NEXT_LEVEL}, title: 'the next feature' },`)
+    .replace('BASE_FEATURE_LEVEL = 1', `BASE_FEATURE_LEVEL = ${NEXT_LEVEL}`)
   expect(patched).not.toBe(text)
   await writeFile(path, patched)
   return sources

@@ -1,6 +1,7 @@
 /**
  * Encodes what a broker itself answers about the cluster. `controller/request-codec.ts` has the calls that the active controller answers.
  */
+import { releaseOf } from '../../../controller/metadata/feature-levels.ts'
 import type { NodeMetadata, PartitionMetadata } from '../../../controller/metadata/image.ts'
 import { decodeResource } from '../../../controller/request-codec.ts'
 import type { ConfigResource } from '../../../controller/requests.ts'
@@ -60,7 +61,7 @@ function encodeNode(node: NodeMetadata): NodeDescription {
     port: node.port,
     rack: node.rack,
     alive: !node.fenced,
-    version: node.version,
+    version: releaseOf(node),
     roles: [...node.roles],
     shuttingDown: node.shuttingDown,
     draining: node.draining,

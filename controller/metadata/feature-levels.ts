@@ -1,0 +1,83 @@
+/**
+ * Feature levels: which features each node supports, and whether all nodes support one. Pure.
+ *
+ * A node states its level as build metadata of the version in its registration (`0.1.0+level.2`). A field of its own would not survive a
+ * rolling upgrade: older controllers drop unknown fields when they encode a registration or a snapshot, but they keep the version.
+ */
+import { formatAddress } from '../../protocol/addresses.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { MetadataImage, NodeMetadata } from './image.ts'
+
+interface FeatureRow {
+  /** The lowest level that supports the feature. Rows added after a release get a higher level than all rows of that release. */
+  readonly level: number
+  /** Names the feature in errors. */
+  readonly title: string
+}
+
+const FEATURES = {
+  'session-key': { level: 2, title: 'session tokens signed with a session key' },
+  'schedule-owners': { level: 2, title: 'schedule owners' },
+} as const satisfies Record<string, FeatureRow>
+
+export type Feature = keyof typeof FEATURES
+
+/** The level of a new cluster, and of a node that states none. */
+export const BASE_FEATURE_LEVEL = 1
+
+/** The highest level that this version supports. */
+export const FEATURE_LEVEL: number = Math.max(...Object.values(FEATURES).map(({ level }) => level))
+
+const STATED_LEVEL = /\+level\.([1-9]\d{0,8})$/
+
+/** The version that a node of this release registers with. */
+export function versionWithLevel(release: string): string {
+  return `${release}+level.${FEATURE_LEVEL}`
+}
+
+/** The highest level that the node supports. */
+export function featureLevelOf({ version }: Pick<NodeMetadata, 'version'>): number {
+  return Number(STATED_LEVEL.exec(version)?.[1] ?? BASE_FEATURE_LEVEL)
+}
+
+/** The node's version without its level. */
+export function releaseOf({ version }: Pick<NodeMetadata, 'version'>): string {
+  return version.replace(STATED_LEVEL, '')
+}
+
+/**
+ * Whether every registered node supports the feature, including nodes that are down and controller-only nodes. False while the image has
+ * no nodes. It becomes false again when an older node registers, which is possible until the cluster's level is raised.
+ */
+export function allNodesSupport(image: Pick<MetadataImage, 'nodes'>, feature: Feature): boolean {
+  return image.nodes.size > 0 && nodesWithout(image, feature).length === 0
+}
+
+/** Throws `UPGRADE_REQUIRED`, naming the nodes to upgrade, if a registered node does not support the feature. */
+export function checkAllNodesSupport(image: Pick<MetadataImage, 'nodes'>, feature: Feature): void {
+  const outdated = nodesWithout(image, feature)
+  const { level, title } = FEATURES[feature]
+  if (outdated.length > 0) throw upgradeRequired(`${title} (feature level ${level})`, outdated)
+}
+
+/** Throws `DATA_DIR_INVALID` when the cluster's level is higher than this version supports. */
+export function checkFeatureLevel(image: MetadataImage): void {
+  if (image.featureLevel <= FEATURE_LEVEL) return
+  throw new TidemarkError(
+    'DATA_DIR_INVALID',
+    `the metadata is of feature level ${image.featureLevel}, this version knows ${FEATURE_LEVEL}; start the version that wrote it, or a newer one`,
+  )
+}
+
+function nodesWithout({ nodes }: Pick<MetadataImage, 'nodes'>, feature: Feature): NodeMetadata[] {
+  return [...nodes.values()].filter((node) => featureLevelOf(node) < FEATURES[feature].level)
+}
+
+function upgradeRequired(title: string, outdated: readonly NodeMetadata[]): TidemarkError {
+  const names = outdated
+    .toSorted((a, b) => a.nodeId - b.nodeId)
+    .map(({ nodeId, host, port }) => `node ${nodeId} (${formatAddress(host, port)})`)
+  return new TidemarkError('UPGRADE_REQUIRED', `cannot use ${title} until every node is upgraded; upgrade or remove ${names.join(', ')}`, {
+    outcome: 'failed',
+  })
+}
