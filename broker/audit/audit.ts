@@ -30,7 +30,7 @@ export interface AuditEvent {
   readonly host: string
   /** `log-in`, what was changed (`create`, `alter`, `delete` …), or the operation that a right is missing for. */
   readonly action: string
-  /** `topic`, `group`, `user`, `token`, `rule`, `quota`, `node`, `cluster` … */
+  /** `topic`, `group`, `schedule`, `push`, `user`, `token`, `rule`, `quota`, `node`, `cluster` … */
   readonly type: string
   readonly name: string
   readonly isAllowed: boolean

@@ -1,11 +1,14 @@
 /** What the requests to the active controller change, for the audit: the one way by which topics, settings, users, rights and nodes change. */
+import { isDeepStrictEqual } from 'node:util'
 import type { ActiveController, AskOptions } from '../../controller/active-controller.ts'
 import type { AccessRecord, Acl } from '../../controller/metadata/access.ts'
-import type { ControllerCall, RequestOf, ResponseOf } from '../../controller/requests.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
-import type { Audit, AuditedCaller, AuditEvent } from './audit.ts'
-
-export type Change = Pick<AuditEvent, 'action' | 'type' | 'name' | 'details'>
+import type { StoredSubscription } from '../../controller/metadata/push.ts'
+import type { AlterPushRequest, ControllerCall, RequestOf, ResponseOf } from '../../controller/requests.ts'
+import type { TidemarkError } from '../../protocol/errors.ts'
+import { GROUP_SETTINGS } from '../../protocol/group-config.ts'
+import { keptSetting, TOPIC_SETTINGS } from '../../protocol/topic-config.ts'
+import type { Audit, AuditedCaller } from './audit.ts'
+import { afterFailure, type Change } from './audited.ts'
 
 type ChangesOf<Call extends ControllerCall> = (request: RequestOf<Call>) => readonly (Change | undefined)[]
 
@@ -40,11 +43,33 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
     ...removedUsers.map((name) => ({ action: 'delete', type: 'user', name })),
     ...records.map(changeOfAccess),
   ],
-  alterPush: ({ name, before, after }) => {
-    const action = after === undefined ? 'delete' : before === undefined ? 'create' : 'alter'
-    return [{ action, type: 'push', name, details: after && `${after.topic} to ${after.url}` }]
+  alterPush: (request) => [changeOfPush(request)],
+  electLeaders: ({ type }) => [{ action: 'elect-leaders', type: 'cluster', name: '', details: type }],
+}
+
+/** For the calls whose response, not their request, says what was changed. */
+const APPLIED: { readonly [Call in ControllerCall]?: (request: RequestOf<Call>, response: ResponseOf<Call>) => readonly Change[] } = {
+  electLeaders: ({ type }, { partitions }) => {
+    const elected = partitions.filter(({ error }) => error === undefined)
+    return [...Map.groupBy(elected, ({ topic }) => topic)].map(([name, ofTopic]) => {
+      const leaders = ofTopic.map(({ partition, leader }) => `partition ${partition} to node ${leader}`)
+      return { action: 'elect-leaders', type: 'topic', name, details: `${type}: ${leaders.join(', ')}` }
+    })
   },
 }
+
+/** The settings of a push subscription that an update can change. Only their names are recorded, because values can be secret. */
+const PUSH_SETTINGS = [
+  'url',
+  'filter',
+  'headers',
+  'secret',
+  'concurrency',
+  'attemptsMax',
+  'timeoutMs',
+  'backoffMs',
+  'owner',
+] as const satisfies readonly (keyof StoredSubscription)[]
 
 /** A controller that tells the audit what was changed by whom. What another node passes on, that node has told. */
 export function auditedController(controller: Pick<ActiveController, 'ask'>, audit: Audit): Pick<ActiveController, 'ask'> {
@@ -58,12 +83,10 @@ export function auditedController(controller: Pick<ActiveController, 'ask'>, aud
       try {
         const answer = await controller.ask(call, request, options)
         const errors = errorsOf(answer)
-        for (const [at, change] of changes.entries()) if (errors[at] === undefined) note(change)
+        for (const change of APPLIED[call]?.(request, answer) ?? changes.filter((_, at) => errors[at] === undefined)) note(change)
         return answer
       } catch (error) {
-        // Nobody knows whether it was done. To leave it out could hide a change.
-        const { outcome, code } = TidemarkError.from(error)
-        if (outcome !== 'failed') for (const change of changes) note(change && { ...change, details: `perhaps: ${code}` })
+        for (const change of changes) note(change && afterFailure(change, error))
         throw error
       }
     },
@@ -80,10 +103,24 @@ function errorsOf(answer: ResponseOf<ControllerCall>): readonly (TidemarkError |
   return entries?.map(({ error }) => error) ?? ('error' in answer ? [answer.error] : [])
 }
 
+/** No topic or group setting is secret. Any other key can be, such as Kafka's `ssl.key.password`, so its value is left out. */
 function settings(configs: Readonly<Record<string, string>>): string {
+  const isKnown = (key: string): boolean =>
+    Object.hasOwn(TOPIC_SETTINGS, key) || Object.hasOwn(GROUP_SETTINGS, key) || keptSetting(key) !== undefined
   return Object.entries(configs)
-    .map(([key, value]) => `${key}=${value}`)
+    .map(([key, value]) => (isKnown(key) ? `${key}=${value}` : key))
     .join(', ')
+}
+
+/** Records only the origin of the URL: many services put a secret into the path or the query string. */
+function changeOfPush({ name, before, after }: AlterPushRequest): Change | undefined {
+  if (after === undefined) return { action: 'delete', type: 'push', name }
+  const route = `${after.topic} to ${URL.parse(after.url)?.origin ?? 'an invalid URL'}`
+  if (before === undefined) return { action: 'create', type: 'push', name, details: route }
+  // This is the last step of a resume, which is recorded as a whole.
+  if (before.resumedMs !== after.resumedMs) return undefined
+  const changed = PUSH_SETTINGS.filter((key) => !isDeepStrictEqual(before[key], after[key]))
+  return { action: 'alter', type: 'push', name, details: `${route}; changed: ${changed.join(', ') || 'nothing'}` }
 }
 
 /** Names what was changed. Of a password or a token nothing is told but its name. */

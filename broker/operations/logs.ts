@@ -192,9 +192,10 @@ export async function deleteRecords(
         const partition = broker.partitions.find(topic, number, topicId)
         partition.checkLeadership(undefined)
         const logStartOffset = await partition.log.deleteRecordsBefore(newLogStart(partition, before))
-        await deletedEverywhere(broker, partition, logStartOffset)
+        // The records are gone from the leader now, even if waiting for the followers fails.
         const details = `partition ${number} below ${logStartOffset}`
         broker.audit?.changed(context, { action: 'delete-records', type: 'topic', name: topic, details })
+        await deletedEverywhere(broker, partition, logStartOffset)
         return { topic, partition: number, error: undefined, logStartOffset }
       } catch (error) {
         return { topic, partition: number, error: TidemarkError.from(error), logStartOffset: undefined }

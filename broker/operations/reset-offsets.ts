@@ -92,7 +92,7 @@ export async function resetOffsets(context: RequestContext, broker: Broker, requ
     broker,
     places.map(({ topic, key }) => ({ topic, partition: partitionOf(key), target: lookupFor(target) })),
   )
-  const moved = await shard.change(group, (live) => {
+  return shard.change(group, (live) => {
     live.checkUnchanged(request.asOfVersion)
     const { state } = live
     if (state.epoch === 0) checkRoom(broker)
@@ -112,10 +112,6 @@ export async function resetOffsets(context: RequestContext, broker: Broker, requ
       answer: () => [...results, ...refused].sort(byPlace),
     }
   })
-  const ofTopics = new Set(moved.flatMap(({ topic, error }) => (error === undefined ? [topic] : [])))
-  if (!request.isDryRun && ofTopics.size > 0)
-    broker.audit?.changed(context, { action: 'reset-offsets', type: 'group', name: group, details: `of ${[...ofTopics].join(', ')}` })
-  return moved
 }
 
 async function select(

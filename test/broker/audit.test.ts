@@ -1,6 +1,9 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import { Audit, type AuditRecord, WAITING_MAX } from '../../broker/audit/audit.ts'
+import { audited } from '../../broker/audit/audited.ts'
 import { auditedController } from '../../broker/audit/controller-changes.ts'
+import { QUEUE_PURGE } from '../../broker/audit/operation-changes.ts'
+import type { PurgeResult } from '../../broker/operations/describe-queues.ts'
 import type { AccessRecord } from '../../controller/metadata/access.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log } from '../../runtime/runtime.ts'
@@ -86,6 +89,32 @@ describe('what somebody does', () => {
   })
 })
 
+describe('an audited operation', () => {
+  const purge = async (results: () => Promise<PurgeResult[]>, isForwarded = false): Promise<unknown[]> => {
+    const operation = audited((_context, _broker, _request: { group: string; topic: string }) => results(), QUEUE_PURGE)
+    await operation({ ...CALLER, isForwarded }, { audit: openAudit() }, { group: 'g', topic: 't' }).catch(() => {})
+    await time.advance(0)
+    return written.splice(0).map(({ value }) => JSON.parse(value).details)
+  }
+  const done = { partition: 0, purged: 3, error: undefined }
+  const timedOut = new TidemarkError('REQUEST_TIMED_OUT', undefined, { outcome: 'indeterminate' })
+
+  it('is recorded by the node that the client called, not by the node it was forwarded to', async () => {
+    expect(await purge(async () => [done])).toEqual(['3 jobs of t, partitions 0'])
+    expect(await purge(async () => [done], true)).toEqual([])
+  })
+
+  it('is recorded after a failure only if it may have been applied', async () => {
+    const unknown = new TidemarkError('UNKNOWN_TOPIC')
+    expect(await purge(() => Promise.reject(unknown))).toEqual([])
+    expect(await purge(async () => [{ ...done, error: unknown }])).toEqual([])
+    expect(await purge(() => Promise.reject(timedOut))).toEqual(['perhaps: REQUEST_TIMED_OUT; of t'])
+    expect(await purge(async () => [done, { partition: 1, purged: 0, error: timedOut }])).toEqual([
+      'perhaps: REQUEST_TIMED_OUT; 3 jobs of t, partitions 0',
+    ])
+  })
+})
+
 describe('a change of the metadata', () => {
   const request = {
     topics: [
@@ -129,6 +158,22 @@ describe('a change of the metadata', () => {
     await expect(controller.ask('deleteTopics', { names: ['a'] }, CALLER as never)).rejects.toThrow()
     await time.advance(0)
     expect(told()).toEqual(['delete topic a perhaps: REQUEST_TIMED_OUT'])
+  })
+
+  it('keeps the details of an uncertain change, except for the values of unknown settings', async () => {
+    const controller = controllerOf(() => Promise.reject(new TidemarkError('UNAVAILABLE')))
+    const set = { 'retention.ms': '1d', 'ssl.key.password': 'SECRET' }
+    const resources = [{ resource: { scope: 'topic' as const, name: 'a' }, set, reset: [] }]
+    await expect(controller.ask('alterConfigs', { resources, validateOnly: false }, CALLER as never)).rejects.toThrow()
+    await time.advance(0)
+    expect(told()).toEqual(['alter-configs topic a perhaps: UNAVAILABLE; retention.ms=1d, ssl.key.password'])
+  })
+
+  it('is not recorded when it lost against a concurrent change and will be retried', async () => {
+    const controller = controllerOf(() => Promise.reject(new TidemarkError('INVALID_UPDATE_VERSION')))
+    await expect(controller.ask('alterPush', { name: 'a', before: undefined, after: undefined }, CALLER as never)).rejects.toThrow()
+    await time.advance(0)
+    expect(told()).toEqual([])
   })
 
   it('of users, rights and quotas names them, and nothing that anybody could log in with', async () => {

@@ -1,5 +1,7 @@
 /** The `Groups` service: which operation answers each call. */
 import type { GroupsServer } from '../../../protocol/gen/tidemark/v1/groups.ts'
+import { audited } from '../../audit/audited.ts'
+import { OFFSET_RESET } from '../../audit/operation-changes.ts'
 import type { Broker } from '../../broker.ts'
 import { describeGroups } from '../../operations/describe-groups.ts'
 import { commitOffsets, deleteGroups, deleteOffsets, fetchOffsets, findCoordinators, listGroups } from '../../operations/groups.ts'
@@ -33,7 +35,7 @@ export function createGroupsService(broker: Broker): GroupsServer {
     fetchOffsets: handle(decodeFetchOffsetsRequest, fetchOffsets, encodeCommittedOffsets),
     listGroups: handle(decodeListGroupsRequest, listGroups, encodeGroupList),
     describeGroups: handle(same, describeGroups, encodeGroupDescriptions),
-    resetOffsets: handle(decodeResetOffsetsRequest, resetOffsets, encodeResetResults),
+    resetOffsets: handle(decodeResetOffsetsRequest, audited(resetOffsets, OFFSET_RESET), encodeResetResults),
     deleteGroups: handle(decodeDeleteGroupsRequest, deleteGroups, encodeGroupResults),
     deleteOffsets: handle(same, deleteOffsets, encodeDeletedOffsets),
   }

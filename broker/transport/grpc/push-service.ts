@@ -1,5 +1,7 @@
 /** The `Push` service: which operation answers each call. */
 import type { PushServer } from '../../../protocol/gen/tidemark/v1/push.ts'
+import { audited } from '../../audit/audited.ts'
+import { subscriptionAction } from '../../audit/operation-changes.ts'
 import type { Broker } from '../../broker.ts'
 import {
   createSubscription,
@@ -23,9 +25,9 @@ export function createPushService(broker: Broker): PushServer {
       (subscription) => ({ subscription: encodeSubscription(subscription) }),
     ),
     listSubscriptions: handle(nameOf, listSubscriptions, encodeSubscriptions),
-    pauseSubscription: handle(nameOf, pauseSubscription, nothing),
-    resumeSubscription: handle(nameOf, resumeSubscription, nothing),
-    testSubscription: handle(nameOf, testSubscription, (attempt) => ({ attempt })),
+    pauseSubscription: handle(nameOf, audited(pauseSubscription, subscriptionAction('pause')), nothing),
+    resumeSubscription: handle(nameOf, audited(resumeSubscription, subscriptionAction('resume')), nothing),
+    testSubscription: handle(nameOf, audited(testSubscription, subscriptionAction('test')), (attempt) => ({ attempt })),
     deleteSubscription: handle(nameOf, deleteSubscription, nothing),
   }
 }

@@ -1,6 +1,8 @@
 /** The `Queues` service: one handler stands behind the unary call and the streams of workers. */
 import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { audited } from '../../audit/audited.ts'
+import { QUEUE_PURGE } from '../../audit/operation-changes.ts'
 import type { Broker } from '../../broker.ts'
 import { describeQueues, peekJobs, purgeQueues } from '../../operations/describe-queues.ts'
 import { work } from '../../operations/queues.ts'
@@ -35,7 +37,7 @@ export function createQueuesService(broker: Broker): Pick<QueuesServer, 'work' |
   return {
     describeQueues: handle(same, describeQueues, encodeQueueDescriptions),
     peekJobs: handle(same, (...asked) => peekJobs(...asked).catch(TidemarkError.from), encodePeekedJobs),
-    purgeQueues: handle(same, purgeQueues, encodePurgeResults),
+    purgeQueues: handle(same, audited(purgeQueues, QUEUE_PURGE), encodePurgeResults),
     work: (call, callback) => {
       const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
       const pending = beginWork(new GrpcContext(call, broker), broker, memory, call.request, {

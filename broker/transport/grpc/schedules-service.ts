@@ -1,5 +1,7 @@
 /** The `Schedules` service: which operation answers each call. */
 import type { SchedulesServer } from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import { audited } from '../../audit/audited.ts'
+import { SCHEDULE_CHANGE } from '../../audit/operation-changes.ts'
 import type { Broker } from '../../broker.ts'
 import { delayRecords } from '../../operations/delayed-records.ts'
 import { changeSchedule, listSchedules, previewSchedule } from '../../operations/schedules.ts'
@@ -8,11 +10,12 @@ import { decodeCreation, decodeDelayRequest, decodeScheduleChange, encodeChanged
 
 export function createSchedulesService(broker: Broker): SchedulesServer {
   const handle = handlersFor(broker)
+  const change = audited(changeSchedule, SCHEDULE_CHANGE)
   return {
     delayRecords: handle(decodeDelayRequest, delayRecords, (dueMs) => ({ dueMs })),
-    createSchedule: handle(decodeCreation, changeSchedule, encodeChanged),
+    createSchedule: handle(decodeCreation, change, encodeChanged),
     listSchedules: handle(same, listSchedules, encodeSchedules),
-    changeSchedule: handle(decodeScheduleChange, changeSchedule, encodeChanged),
+    changeSchedule: handle(decodeScheduleChange, change, encodeChanged),
     previewSchedule: handle(same, previewSchedule, (timesMs) => ({ timesMs })),
   }
 }

@@ -1,0 +1,46 @@
+/** Audit records for the administrative operations that do not go through the controller with their caller (see `audited.ts`). */
+import type { TidemarkError } from '../../protocol/errors.ts'
+import type { PurgeResult } from '../operations/describe-queues.ts'
+import type { ResetOffsetsRequest, ResetOffsetsResult } from '../operations/reset-offsets.ts'
+import type { ScheduleChange } from '../schedules/recurring.ts'
+import { afterFailure, type Change, type ChangeDescriber } from './audited.ts'
+
+/** The key, value and headers of the scheduled record are never recorded. */
+export const SCHEDULE_CHANGE: ChangeDescriber<ScheduleChange, unknown> = {
+  requested(change) {
+    const { kind: action, name } = change
+    if (change.kind !== 'create') return { action, type: 'schedule', name }
+    const { topic, cron, zone } = change.definition
+    return { action, type: 'schedule', name, details: `${cron} (${zone || 'UTC'}) to ${topic}` }
+  },
+}
+
+export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {
+  requested: ({ group, topic }) => ({ action: 'purge', type: 'group', name: group, details: `of ${topic}` }),
+  applied(requested, results) {
+    const purged = results.filter(({ error }) => error === undefined)
+    const count = purged.reduce((sum, result) => sum + result.purged, 0)
+    const partitions = purged.map(({ partition }) => partition).join(', ')
+    const change =
+      purged.length === 0 ? undefined : { ...requested, details: `${count} jobs ${requested.details}, partitions ${partitions}` }
+    return uncertain(change ?? requested, results) ?? change
+  },
+}
+
+export const OFFSET_RESET: ChangeDescriber<ResetOffsetsRequest, readonly ResetOffsetsResult[]> = {
+  requested: ({ group, isDryRun }) => (isDryRun ? undefined : { action: 'reset-offsets', type: 'group', name: group }),
+  applied(requested, results) {
+    const topics = new Set(results.flatMap(({ topic, error }) => (error === undefined ? [topic] : [])))
+    return topics.size === 0 ? undefined : { ...requested, details: `of ${[...topics].join(', ')}` }
+  },
+}
+
+/** For the operations whose request is the name of a push subscription. */
+export function subscriptionAction(action: 'pause' | 'resume' | 'test'): ChangeDescriber<string, unknown> {
+  return { requested: (name) => ({ action, type: 'push', name }) }
+}
+
+/** The change, marked as uncertain, if one of its parts failed but may have been applied. */
+function uncertain(change: Change, parts: readonly { readonly error: TidemarkError | undefined }[]): Change | undefined {
+  return parts.map(({ error }) => error && afterFailure(change, error)).find((marked) => marked !== undefined)
+}

@@ -1,0 +1,241 @@
+/** Every call has an audit decision, and every administrative call is recorded exactly once, with its caller and without secrets. */
+import { once } from 'node:events'
+import tls from 'node:tls'
+import { describe, expect, it } from 'vitest'
+import { GRPC_RIGHTS } from '../../../broker/access/call-rights.ts'
+import { ROUTES } from '../../../broker/transport/http/api.ts'
+import { APIS } from '../../../broker/transport/kafka/apis.ts'
+import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
+import { RawClient } from '../../../scripts/raw-kafka-client.ts'
+import type { TestNode } from '../cluster-support.ts'
+import { Receiver } from '../push/push-support.ts'
+import { authority } from '../tls-support.ts'
+import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { sayAll } from './kafka-support.ts'
+
+const words = (text: string): string[] => text.trim().split(/\s*,\s*/)
+
+/** Calls that change nothing. */
+const READ_ONLY = words(`
+  Cluster/DescribeCluster, Cluster/DescribeConfigs, Cluster/ListReassignments, Cluster/DescribeQuorum, Log/Fetch, Log/FetchStream,
+  Log/ListOffsets, Log/DescribeLogs, Groups/FindCoordinators, Groups/FetchOffsets, Groups/ListGroups, Groups/DescribeGroups,
+  Quotas/DescribeQuotas, Access/DescribeUsers, Access/ListRules, Access/CheckAccess, Queues/DescribeQueues, Queues/PeekJobs,
+  Push/ListSubscriptions, Schedules/ListSchedules, Schedules/PreviewSchedule, GET /topics/{topic}/records,
+  Fetch, ListOffsets, OffsetFetch, FindCoordinator, DescribeGroups, ListGroups, SaslHandshake, SaslAuthenticate, ApiVersions,
+  OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas,
+  DescribeUserScramCredentials, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets`)
+
+/** Producing, consuming and working on queues are not administration. */
+const DATA_PLANE = words(`
+  Cluster/InitProducer, Log/Produce, Log/ProduceStream, Groups/Heartbeat, Groups/CommitOffsets, Queues/Work, Queues/WorkStream,
+  Schedules/DelayRecords, POST /topics/{topic}/records, POST /queues/{topic}/receive, POST /queues/{topic}/ack,
+  POST /queues/{topic}/retry, POST /queues/{topic}/reject, POST /queues/{topic}/extend,
+  Produce, InitProducerId, OffsetCommit, JoinGroup, Heartbeat, LeaveGroup, SyncGroup, ConsumerGroupHeartbeat, ShareGroupHeartbeat,
+  ShareFetch, ShareAcknowledge`)
+
+/** These need replicas on several nodes and have their own test below. */
+const CLUSTER_CALLS = ['Cluster/Reassign', 'Cluster/ElectLeaders', 'ElectLeaders', 'Cluster/AlterQuorum']
+
+/** A request and its one audit record, as `action type name`. Some calls are only served by a group's coordinator or a topic's leader. */
+type Step = readonly [call: string, request: object, record: string, servedBy?: { readonly group: string } | { readonly topic: string }]
+
+const SECRET = 'sEcReTsEcReT'
+const GROUP = { group: 'readers' }
+const SALTED = { iterations: 4096, salt: Buffer.from(SECRET), saltedPassword: Buffer.alloc(32, SECRET) }
+const RULE = { principal: 'User:bob', host: '*', operation: 'read', resourceType: 'topic', resourceName: 'orders' }
+const RESET: Step = [
+  'Groups/ResetOffsets',
+  { ...GROUP, offsets: { partitions: [{ topic: 'orders', partition: 0, offset: 0 }] } },
+  'reset-offsets group readers',
+  GROUP,
+]
+
+function grpcSteps(receiver: string): Step[] {
+  const secretUrl = `http://${receiver}/services/${SECRET}?token=${SECRET}`
+  const subscription = { name: 'hook', topic: 'orders', url: secretUrl, headers: { authorization: SECRET }, filter: [`key=${SECRET}`] }
+  const record = { key: btoa(SECRET), value: btoa(SECRET) }
+  const schedule = (action: string, recorded: string): Step => [
+    'Schedules/ChangeSchedule',
+    { name: 'nightly', action: `SCHEDULE_ACTION_${action}`, changeId: 7 },
+    `${recorded} schedule nightly`,
+  ]
+  const password = { user: 'bob', mechanism: 'SCRAM-SHA-256', iterations: 4096, salt: btoa(SECRET), saltedPassword: btoa('x'.repeat(32)) }
+  const pause = { resource: { scope: 'CONFIG_SCOPE_GROUP', name: 'workers' }, set: { paused: 'true' } }
+  return [
+    ['Cluster/CreateTopics', { topics: [{ name: 'a', partitions: 1 }] }, 'create topic a'],
+    ['Cluster/DescribeTopics', { topics: ['auto'], create: ['auto'] }, 'create topic auto'],
+    ['Cluster/GrowTopics', { topics: [{ name: 'a', partitions: 2 }] }, 'alter topic a'],
+    ['Cluster/DeleteTopics', { names: ['a'] }, 'delete topic a'],
+    ['Log/DeleteRecords', { partitions: [{ topic: 'orders', all: true }] }, 'delete-records topic orders', { topic: 'orders' }],
+    RESET,
+    ['Groups/DeleteOffsets', { ...GROUP, topics: [{ topic: 'orders' }] }, 'delete-offsets group readers', GROUP],
+    RESET,
+    ['Groups/DeleteGroups', { groups: ['readers'] }, 'delete group readers', GROUP],
+    ['Queues/PurgeQueues', { group: 'workers', topic: 'orders' }, 'purge group workers'],
+    ['Cluster/AlterConfigs', { resources: [pause] }, 'alter-configs group workers'],
+    ['Push/CreateSubscription', { subscription }, 'create push hook'],
+    ['Push/UpdateSubscription', { name: 'hook', url: `${secretUrl}2`, headers: { 'x-key': SECRET } }, 'alter push hook'],
+    ['Push/PauseSubscription', { name: 'hook' }, 'pause push hook'],
+    ['Push/ResumeSubscription', { name: 'hook' }, 'resume push hook'],
+    ['Push/TestSubscription', { name: 'hook' }, 'test push hook'],
+    ['Push/PauseSubscription', { name: 'hook' }, 'pause push hook'],
+    ['Push/DeleteSubscription', { name: 'hook' }, 'delete push hook'],
+    ['Schedules/CreateSchedule', { schedule: { name: 'nightly', topic: 'orders', cron: '@yearly', record } }, 'create schedule nightly'],
+    schedule('PAUSE', 'pause'),
+    schedule('RESUME', 'resume'),
+    schedule('RUN_NOW', 'run-now'),
+    schedule('DELETE', 'delete'),
+    ['Quotas/AlterQuotas', { quotas: [{ user: 'bob', set: { producer_byte_rate: 1000 } }] }, 'alter quota user bob'],
+    ['Access/AlterPasswords', { set: [password] }, 'alter user bob'],
+    ['Access/CreateToken', { user: 'bob', name: 'ci' }, 'create token ci'],
+    ['Access/RemoveToken', { user: 'bob', name: 'ci' }, 'delete token ci'],
+    ['Access/AddRules', { rules: [RULE] }, 'create rule User:bob'],
+    ['Access/RemoveRules', { filters: [{ principal: 'User:bob' }] }, 'delete rule User:bob'],
+    ['Access/RemoveUsers', { users: ['bob'] }, 'delete user bob'],
+  ]
+}
+
+function kafkaSteps(replicas: readonly number[]): Step[] {
+  const timeoutMs = 30_000
+  const retention = { resourceType: 2, resourceName: 'k', configs: [{ name: 'retention.ms', configOperation: 0, value: '86400000' }] }
+  const acl = { resourceType: 2, resourceName: 'k', patternType: 3, principal: 'User:bob', host: '*', operation: 3, permissionType: 3 }
+  const filter = { ...acl, resourceTypeFilter: 2, resourceNameFilter: 'k', patternTypeFilter: 3, principalFilter: null, hostFilter: null }
+  const quota = { entity: [{ entityType: 'user', entityName: 'bob' }], ops: [{ key: 'producer_byte_rate', value: 1000, remove: false }] }
+  const topic = { name: 'k', numPartitions: 1, replicationFactor: -1, assignments: [], configs: [] }
+  const orders = [{ name: 'orders', partitions: [{ partitionIndex: 0, offset: 0, replicas }] }]
+  return [
+    ['CreateTopics', { topics: [topic], timeoutMs }, 'create topic k'],
+    ['Metadata', { topics: [{ name: 'k-auto', topicId: '' }], allowAutoTopicCreation: true }, 'create topic k-auto'],
+    ['CreatePartitions', { topics: [{ name: 'k', count: 2, assignments: null }], timeoutMs, validateOnly: false }, 'alter topic k'],
+    ['AlterConfigs', { resources: [retention], validateOnly: false }, 'alter-configs topic k'],
+    ['IncrementalAlterConfigs', { resources: [retention], validateOnly: false }, 'alter-configs topic k'],
+    ['DeleteTopics', { topics: [{ name: 'k', topicId: '' }], timeoutMs }, 'delete topic k'],
+    ['DeleteRecords', { topics: orders, timeoutMs }, 'delete-records topic orders', { topic: 'orders' }],
+    RESET,
+    ['OffsetDelete', { groupId: 'readers', topics: orders }, 'delete-offsets group readers', GROUP],
+    RESET,
+    ['DeleteGroups', { groupsNames: ['readers'] }, 'delete group readers', GROUP],
+    ['CreateAcls', { creations: [acl] }, 'create rule User:bob'],
+    ['DeleteAcls', { filters: [filter] }, 'delete rule User:bob'],
+    ['AlterClientQuotas', { entries: [quota], validateOnly: false }, 'alter quota user bob'],
+    ['AlterUserScramCredentials', { deletions: [], upsertions: [{ name: 'bob', mechanism: 1, ...SALTED }] }, 'alter user bob'],
+    ['AlterPartitionReassignments', { topics: orders, timeoutMs }, 'reassign topic orders'],
+  ]
+}
+
+const UNDRAIN: Step = ['Cluster/AlterNodes', { nodes: [{ nodeId: 1, action: 'NODE_ACTION_UNDRAIN' }] }, 'undrain node 1']
+
+it('every gRPC call, HTTP route and Kafka request is read-only, part of the data plane, or tested for its audit record', () => {
+  const tested = new Set([...grpcSteps(''), ...kafkaSteps([]), UNDRAIN].map(([call]) => call))
+  const calls = [...Object.keys(GRPC_RIGHTS), ...ROUTES.map(({ method, path }) => `${method} ${path}`), ...APIS.map(({ name }) => name)]
+  expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...tested].sort()).toEqual(calls.sort())
+})
+
+async function callGrpc(cluster: Deployment, node: TestNode, call: string, request: object): Promise<{ ok: boolean; text: string }> {
+  const headers = { ...cluster.user?.headers, 'content-type': 'application/json' }
+  const response = await fetch(cluster.url(`/tidemark.v1.${call}`, node), { method: 'POST', headers, body: JSON.stringify(request) })
+  return { ok: response.ok, text: await response.text() }
+}
+
+async function callKafka({ user }: Deployment, { port }: TestNode, call: string, request: object): Promise<string> {
+  const socket = user && tls.connect({ host: '127.0.0.1', port, ca: authority.cert })
+  if (socket !== undefined) await once(socket, 'secureConnect')
+  using client = socket === undefined ? await RawClient.connect(port) : new RawClient(socket)
+  if (user !== undefined) await sayAll(client, 'OAUTHBEARER', `n,,\x01auth=Bearer ${user.token}\x01\x01`)
+  const { schema, versions } = APIS.find(({ name }) => name === call) as (typeof APIS)[number]
+  return JSON.stringify(await client.ask(schema, versions[1], request as never), (_, one) => (typeof one === 'bigint' ? `${one}` : one))
+}
+
+/** Sends requests as the default user and follows the audit log. */
+class AuditRun {
+  readonly #cluster: Deployment
+  readonly #expected: string[] = []
+  readonly records: Record<string, string>[] = []
+
+  constructor(cluster: Deployment) {
+    this.#cluster = cluster
+  }
+
+  /** Waits for the record, so that records of different nodes keep their order and a duplicate shows at the next step. */
+  async play([call, request, record, servedBy]: Step): Promise<void> {
+    const cluster = this.#cluster
+    const node = await this.#nodeFor(servedBy)
+    const response = call.includes('/')
+      ? (await callGrpc(cluster, node, call, request)).text
+      : await callKafka(cluster, node, call, request)
+    this.#expected.push(`User:${cluster.user?.name ?? 'ANONYMOUS'} ${record}`)
+    await expect.poll(() => this.#read(), { interval: 20, message: `${call} returned ${response}` }).toEqual(this.#expected)
+  }
+
+  /** Skips the records of the setup: they end with the creation of the topic `begin`. */
+  async #read(): Promise<string[]> {
+    const { admin } = this.#cluster
+    const highWatermark = (await admin.admin.offsets(AUDIT_TOPIC))[0]?.highWatermark ?? 0n
+    if (highWatermark > this.records.length)
+      for await (const { value, offset } of admin.consumer(AUDIT_TOPIC, { start: 'earliest' })) {
+        this.records[Number(offset)] = JSON.parse(String(value))
+        if (offset + 1n >= highWatermark) break
+      }
+    return this.records
+      .slice(this.records.findIndex(({ name }) => name === 'begin') + 1)
+      .filter(({ action, principal }) => action !== 'log-in' && principal !== 'User:admin')
+      .map(({ principal, action, type, name }) => `${principal} ${action} ${type} ${name}`)
+  }
+
+  async #nodeFor(servedBy: Step[3]): Promise<TestNode> {
+    const cluster = this.#cluster
+    if (servedBy === undefined) return cluster.entry
+    if ('topic' in servedBy) return cluster.leaderOf(servedBy.topic)
+    const { text } = await callGrpc(cluster, cluster.entry, 'Groups/FindCoordinators', { groups: [servedBy.group] })
+    return cluster.nodes.find(({ nodeId }) => text.includes(`"nodeId":${nodeId}`)) as TestNode
+  }
+}
+
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('records each administrative call once, with its caller and without secrets', async () => {
+    const cluster = await deploy({ settings: { audit: 'on', autoCreateTopics: true, pushAllow: ['127.0.0.1'] } })
+    const { admin } = cluster.admin
+    await cluster.createTopic('orders', { partitions: 1 })
+    // The steps do not retry, so the coordinators have to be ready.
+    await admin.groups.resetOffsets('readers', 'earliest', { topics: [{ topic: 'orders' }] })
+    await expect.poll(() => admin.queues.purge({ topic: 'orders', group: 'workers' }), { interval: 20 }).toBe(0)
+    await admin.schedules.create('setup', { cron: '@yearly', to: 'orders', value: 'x' })
+    await Promise.all([admin.schedules.list(), admin.queues.describe()])
+    await admin.createTopic('begin', { partitions: 1 })
+    const { address } = await Receiver.start()
+    const replicas = (await admin.describeTopic('orders')).partitions[0]?.replicas ?? []
+
+    const run = new AuditRun(cluster)
+    for (const step of [...grpcSteps(address), ...kafkaSteps(replicas), UNDRAIN]) await run.play(step)
+
+    const details = run.records.filter(({ name }) => name === 'hook' || name === 'nightly').flatMap((record) => record.details ?? [])
+    expect(details).toEqual([
+      `orders to http://${address}`,
+      `orders to http://${address}; changed: url, headers`,
+      '@yearly (UTC) to orders',
+    ])
+    for (const secret of [SECRET, btoa(SECRET), 'whsec_', 'tmk_']) expect(JSON.stringify(run.records)).not.toContain(secret)
+  })
+})
+
+it('records reassignments, leader elections and changes of the quorum', async () => {
+  const cluster = await SECURED_CLUSTER.deploy({ failover: true })
+  const { admin } = cluster.admin
+  await admin.createTopic('begin', { partitions: 1 })
+  const partition = async () => (await admin.describeTopic('begin')).partitions[0]
+  const run = new AuditRun(cluster)
+  const elections: Step[] = [
+    ['Cluster/ElectLeaders', { topics: [{ topic: 'begin' }] }, 'elect-leaders topic begin'],
+    ['ElectLeaders', { topicPartitions: [{ topic: 'begin', partitions: [0] }], timeoutMs: 30_000 }, 'elect-leaders topic begin'],
+  ]
+  for (const election of elections) {
+    const { leader, replicas: before = [] } = (await partition()) ?? {}
+    const replicas = [...before.filter((nodeId) => nodeId !== leader), leader]
+    await run.play(['Cluster/Reassign', { partitions: [{ topic: 'begin', replicas }] }, 'reassign topic begin'])
+    await run.play(election)
+    await expect.poll(partition).toMatchObject({ leader: replicas[0] })
+  }
+  const { leaderId } = await admin.cluster.describeQuorum()
+  const nodeId = leaderId === 3 ? 2 : 3
+  await run.play(['Cluster/AlterQuorum', { action: 'QUORUM_ACTION_REMOVE', nodeId }, `remove controller ${nodeId}`])
+})
