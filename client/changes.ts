@@ -14,7 +14,7 @@ import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
 import type { Clock } from '../runtime/runtime.ts'
 import { Semaphore } from '../runtime/semaphore.ts'
 import type { ClusterClient } from './cluster-client.ts'
-import { cancelled, untilAborted, withRetries } from './retry.ts'
+import { cancelled, untilAborted, withRetries } from '../protocol/retry.ts'
 import { topicsNow } from './topic-metadata.ts'
 
 /**

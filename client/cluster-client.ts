@@ -5,7 +5,7 @@ import type { DescribeTopicsResponse } from '../protocol/gen/tidemark/v1/cluster
 import { formatAddress } from '../protocol/addresses.ts'
 import { ChangeQueue } from './changes.ts'
 import { KnownNodes } from './known-nodes.ts'
-import { backoffMs, pause, type RetryRuntime, untilAborted, withRetries } from './retry.ts'
+import { backoffMs, pause, type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
 import { type TopicInfo, TopicMetadata, topicsNow } from './topic-metadata.ts'
 import type { Connection, Transport, UnaryCalls } from './transport.ts'
 

@@ -31,7 +31,7 @@ import type {
   ResetTarget,
 } from './group-descriptions.ts'
 import { GroupCalls } from './group-calls.ts'
-import { withRetries } from './retry.ts'
+import { withRetries } from '../protocol/retry.ts'
 import { inRequests, type UnaryCalls } from './transport.ts'
 
 export interface GroupCall {

@@ -3,7 +3,7 @@ import { formatAddress } from '../protocol/addresses.ts'
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { ClusterClient } from './cluster-client.ts'
-import { untilAborted, withRetries } from './retry.ts'
+import { untilAborted, withRetries } from '../protocol/retry.ts'
 import type { UnaryCalls } from './transport.ts'
 
 export type GroupCallName =

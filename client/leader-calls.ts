@@ -5,7 +5,7 @@ import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
 import type { DeleteRecordsPartition, PartitionLogDescription } from '../protocol/gen/tidemark/v1/log.ts'
 import type { TopicPartition } from '../protocol/ids.ts'
 import type { ClusterClient } from './cluster-client.ts'
-import { untilAborted, withRetries } from './retry.ts'
+import { untilAborted, withRetries } from '../protocol/retry.ts'
 import { leaderAddress, type TopicInfo } from './topic-metadata.ts'
 import type { CallOptions, Connection } from './transport.ts'
 

@@ -1,7 +1,7 @@
 /** A transport whose calls and streams show who calls. Loaded only by clients that log in. */
 import { TidemarkError } from '../protocol/errors.ts'
 import { checkKnown, type KnownOptions } from './known-options.ts'
-import type { RetryRuntime } from './retry.ts'
+import type { RetryRuntime } from '../protocol/retry.ts'
 import { Session } from './session.ts'
 import type { CallOptions, Connection, MessageStream, StreamEvents, Transport, UnaryCalls } from './transport.ts'
 import type { AuthOptions } from './types.ts'

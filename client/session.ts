@@ -6,7 +6,7 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import { SCRAM_MECHANISMS, type ScramMechanism } from '../protocol/scram.ts'
 import type { AuthenticateResponse } from '../protocol/gen/tidemark/v1/access.ts'
-import type { RetryRuntime } from './retry.ts'
+import type { RetryRuntime } from '../protocol/retry.ts'
 import { logInByScram, type PasswordLogIn } from './scram-log-in.ts'
 import type { Connection } from './transport.ts'
 import type { AuthOptions } from './types.ts'

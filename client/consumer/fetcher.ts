@@ -18,7 +18,7 @@ import type { PartitionFetchResultMessage } from '../../protocol/log-codec.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { inRequests } from '../transport.ts'
-import { backoffMs } from '../retry.ts'
+import { backoffMs } from '../../protocol/retry.ts'
 import { type FetchSettings, FetchStream } from './fetch-stream.ts'
 import type { Asked, FetchedBatch, PartitionFetch } from './partition-fetch.ts'
 

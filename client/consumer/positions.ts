@@ -9,7 +9,7 @@ import { leaderAddress, leaderEpochPlusOne } from '../topic-metadata.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { refusalOf } from '../leader-calls.ts'
 import { inRequests } from '../transport.ts'
-import { untilAborted, withRetries } from '../retry.ts'
+import { untilAborted, withRetries } from '../../protocol/retry.ts'
 import type { ConsumerOptions, EndPosition, StartPosition } from '../types.ts'
 
 /** A partition to read, and from where to where. */

@@ -8,7 +8,7 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { Attempts } from '../changes.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { PARTITIONS_PER_REQUEST_MAX } from '../transport.ts'
-import { backoffMs, pause, type RetryRuntime } from '../retry.ts'
+import { backoffMs, pause, type RetryRuntime } from '../../protocol/retry.ts'
 import type { Assigned } from './assignment.ts'
 
 /** Errors which say that the coordinator knows something that the member does not. */

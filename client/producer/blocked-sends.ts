@@ -7,7 +7,7 @@
 import { loadCodec } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
-import { atMost, BACKOFF_MAX_MS, untilAborted } from '../retry.ts'
+import { atMost, BACKOFF_MAX_MS, untilAborted } from '../../protocol/retry.ts'
 import type { Accumulator } from './accumulator.ts'
 import type { SendGroup } from './send-group.ts'
 import type { EncodedRecord } from './record-encoding.ts'

@@ -10,7 +10,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
-import { cancelled, untilAborted } from '../retry.ts'
+import { cancelled, untilAborted } from '../../protocol/retry.ts'
 import { refOf, type TopicRef, type WrittenTopic } from '../topic.ts'
 import type { OutgoingRecord, ProducerOptions, Receipt } from '../types.ts'
 import { Accumulator } from './accumulator.ts'

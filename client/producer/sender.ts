@@ -17,7 +17,7 @@
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { backoffMs, pause } from '../retry.ts'
+import { backoffMs, pause } from '../../protocol/retry.ts'
 import type { Accumulator, Identity, PartitionQueue, ProducerBatch } from './accumulator.ts'
 import { ProduceStream, type SentBatch } from './produce-stream.ts'
 import type { RecreatedTopics } from './recreated-topics.ts'

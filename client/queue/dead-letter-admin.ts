@@ -14,7 +14,7 @@ import { headersOfReturn, originOf } from '../dead-letter-origin.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { askLeader, refusalOf } from '../leader-calls.ts'
 import { Producer } from '../producer/producer.ts'
-import { pause } from '../retry.ts'
+import { pause } from '../../protocol/retry.ts'
 import type { Message } from '../types.ts'
 import type { QueueName } from './types.ts'
 

@@ -1,7 +1,7 @@
 /** A topic that is read as a queue: each record is a job, which one worker of the group has at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { cancelled } from '../retry.ts'
+import { cancelled } from '../../protocol/retry.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 import { ReceiveSession } from './receive-session.ts'
 import { checkQueue, receiveSettings, workSettings } from './settings.ts'

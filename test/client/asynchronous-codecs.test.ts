@@ -1,7 +1,7 @@
 /** Codecs that give promises, and what becomes of those that nobody waits for. */
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { type Codec, type Tidemark, topic } from '../../client/index.ts'
-import { untilAborted } from '../../client/retry.ts'
+import { untilAborted } from '../../protocol/retry.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'
 import { clientOf, codeOf } from './support.ts'

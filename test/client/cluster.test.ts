@@ -1,7 +1,7 @@
 /** One client, several nodes: leaders move, nodes go and come back. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { connect, type Message, type Tidemark } from '../../client/index.ts'
-import type { RetryRuntime } from '../../client/retry.ts'
+import type { RetryRuntime } from '../../protocol/retry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Tidemark } from '../../client/index.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
-import type { RetryRuntime } from '../../client/retry.ts'
+import type { RetryRuntime } from '../../protocol/retry.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import { FakeBroker } from './fake-broker.ts'

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
-import { pause, withRetries } from '../../client/retry.ts'
+import { pause, withRetries } from '../../protocol/retry.ts'
 import type { Connection } from '../../client/transport.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 

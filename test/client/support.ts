@@ -2,7 +2,7 @@
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { Tidemark } from '../../client/connect.ts'
 import { createGrpcTransport } from '../../client/grpc-transport.ts'
-import type { RetryRuntime } from '../../client/retry.ts'
+import type { RetryRuntime } from '../../protocol/retry.ts'
 import type { Transport } from '../../client/transport.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'

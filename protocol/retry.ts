@@ -1,5 +1,5 @@
 /** When to try again: exponential backoff with jitter, and not before the time that the node asks for. */
-import { type Outcome, TidemarkError } from '../protocol/errors.ts'
+import { type Outcome, TidemarkError } from './errors.ts'
 import type { Clock, Random, Timers } from '../runtime/runtime.ts'
 
 export const BACKOFF_FIRST_MS = 50
