@@ -18,13 +18,13 @@ import { Counters } from './counters.ts'
 import { MetadataCatchUp } from './metadata-catch-up.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
 import { LazyCoordinator } from './lazy-coordinator.ts'
-import type { NodeCalls } from './operations/node-calls.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
 import { ProducerIds } from './producer-ids.ts'
 import { Purgatory } from './purgatory.ts'
 import { Quotas } from './quotas/quotas.ts'
 import type { Queues } from './queues/queues.ts'
+import { Router, type RouterParts } from './records/router.ts'
 import type { Pushes } from './push/pushes.ts'
 import type { ShareGroups } from './shares/share-groups.ts'
 import { ResponseMemory } from './response-memory.ts'
@@ -84,6 +84,35 @@ function takesRights({ before, after }: AccessChange): boolean {
   return before !== undefined || (after?.$case === 'acl' && after.value.denied)
 }
 
+export interface BrokerParts {
+  readonly runtime: Runtime
+  readonly time: ClusterTime
+  readonly config: NodeConfig
+  readonly configEntries: readonly ConfigSourceEntry[]
+  readonly version: string
+  readonly portStats: () => PortStats
+  readonly certificate: () => CertificateStatus | undefined
+  readonly guard: Guard | undefined
+  readonly audit: Audit | undefined
+  readonly storageStats: () => StorageStats
+  readonly storageTrouble: () => TidemarkError | undefined
+  readonly damage: () => DamageView | undefined
+  readonly view: MetadataView
+  readonly controller: Pick<ActiveController, 'ask'>
+  readonly controllerId: () => number
+  readonly isFenced: () => boolean
+  readonly controllerSilenceMs: () => number
+  readonly hasItsVote: () => boolean
+  readonly claim: () => string | undefined
+  readonly producerIds: ProducerIds
+  /** Makes the registry. Partitions call `onWaiting` when an acknowledgement begins to wait. */
+  readonly createPartitions: (onWaiting: (partition: Partition) => void) => PartitionRegistry
+  readonly connect: RouterParts['connect']
+  readonly createGroups: (partitions: PartitionRegistry) => Promise<GroupCoordinator>
+  readonly createQueues: (broker: Broker) => Promise<Queues>
+  readonly createSchedules: (broker: Broker) => Promise<Schedules>
+}
+
 export class Broker {
   readonly runtime: Runtime
   /** The time of the cluster, by the clocks of all nodes. */
@@ -131,7 +160,7 @@ export class Broker {
     const [{ Pushes }] = await Promise.all([import('./push/pushes.ts'), this.lazyQueues.load()])
     return new Pushes(this)
   })
-  readonly nodeCalls: NodeCalls
+  readonly router: Router
   readonly purgatory: Purgatory
   readonly producerIds: ProducerIds
   readonly produceBudget: ByteBudget
@@ -144,34 +173,7 @@ export class Broker {
   #ackSweep: Timer | undefined
   #state: ServingState = 'starting'
 
-  constructor(parts: {
-    readonly runtime: Runtime
-    readonly time: ClusterTime
-    readonly config: NodeConfig
-    readonly configEntries: readonly ConfigSourceEntry[]
-    readonly version: string
-    readonly portStats: () => PortStats
-    readonly certificate: () => CertificateStatus | undefined
-    readonly guard: Guard | undefined
-    readonly audit: Audit | undefined
-    readonly storageStats: () => StorageStats
-    readonly storageTrouble: () => TidemarkError | undefined
-    readonly damage: () => DamageView | undefined
-    readonly view: MetadataView
-    readonly controller: Pick<ActiveController, 'ask'>
-    readonly controllerId: () => number
-    readonly isFenced: () => boolean
-    readonly controllerSilenceMs: () => number
-    readonly hasItsVote: () => boolean
-    readonly claim: () => string | undefined
-    readonly producerIds: ProducerIds
-    /** Makes the registry. Partitions call `onWaiting` when an acknowledgement begins to wait. */
-    readonly createPartitions: (onWaiting: (partition: Partition) => void) => PartitionRegistry
-    readonly nodeCalls: NodeCalls
-    readonly createGroups: (partitions: PartitionRegistry) => Promise<GroupCoordinator>
-    readonly createQueues: (broker: Broker) => Promise<Queues>
-    readonly createSchedules: (broker: Broker) => Promise<Schedules>
-  }) {
+  constructor(parts: BrokerParts) {
     const { runtime, config } = parts
     this.runtime = runtime
     this.time = parts.time
@@ -197,7 +199,8 @@ export class Broker {
     this.lazyGroups = new LazyCoordinator(() => parts.createGroups(this.partitions))
     this.lazyQueues = new LazyCoordinator(() => parts.createQueues(this))
     this.lazySchedules = new LazyCoordinator(() => parts.createSchedules(this))
-    this.nodeCalls = parts.nodeCalls
+    const { nodeId, sessionTimeoutMs } = config
+    this.router = new Router({ nodeId, sessionTimeoutMs, runtime, view: parts.view, connect: parts.connect })
     this.purgatory = new Purgatory(runtime.clock, runtime.timers, config.limits.fetchParkedMax)
     this.producerIds = parts.producerIds
     this.produceBudget = new ByteBudget(
@@ -261,6 +264,7 @@ export class Broker {
   /** From now on new requests are refused and parked ones answered. */
   stopServing(): void {
     this.#state = 'stopping'
+    this.router.stopRetrying()
     this.purgatory.wakeAll()
     const reason = new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 })
     this.lazyGroups.close(reason)
@@ -280,8 +284,8 @@ export class Broker {
   /** Throws while the node does not serve. */
   checkServing(): void {
     if (this.#state === 'serving') return
-    if (this.#state === 'starting') throw new TidemarkError('UNAVAILABLE', 'the node is starting', { retryAfterMs: 20 })
-    throw new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 })
+    if (this.#state === 'starting') throw new TidemarkError('UNAVAILABLE', 'the node is starting', { retryAfterMs: 20, outcome: 'failed' })
+    throw new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500, outcome: 'failed' })
   }
 
   /** The produce budget of a connection, by the name of its other end. */

@@ -34,7 +34,7 @@ import { quietLog } from './quiet-log.ts'
 import { RetentionLoop } from './retention-loop.ts'
 import { ScrubLoop } from './scrub-loop.ts'
 import type { ListenAddress } from './setting-values.ts'
-import { GrpcNodeCalls } from './transport/grpc/node-calls.ts'
+import { GrpcRemoteNode } from './transport/grpc/remote-node.ts'
 import { Traffic } from './traffic.ts'
 import { tcpNetwork } from './transport/tcp-network.ts'
 import type { NodeTls } from './transport/tls/node-tls.ts'
@@ -362,10 +362,7 @@ class Node implements RunningNode {
       storageTrouble: () => dataDir.health.trouble,
       damage: () => this.#replication?.damage,
       createPartitions: (waiting) => this.#createPartitions(dataDir, cluster, waiting),
-      nodeCalls: new GrpcNodeCalls(
-        (id) => cluster.registeredAddress(id),
-        () => cluster.loadChannels(),
-      ),
+      connect: (hop) => new GrpcRemoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),
       createGroups: async (partitions) => {
         await this.#keepLags()
         const { createCoordinator } = await import('./groups/coordinator.ts')

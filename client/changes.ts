@@ -8,7 +8,7 @@
  * - Only a few changes of a client are sent at once, see `ChangeQueue`.
  */
 import { fromErrorDetail } from '../protocol/error-wire.ts'
-import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
+import { type ErrorCode, TidemarkError, withOutcome } from '../protocol/errors.ts'
 import type { TopicDescription } from '../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
 import type { Clock } from '../runtime/runtime.ts'
@@ -102,9 +102,7 @@ export class Attempts {
 
   /** The error of a change whose last attempt was not answered. */
   lost(error: TidemarkError): TidemarkError {
-    const { code, message, cause, retriable, retryAfterMs, leader } = error
-    const outcome = this.count === 0 ? 'failed' : 'indeterminate'
-    return error.outcome === undefined ? new TidemarkError(code, message, { cause, retriable, retryAfterMs, leader, outcome }) : error
+    return withOutcome(error, error.outcome ?? (this.count === 0 ? 'failed' : 'indeterminate'))
   }
 
   throwIf(error: ErrorDetail | undefined): void {

@@ -122,7 +122,7 @@ export class ClusterClient {
           throw error
         }
       }
-      return await withRetries(this.runtime, deadlineMs, signal, attempt, control.backoffMaxMs)
+      return await withRetries(this.runtime, deadlineMs, signal, attempt, { backoffMaxMs: control.backoffMaxMs })
     } catch (error) {
       this.#checkOpen()
       throw error

@@ -3,6 +3,7 @@
  *
  * The answer of another node is held back until this node knows what the request changed. Whoever creates a topic then finds it here.
  */
+import { isUnreached } from '../protocol/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import type { Controller } from './controller.ts'
@@ -141,10 +142,4 @@ function nobodyReached(cause: TidemarkError): TidemarkError {
       retryAfterMs: 100,
     },
   )
-}
-
-/** Whether the request has not left this node. */
-function isUnreached({ code, cause }: TidemarkError): boolean {
-  const details = cause instanceof Error && 'details' in cause ? String(cause.details) : ''
-  return code === 'UNAVAILABLE' && /No connection established|ECONNREFUSED|Name resolution/.test(details)
 }

@@ -1,9 +1,9 @@
 /** Connections to other nodes, one for each address, made when first needed; and calls over them. */
 import * as grpc from '@grpc/grpc-js'
 import { formatAddress } from '../protocol/addresses.ts'
-import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../protocol/error-wire.ts'
-import { TidemarkError } from '../protocol/errors.ts'
-import { FORWARDED_HEADER, VERSION_TRAILER } from '../protocol/forwarding.ts'
+import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus, isUnreached } from '../protocol/error-wire.ts'
+import { TidemarkError, withOutcome } from '../protocol/errors.ts'
+import { CALLER_HEADER, FORWARDED_HEADER, OUTCOME_TRAILER, VERSION_TRAILER } from '../protocol/forwarding.ts'
 import { CHANNEL_OPTIONS, type Dial, dialGrpc, type GrpcClient } from '../protocol/grpc-dial.ts'
 import type { Clock } from '../runtime/runtime.ts'
 
@@ -18,6 +18,14 @@ export interface UnaryAnswer<Response> {
   readonly response: Response
   /** The metadata version that has what the call changed; 0: the answer does not say. */
   readonly version: number
+}
+
+export interface CallOptions {
+  readonly timeoutMs: number
+  readonly isForwarded?: boolean
+  /** On whose behalf the call is made. The error of such a call has an `outcome` where that is known. */
+  readonly caller?: string
+  readonly signal?: AbortSignal
 }
 
 export class PeerChannels {
@@ -48,14 +56,11 @@ export class PeerChannels {
     address: PeerAddress,
     { path, requestSerialize, responseDeserialize }: grpc.MethodDefinition<Request, Response>,
     request: Request,
-    {
-      timeoutMs,
-      isForwarded = false,
-      signal,
-    }: { readonly timeoutMs: number; readonly isForwarded?: boolean; readonly signal?: AbortSignal },
+    { timeoutMs, isForwarded = false, caller, signal }: CallOptions,
   ): Promise<UnaryAnswer<Response>> {
     const metadata = new grpc.Metadata()
     if (isForwarded) metadata.set(FORWARDED_HEADER, '1')
+    if (caller !== undefined) metadata.set(CALLER_HEADER, caller)
     return new Promise((resolve, reject) => {
       let answer: Response | undefined
       const call = this.client(address).makeUnaryRequest(
@@ -68,7 +73,7 @@ export class PeerChannels {
         (error, response) => {
           signal?.removeEventListener('abort', abort)
           if (error === null) answer = response
-          else reject(this.errorOf(error))
+          else reject(caller === undefined ? this.errorOf(error) : withKnownOutcome(this.errorOf(error), error))
         },
       )
       const abort = (): void => call.cancel()
@@ -92,4 +97,9 @@ export class PeerChannels {
     for (const client of this.#clients.values()) client.close()
     this.#clients.clear()
   }
+}
+
+function withKnownOutcome(error: TidemarkError, { metadata }: grpc.ServiceError): TidemarkError {
+  const outcome = isUnreached(error) ? 'failed' : metadata?.get(OUTCOME_TRAILER)[0]
+  return outcome === 'failed' || outcome === 'indeterminate' ? withOutcome(error, outcome) : error
 }

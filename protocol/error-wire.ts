@@ -71,3 +71,9 @@ export function errorOfStatus(status: number, details: string, cause?: unknown):
   const code = BROKEN_CONNECTION.test(details) ? 'UNAVAILABLE' : (CODE_OF_STATUS[status] ?? 'INTERNAL')
   return new TidemarkError(code, details === '' ? ERRORS[code].text : details, { cause })
 }
+
+/** Whether the request has not left this node. */
+export function isUnreached({ code, cause }: TidemarkError): boolean {
+  const details = cause instanceof Error && 'details' in cause ? String(cause.details) : ''
+  return code === 'UNAVAILABLE' && /No connection established|ECONNREFUSED|Name resolution/.test(details)
+}

@@ -832,6 +832,13 @@ export class TidemarkError extends Error {
   }
 }
 
+/** The same error with another outcome. */
+export function withOutcome(error: TidemarkError, outcome: Outcome): TidemarkError {
+  if (error.outcome === outcome) return error
+  const { code, message, cause, retriable, retryAfterMs, leader } = error
+  return new TidemarkError(code, message, { cause, retriable, retryAfterMs, leader, outcome })
+}
+
 export function isErrorCode(code: unknown): code is ErrorCode {
   return typeof code === 'string' && Object.hasOwn(ERRORS, code)
 }

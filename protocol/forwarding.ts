@@ -8,3 +8,7 @@ export const VERSION_TRAILER = 'tidemark-metadata-version'
 export const NODE_PROOF_HEADER = 'tidemark-node-proof'
 /** With that proof, over HTTP: the address of the client, whose rights count. */
 export const FORWARDED_FOR_HEADER = 'tidemark-forwarded-for'
+/** With a forwarded call: on whose behalf it is made. See `broker/access/forwarded-caller.ts`. */
+export const CALLER_HEADER = 'tidemark-caller'
+/** Trailer of a failed call: its `outcome`, if the node knows it. */
+export const OUTCOME_TRAILER = 'tidemark-outcome'

@@ -40,6 +40,12 @@ export function pause(ms: number, timers: Timers, signal?: AbortSignal): Promise
   })
 }
 
+export interface RetryOptions {
+  readonly backoffMaxMs?: number | undefined
+  /** Asked after each retriable error. False: the error is final. */
+  readonly mayRepeat?: () => boolean
+}
+
 /**
  * Repeats `attempt` until it succeeds. Throws its last error when that is not retriable, or when the next attempt would begin after
  * `deadlineMs` (monotonic). Throws `CANCELLED` when `signal` aborts.
@@ -49,7 +55,7 @@ export async function withRetries<T>(
   deadlineMs: number,
   signal: AbortSignal | undefined,
   attempt: () => Promise<T>,
-  backoffMaxMs?: number,
+  { backoffMaxMs, mayRepeat }: RetryOptions = {},
 ): Promise<T> {
   for (let count = 1; ; count++) {
     if (signal?.aborted) throw cancelled(signal)
@@ -58,7 +64,7 @@ export async function withRetries<T>(
     } catch (caught) {
       const error = TidemarkError.from(caught)
       const waitMs = backoffMs(count, runtime.random, error.retryAfterMs, backoffMaxMs)
-      if (!error.retriable || runtime.clock.monotonic() + waitMs >= deadlineMs) throw error
+      if (!error.retriable || mayRepeat?.() === false || runtime.clock.monotonic() + waitMs >= deadlineMs) throw error
       await pause(waitMs, runtime.timers, signal)
       // On a busy machine a pause ends late. An attempt that has no time left would only hide why the last one failed.
       if (runtime.clock.monotonic() >= deadlineMs) throw error

@@ -4,25 +4,18 @@
  * What changes in the metadata counts from the next question on. A log-in ends with the credential it was made by; whoever keeps a
  * connection for it is told (`watch`).
  */
-import { type AccessChange, accessKey, type AccessEntry, isSameEntry } from '../../controller/metadata/access.ts'
+import { type AccessChange, accessKey, isSameEntry } from '../../controller/metadata/access.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AuthSettings } from '../config.ts'
-import { type Access, type AclOperation, ANONYMOUS, type ResourceType } from './access.ts'
+import { type Access, type AclOperation, ANONYMOUS, type Login, type ResourceType } from './access.ts'
 import { AclIndex, type Verdict } from './acl-index.ts'
 
 /** Answers that one caller's `Access` remembers. */
 const REMEMBERED_MAX = 10_000
 
-/** How somebody came in. */
-export interface Login {
-  readonly user: string
-  /** What it was made by; the log-in ends when this changes. Undefined: a certificate, or what the node's own settings name. */
-  readonly credential: AccessEntry | undefined
-  /** In milliseconds since 1970; undefined: never. */
-  readonly expiresMs: number | undefined
-}
+export type { Login }
 
 export interface Decided {
   readonly principal: string
@@ -164,6 +157,10 @@ class CallerAccess implements Access {
     this.#login = login
     this.#host = host
     this.principal = login === undefined ? ANONYMOUS : `User:${login.user}`
+  }
+
+  get identity(): NonNullable<Access['identity']> {
+    return { login: this.#login, host: this.#host }
   }
 
   refusal(operation: AclOperation, type: ResourceType, name: string): TidemarkError | undefined {

@@ -1,5 +1,15 @@
 /** What one caller may do, as the operations ask for it. The words are those of Kafka's rules, because its clients and tools speak them. */
+import type { AccessEntry } from '../../controller/metadata/access.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
+
+/** How somebody came in. */
+export interface Login {
+  readonly user: string
+  /** What it was made by; the log-in ends when this changes. Undefined: a certificate, or what the node's own settings name. */
+  readonly credential: AccessEntry | undefined
+  /** In milliseconds since 1970; undefined: never. */
+  readonly expiresMs: number | undefined
+}
 
 export const RESOURCE_TYPES = ['topic', 'group', 'cluster', 'transactional-id'] as const
 export type ResourceType = (typeof RESOURCE_TYPES)[number]
@@ -25,7 +35,12 @@ export const CLUSTER_NAME = 'kafka-cluster'
 /** Who has not logged in. */
 export const ANONYMOUS = 'User:ANONYMOUS'
 
+/** An operation on a resource. */
+export type Permission = readonly [operation: AclOperation, type: ResourceType, name: string]
+
 export interface Access {
+  /** How the caller authenticated, and its IP address. Absent where no ACLs apply. */
+  readonly identity?: { readonly login: Login | undefined; readonly host: string }
   /** As in `User:billing`. */
   readonly principal: string
   /** Why the caller may not do it; undefined: it may. A refusal goes into the audit. */
@@ -38,13 +53,21 @@ export interface Access {
   allowsSome(operation: AclOperation, type: ResourceType): boolean
 }
 
-/** Of everybody where no rights are kept, and of other nodes, which have checked the rights of those whose requests they pass on. */
+/** Of every client where authentication is off. */
 export const FULL_ACCESS: Access = {
   principal: ANONYMOUS,
   refusal: () => undefined,
   check: () => {},
   allows: () => true,
   allowsSome: () => true,
+}
+
+/** Of a node that acts on its own behalf. Unlike `FULL_ACCESS`, it is exempt from quotas too. */
+export const NODE_ACCESS: Access = { ...FULL_ACCESS }
+
+/** Throws the refusal of the first permission that the caller lacks. */
+export function authorize(access: Access, permissions: readonly Permission[]): void {
+  for (const permission of permissions) access.check(...permission)
 }
 
 /** The address without the port. */

@@ -14,6 +14,7 @@ import { isLoopback } from '../setting-values.ts'
 import { type Access, ANONYMOUS, hostOf } from './access.ts'
 import { AccessControl, type Login } from './access-control.ts'
 import { certificateUser } from './certificate-user.ts'
+import { forwardedAccess } from './forwarded-caller.ts'
 import type { IdentityProvider } from './identity-provider.ts'
 import { Logins } from './logins.ts'
 import type { NodeSecret } from './node-secret.ts'
@@ -44,6 +45,7 @@ export class Guard {
   readonly #nodes: NodeSecret | undefined
   readonly #settings: AuthSettings
   readonly #audit: Audit
+  readonly #view: MetadataView
   readonly #asksForCertificates: boolean
   /** Undefined: there is none. */
   readonly #provider: Lazy<IdentityProvider> | undefined
@@ -51,8 +53,6 @@ export class Guard {
   readonly #now: () => number
   /** Connections with TLS, by their other end. */
   readonly #secured = new Set<string>()
-  /** Who stands behind the rights that were given out. */
-  readonly #loginOf = new WeakMap<Access, Login>()
   /** Users whose certificate a connection has shown, by its other end. */
   readonly #certificates = new Map<string, Login>()
   /** By the digest of address and what was shown: a client sends the same with every call. */
@@ -63,6 +63,7 @@ export class Guard {
     this.#settings = settings
     this.#nodes = nodes
     this.#audit = audit
+    this.#view = view
     this.#timers = runtime.timers
     this.#now = () => time.atLeast() ?? runtime.clock.now()
     this.logins = logins
@@ -137,14 +138,17 @@ export class Guard {
   /** The rights of who has logged in on a connection. */
   accessFor(login: Login | undefined, peer: string): Access {
     if (login !== undefined && login !== this.#certificates.get(peer)) this.#audit.loggedIn(login.user, hostOf(peer))
-    const access = this.control.accessOf(login, hostOf(peer))
-    if (login !== undefined) this.#loginOf.set(access, login)
-    return access
+    return this.control.accessOf(login, hostOf(peer))
+  }
+
+  /** The permissions of the caller that another node has described. Only for a request with the node proof. */
+  forwarded(caller: string): Promise<Access> {
+    return forwardedAccess(this.control, this.#view, caller)
   }
 
   /** Calls `ended` once what the caller has logged in with does not count any more. Returns how to stop. */
   whenEnded(access: Access, ended: (why: TidemarkError) => void): () => void {
-    const login = this.#loginOf.get(access)
+    const login = access.identity?.login
     if (login === undefined || !this.control.isEnforced) return () => {}
     let timer: Timer | undefined
     const stop = (): void => {

@@ -7,8 +7,8 @@ import type { ActiveController } from '../../controller/active-controller.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { NodeConfig } from '../config.ts'
 import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
-import type { NodeCalls } from '../operations/node-calls.ts'
 import type { PartitionRegistry } from '../partition-registry.ts'
+import { type Router, THIS_NODE } from '../records/router.ts'
 import type { AuditRecord, WriteAudit } from './audit.ts'
 
 const COMMIT_TIMEOUT_MS = 5000
@@ -19,11 +19,10 @@ export interface AuditTopicParts {
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'ask'>
   /** Undefined: the node is starting. */
-  readonly broker: () => { readonly partitions: PartitionRegistry; readonly nodeCalls: NodeCalls } | undefined
+  readonly broker: () => { readonly partitions: PartitionRegistry; readonly router: Router } | undefined
 }
 
 export function auditTopic({ config, clock, view, controller, broker }: AuditTopicParts): WriteAudit {
-  const { nodeId } = config
   // One partition: whoever reads the audit has everything in its order.
   const topic = new InternalTopic({ name: AUDIT_TOPIC, view, controller, partitions: 1, ...copiesWanted(config) })
   return async (records) => {
@@ -31,11 +30,15 @@ export function auditTopic({ config, clock, view, controller, broker }: AuditTop
     if (node === undefined) throw new TidemarkError('UNAVAILABLE', 'the node is starting')
     if (await topic.ensure()) await node.partitions.opened([AUDIT_TOPIC])
 
-    const leader = topic.metadata?.partitions[0]?.leader ?? -1
-    if (leader < 0) throw new TidemarkError('LEADER_NOT_AVAILABLE', `${AUDIT_TOPIC} has no leader at the moment`)
+    const target = { topic: AUDIT_TOPIC, partition: 0 }
     const batch = batchOf(records)
-    if (leader === nodeId) await appendHere(node.partitions, batch, clock)
-    else await node.nodeCalls.appendAudit(leader, batch, COMMIT_TIMEOUT_MS)
+    const partitions = [{ ...target, topicId: undefined, leaderEpoch: undefined, batch }]
+    await node.router.toLeader(THIS_NODE, target, {
+      kind: 'write',
+      timeoutMs: COMMIT_TIMEOUT_MS,
+      local: () => appendHere(node.partitions, batch, clock),
+      remote: async (leader) => void (await leader.produce({ acks: 'all', timeoutMs: COMMIT_TIMEOUT_MS, partitions })),
+    })
   }
 }
 

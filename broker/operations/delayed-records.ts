@@ -44,7 +44,7 @@ export async function delayRecords(context: RequestContext, broker: Broker, requ
     return { ...record, topicId: topic.topicId, dueMs }
   })
   if (kept.length === 0) return []
-  await schedules.keep({ topic: topic.name, topicId: topic.topicId, producer, records: kept }, context.isForwarded)
+  await schedules.keep({ topic: topic.name, topicId: topic.topicId, producer, records: kept }, context)
   if (!context.isForwarded)
     broker.quotas.count(
       'producer_byte_rate',

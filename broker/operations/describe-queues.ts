@@ -5,6 +5,7 @@ import type { Broker } from '../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import type { KeptJob, QueueSummary } from '../queues/coordinator.ts'
 import { RecordReader } from '../queues/record-reader.ts'
+import { THIS_NODE } from '../records/router.ts'
 import { askPositions } from './log-positions.ts'
 import type { RequestContext } from './request-context.ts'
 
@@ -43,13 +44,16 @@ export async function describeQueues(
   if (group !== '') access.check('describe', 'group', group)
   const topicId = topic === '' ? undefined : broker.view.image.topics.get(topic)?.topicId
   if (topic !== '' && topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-  const keepers = new Set(broker.queues.coordinator.topic.metadata?.partitions.map(({ leader }) => leader))
+  const { router, queues } = broker
   const found = await Promise.all(
-    [...keepers].map(async (nodeId) => {
+    router.leadersOf(queues.coordinator.topic.name).map((nodeId) => {
       if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'some queues have no coordinator at the moment')
-      return nodeId === broker.config.nodeId
-        ? broker.queues.coordinator.list(group || undefined, topicId)
-        : broker.nodeCalls.listQueues(nodeId, group || undefined, topicId, TIMEOUT_MS)
+      return router.toNode<readonly QueueSummary[]>(THIS_NODE, nodeId, {
+        kind: 'read',
+        timeoutMs: TIMEOUT_MS,
+        local: () => queues.coordinator.list(group || undefined, topicId),
+        remote: (node) => node.listQueues(group || undefined, topicId),
+      })
     }),
   )
   return describe(
@@ -101,11 +105,13 @@ export async function peekJobs(
   partition.checkWatermarkKnown()
   const place = { group, topicId: partition.topicId, partition: request.partition }
   const max = Math.min(request.maxJobs || 10, PEEKED_MAX)
-  const keeper = await broker.queues.keeperOf(place)
-  const { jobs, nextOffset } =
-    keeper === undefined
-      ? await broker.queues.coordinator.peek(place, max)
-      : await broker.nodeCalls.peekQueue(keeper, place, max, TIMEOUT_MS)
+  const { jobs, nextOffset } = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(place), {
+    kind: 'read',
+    permissions: [['read', 'topic', topic]],
+    timeoutMs: TIMEOUT_MS,
+    local: () => broker.queues.coordinator.peek(place, max),
+    remote: (node) => node.peekQueue(place, max),
+  })
   const reader = new RecordReader(partition)
   const { logStartOffset } = partition.log
   const ahead = await reader.ahead(Math.max(nextOffset ?? logStartOffset, logStartOffset), max - jobs.length)
@@ -153,11 +159,14 @@ export async function purgeQueues(
         if (TidemarkError.is(position)) throw position
         const place = { group, topicId: metadata.topicId, partition }
         const range = { from: position.logStartOffset, upTo: position.highWatermark }
-        const keeper = await broker.queues.keeperOf(place)
-        const purged =
-          keeper === undefined
-            ? await broker.queues.coordinator.purge(topic, place, range)
-            : await broker.nodeCalls.purgeQueue(keeper, topic, place, range, TIMEOUT_MS)
+        const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(place), {
+          kind: 'idempotent',
+          permissions: [['delete', 'group', group]],
+          timeoutMs: TIMEOUT_MS,
+          retryMs: TIMEOUT_MS,
+          local: () => broker.queues.coordinator.purge(topic, place, range),
+          remote: (node) => node.purgeQueue(topic, place, range),
+        })
         return { partition, error: undefined, purged }
       } catch (error) {
         return { partition, error: TidemarkError.from(error), purged: 0 }

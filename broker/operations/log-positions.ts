@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import type { LogPosition } from '../groups/lag.ts'
+import { THIS_NODE } from '../records/router.ts'
 import { findOffsets, type ListOffsetsResult, type OffsetTarget } from './logs.ts'
 
 /** How long to wait for one leader. The answers of the others are useful without it. */
@@ -20,22 +21,15 @@ export interface Question {
 /** One answer per question, in order. It is an error where the leader gave no answer. */
 export async function askPositions(broker: Broker, questions: readonly Question[]): Promise<(LogPosition | TidemarkError)[]> {
   const answers = new Array<LogPosition | TidemarkError>(questions.length)
-  const byLeader = new Map<number, number[]>()
-  questions.forEach(({ topic, partition }, index) => {
-    const leader = broker.view.image.topics.get(topic)?.partitions[partition]?.leader ?? -1
-    byLeader.set(leader, [...(byLeader.get(leader) ?? []), index])
-  })
+  const byLeader = broker.router.byLeader(questions.map((question, index) => ({ ...question, index })))
   await Promise.all(
-    [...byLeader].flatMap(([leader, indexes]) =>
-      Array.from({ length: Math.ceil(indexes.length / PARTITIONS_PER_CALL) }, async (_, call) => {
-        const asked = indexes.slice(call * PARTITIONS_PER_CALL, (call + 1) * PARTITIONS_PER_CALL)
-        const found = await askLeader(
-          broker,
-          leader,
-          asked.map((index) => questions[index] as Question),
-        )
-        asked.forEach((index, place) => {
-          answers[index] = found[place] as LogPosition | TidemarkError
+    [...byLeader].flatMap(([leader, all]) =>
+      Array.from({ length: Math.ceil(all.length / PARTITIONS_PER_CALL) }, async (_, call) => {
+        const asked = all.slice(call * PARTITIONS_PER_CALL, (call + 1) * PARTITIONS_PER_CALL)
+        const found = await askLeader(broker, leader, asked)
+        asked.forEach((question, place) => {
+          const answer = found[place] as LogPosition | TidemarkError
+          answers[question.index] = TidemarkError.is(answer) ? broker.router.explain(question, answer) : answer
         })
       }),
     ),
@@ -53,11 +47,12 @@ async function askLeader(broker: Broker, leader: number, questions: readonly Que
     })),
   )
   try {
-    if (leader < 0) throw new TidemarkError('LEADER_NOT_AVAILABLE', 'the partition has no leader at the moment')
-    const results =
-      leader === broker.config.nodeId
-        ? await findOffsets(broker, partitions)
-        : await broker.nodeCalls.listOffsets(leader, partitions, ASK_TIMEOUT_MS)
+    const results = await broker.router.toNode(THIS_NODE, leader, {
+      kind: 'read',
+      timeoutMs: ASK_TIMEOUT_MS,
+      local: () => findOffsets(broker, partitions),
+      remote: (node) => node.listOffsets(partitions),
+    })
     return questions.map((_, place) => positionOf(results.slice(place * 3, place * 3 + 3)))
   } catch (error) {
     const known = TidemarkError.from(error)

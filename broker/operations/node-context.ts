@@ -1,5 +1,5 @@
 /** The context of what a node does by itself, and nobody asks for at the moment. */
-import { type Access, FULL_ACCESS } from '../access/access.ts'
+import { type Access, NODE_ACCESS } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
 import type { RequestContext } from './request-context.ts'
 
@@ -7,7 +7,7 @@ import type { RequestContext } from './request-context.ts'
 export function nodeContext(
   broker: Broker,
   purpose: string,
-  { access = FULL_ACCESS, signal = new AbortController().signal }: { readonly access?: Access; readonly signal?: AbortSignal } = {},
+  { access = NODE_ACCESS, signal = new AbortController().signal }: { readonly access?: Access; readonly signal?: AbortSignal } = {},
 ): RequestContext {
   return {
     peer: purpose,

@@ -188,7 +188,7 @@ export async function listSubscriptions(context: RequestContext, broker: Broker,
     if (name !== '') throw unknown(name)
     return []
   }
-  const progress = await progressOf(broker, name, isForwarded)
+  const progress = await progressOf(context, broker, name)
   return wanted
     .sort((a, b) => (a.name < b.name ? -1 : 1))
     .map((subscription) => ({
@@ -201,14 +201,21 @@ export async function listSubscriptions(context: RequestContext, broker: Broker,
 }
 
 /** What each node has sent, by the name of the subscription. A node that does not answer is left out. */
-async function progressOf(broker: Broker, wanted: string, isForwarded: boolean): Promise<ReadonlyMap<string, PushProgress[]>> {
-  const { config, view, lazyPushes, nodeCalls } = broker
-  const found = (lazyPushes.present?.progress ?? []).map(({ name, progress }) => ({ name, nodes: [progress] }))
-  const others = [...view.image.nodes.values()].filter(({ nodeId, fenced }) => !isForwarded && nodeId !== config.nodeId && !fenced)
-  const answers = await Promise.allSettled(others.map(({ nodeId }) => nodeCalls.listSubscriptions(nodeId, wanted, ASK_TIMEOUT_MS)))
-  for (const answer of answers)
-    if (answer.status === 'fulfilled')
-      found.push(...answer.value.map(({ subscription, nodes }) => ({ name: subscription.name, nodes: [...nodes] })))
+async function progressOf(context: RequestContext, broker: Broker, wanted: string): Promise<ReadonlyMap<string, PushProgress[]>> {
+  const { config, view, lazyPushes, router } = broker
+  const others = [...view.image.nodes.values()].filter(({ nodeId, fenced }) => !context.isForwarded && nodeId !== config.nodeId && !fenced)
+  const answers = await Promise.allSettled(
+    [config, ...others].map(({ nodeId }) =>
+      router.toNode(context, nodeId, {
+        kind: 'read',
+        timeoutMs: ASK_TIMEOUT_MS,
+        local: () => (lazyPushes.present?.progress ?? []).map(({ name, progress }) => ({ name, nodes: [progress] })),
+        remote: async (node) =>
+          (await node.listSubscriptions(wanted)).map((one) => ({ name: one.subscription.name, nodes: [...one.nodes] })),
+      }),
+    ),
+  )
+  const found = answers.flatMap((answer) => (answer.status === 'fulfilled' ? answer.value : []))
   return new Map([...Map.groupBy(found, ({ name }) => name)].map(([name, its]) => [name, its.flatMap(({ nodes }) => nodes)]))
 }
 

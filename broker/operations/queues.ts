@@ -2,12 +2,13 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../protocol/names.ts'
+import { authorize, type Permission } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
-import type { JobAnswer, JobRequest } from '../queues/partition-queue.ts'
+import { changesQueue, type JobAnswer, type JobRequest, type PartitionQueue } from '../queues/partition-queue.ts'
 import type { Outcome, Settlement } from '../queues/work.ts'
+import type { Caller } from '../records/router.ts'
 import type { ResponseShare } from '../response-memory.ts'
 import { checkLength } from './heartbeat.ts'
-import type { RequestContext } from './request-context.ts'
 
 const WORKER_ID_LENGTH_MAX = 64
 const JOBS_MAX = 1000
@@ -53,39 +54,74 @@ export interface PendingWork {
  * are taken from `memory`; whoever sends the answer releases them.
  */
 export function work(
-  context: Pick<RequestContext, 'access'>,
+  caller: Caller,
   broker: Broker,
   memory: ResponseShare,
   request: WorkRequest,
   done: (answer: JobAnswer | TidemarkError) => void,
 ): PendingWork {
   broker.checkServing()
-  const { group, topic } = request
-  const check = (): void => {
-    context.access.check('read', 'group', group)
-    context.access.check('read', 'topic', topic)
-  }
+  const { quotas, purgatory, runtime } = broker
+  const check = (): void => authorize(caller.access, workPermissions(request))
   check()
   const wanted = wantedOf(broker, request)
-  const partition = broker.partitions.find(topic, request.partition, undefined)
-  partition.checkLeadership(undefined)
-  broker.queues.checkRoom()
-  const queue = broker.queues.at(group, partition)
-  const state: { isOver: boolean; asked: { cancel(): void } | undefined } = { isOver: false, asked: undefined }
-  memory.whenRoom(() => {
-    if (state.isOver) return
-    const maxBytes = Math.min(wanted.maxBytes, memory.answerBytesMax)
-    state.asked = queue.ask({ ...wanted, maxBytes, check }, (answer) => {
-      if (!TidemarkError.is(answer)) memory.take(answer.bytes)
-      done(answer)
+  const startedMs = runtime.clock.monotonic()
+  const findQueue = (): PartitionQueue => {
+    const partition = broker.partitions.find(request.topic, request.partition, undefined)
+    partition.checkLeadership(undefined)
+    return broker.queues.at(request.group, partition)
+  }
+  let isOver = false
+  let pending: PendingWork | undefined
+  const ask = (queue: PartitionQueue): void => {
+    if (isOver) return
+    const nowMs = runtime.clock.monotonic()
+    const quotaBytes = quotas.readableBytes(caller)
+    // Settlements never wait for the quota. Their request only gets no jobs.
+    if (quotaBytes === 0 && wanted.wanted.max > 0 && !changesQueue(wanted) && nowMs < wanted.deadlineMs) {
+      quotas.heldUp()
+      if (purgatory.isFull) return done(new TidemarkError('BUSY', 'too many requests are parked on this node', { retryAfterMs: 1000 }))
+      const untilMs = Math.min(nowMs + quotas.waitMs('consumer_byte_rate', caller), wanted.deadlineMs)
+      const parked = purgatory.park([], Number.POSITIVE_INFINITY, untilMs, resume)
+      pending = { cancel: () => void purgatory.remove(parked) }
+      return
+    }
+    const maxBytes = Math.min(wanted.maxBytes, memory.answerBytesMax, quotaBytes)
+    pending = queue.ask({ ...wanted, wanted: { ...wanted.wanted, ...(quotaBytes === 0 && { max: 0 }) }, maxBytes, check }, (answer) => {
+      if (TidemarkError.is(answer)) return done(answer)
+      memory.take(answer.bytes)
+      quotas.count('consumer_byte_rate', caller, answer.bytes)
+      done({ ...answer, waitedMs: answer.waitedMs + nowMs - startedMs })
     })
-  })
+  }
+  const begin = (): void => {
+    broker.queues.checkRoom()
+    const queue = findQueue()
+    memory.whenRoom(() => ask(queue))
+  }
+  const resume = (): void => {
+    try {
+      broker.checkServing()
+      check()
+      begin()
+    } catch (error) {
+      done(TidemarkError.from(error))
+    }
+  }
+  begin()
   return {
     cancel: () => {
-      state.isOver = true
-      state.asked?.cancel()
+      isOver = true
+      pending?.cancel()
     },
   }
+}
+
+export function workPermissions({ group, topic }: Pick<WorkRequest, 'group' | 'topic'>): readonly Permission[] {
+  return [
+    ['read', 'group', group],
+    ['read', 'topic', topic],
+  ]
 }
 
 /** Throws an error that says what is wrong with the request. */

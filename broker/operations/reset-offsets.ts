@@ -177,14 +177,16 @@ function checkOnce(selected: readonly Selected[]): void {
 
 /** What another group has committed, whichever node coordinates it. */
 async function offsetsOfOther(context: RequestContext, broker: Broker, group: string): Promise<ReadonlyMap<PartitionKey, number>> {
-  context.access.check('describe', 'group', group)
-  const leader = broker.groups.topic.partitionOf(group)?.metadata.leader ?? -1
-  if (leader < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', `no node coordinates group ${group}`, { retryAfterMs: 100 })
+  const { topic } = broker.groups
+  const coordinator = { topic: topic.name, partition: topic.partitionOf(group)?.number ?? 0 }
   const request = { group, partitions: [], memberId: undefined }
-  const { partitions } =
-    leader === broker.config.nodeId
-      ? await fetchOffsets(context, broker, request)
-      : await broker.nodeCalls.fetchOffsets(leader, request, ASK_TIMEOUT_MS)
+  const { partitions } = await broker.router.toLeader(context, coordinator, {
+    kind: 'read',
+    permissions: [['describe', 'group', group]],
+    timeoutMs: ASK_TIMEOUT_MS,
+    local: () => fetchOffsets(context, broker, request),
+    remote: (node) => node.fetchOffsets(request),
+  })
   return new Map(
     partitions.flatMap(({ topicId, partition, committed }) =>
       topicId === undefined || committed === undefined ? [] : [[partitionKey(topicId, partition), committed.offset] as const],

@@ -18,12 +18,13 @@ const PREVIEWED = 5
 export async function changeSchedule(context: RequestContext, broker: Broker, change: ScheduleChange): Promise<Schedule | undefined> {
   broker.checkServing()
   const schedules = broker.lazySchedules.loaded
-  if (context.isForwarded) return schedules.change(change, true)
-  if (change.kind === 'create') return schedules.change({ ...change, definition: await checked(context, broker, change.definition) }, false)
+  if (context.isForwarded) return schedules.change(change, context)
+  if (change.kind === 'create')
+    return schedules.change({ ...change, definition: await checked(context, broker, change.definition) }, context)
   const present = (await schedules.list(false)).find(({ name }) => name === change.name)
   if (present !== undefined) context.access.check('write', 'topic', present.topic)
   else if (!context.access.allowsSome('write', 'topic')) throw new TidemarkError('TOPIC_AUTHORIZATION_FAILED')
-  return schedules.change(change, false)
+  return schedules.change(change, context)
 }
 
 /** By name. */

@@ -11,7 +11,9 @@ import { deadHeaders, deadLetterTopic } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import { fetchPartition } from '../operations/fetch.ts'
-import { leaderOf, writeAsNode } from '../operations/write-as-node.ts'
+import { writeAsNode } from '../records/append.ts'
+import type { RemoteNode } from '../records/remote-node.ts'
+import { THIS_NODE } from '../records/router.ts'
 import type { Job, QueuePlace } from './queue-state.ts'
 
 /** How long to wait for another node. */
@@ -93,19 +95,20 @@ export class DeadLetters {
   }
 
   /** The batch with the record, or behind it when that was deleted. Throws when the leader does not know yet that the record is committed. */
-  async #batchAt(source: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
-    const leader = leaderOf(this.#broker, source.name, partition)
-    if (leader !== this.#broker.config.nodeId) {
-      const entry = { ...fetchPartition(source.name, partition, offset), maxBytes: 1 }
-      const request = { maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [entry] }
-      const [result] = await this.#broker.nodeCalls.fetch(leader, request, TIMEOUT_MS)
-      if (result === undefined) throw new TidemarkError('INTERNAL', `node ${leader} answered nothing`)
-      // It was deleted, or an unclean election has lost it: the leader makes sure of that.
-      if (result.error?.code === 'OFFSET_OUT_OF_RANGE') return []
-      if (result.error !== undefined) throw result.error
-      if (offset >= result.highWatermark) throw notReached(offset, result.highWatermark)
-      return result.batches
-    }
+  #batchAt(source: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
+    return this.#broker.router.toLeader(
+      THIS_NODE,
+      { topic: source.name, partition },
+      {
+        kind: 'read',
+        timeoutMs: TIMEOUT_MS,
+        local: () => this.#localBatchAt(source, partition, offset),
+        remote: (node) => remoteBatchAt(node, source.name, partition, offset),
+      },
+    )
+  }
+
+  async #localBatchAt(source: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
     const present = this.#broker.partitions.find(source.name, partition, source.topicId)
     present.checkLeadership(undefined)
     present.checkWatermarkKnown()
@@ -135,6 +138,17 @@ export class DeadLetters {
     if (made === undefined) throw new TidemarkError('LEADER_NOT_AVAILABLE', `topic ${name} was made, and is not known on this node yet`)
     return made
   }
+}
+
+async function remoteBatchAt(node: RemoteNode, topic: string, partition: number, offset: number): Promise<readonly Buffer[]> {
+  const entry = { ...fetchPartition(topic, partition, offset), maxBytes: 1 }
+  const [result] = await node.fetch({ maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [entry] })
+  if (result === undefined) throw new TidemarkError('INTERNAL', `the leader of ${topic}-${partition} returned no result`)
+  // It was deleted, or an unclean election has lost it: the leader makes sure of that.
+  if (result.error?.code === 'OFFSET_OUT_OF_RANGE') return []
+  if (result.error !== undefined) throw result.error
+  if (offset >= result.highWatermark) throw notReached(offset, result.highWatermark)
+  return result.batches
 }
 
 function notReached(offset: number, highWatermark: number): TidemarkError {

@@ -243,7 +243,7 @@ export class PartitionQueue {
   #sweep(): void {
     const nowMs = this.#parts.clock.monotonic()
     for (const call of this.#calls) {
-      const isLate = call.atMs <= nowMs && !changes(call.request)
+      const isLate = call.atMs <= nowMs && !changesQueue(call.request)
       if (isLate && (call.isTried || !this.#isDue())) call.answer(NOTHING)
       if (call.isOver) this.#parts.deadlines.remove(call)
     }
@@ -253,7 +253,7 @@ export class PartitionQueue {
 
   #isDue(): boolean {
     const mayGet = this.mayHaveJobs
-    return this.#calls.some(({ isOver, request }) => !isOver && (changes(request) || (mayGet && request.wanted.max > 0)))
+    return this.#calls.some(({ isOver, request }) => !isOver && (changesQueue(request) || (mayGet && request.wanted.max > 0)))
   }
 
   /** False: who asks has to wait. */
@@ -358,7 +358,7 @@ export class PartitionQueue {
     const calls: Call[] = []
     for (const call of this.#calls) {
       const { settlements, wanted } = call.request
-      const isWaiting = !changes(call.request)
+      const isWaiting = !changesQueue(call.request)
       if (isWaiting ? !mayGet || wantedCount >= ROUND_MAX : settledCount >= ROUND_MAX) continue
       if (!this.#isAllowed(call)) continue
       settledCount += settlements.length
@@ -513,7 +513,7 @@ export class PartitionQueue {
 }
 
 /** False: it only waits for jobs. */
-function changes({ settlements, retryNow }: JobRequest): boolean {
+export function changesQueue({ settlements, retryNow }: WorkerCall): boolean {
   return settlements.length > 0 || retryNow === true
 }
 

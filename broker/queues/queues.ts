@@ -1,5 +1,6 @@
 /** The queues of a node: of those whose state it keeps the coordinator, and the workers of partitions that it leads. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { TopicPartition } from '../../protocol/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { Broker } from '../broker.ts'
@@ -7,6 +8,7 @@ import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
 import { Deadlines } from '../deadlines.ts'
 import { groupConfigOf } from '../group-config.ts'
 import type { Partition } from '../partition.ts'
+import { THIS_NODE } from '../records/router.ts'
 import { type Decided, QueueCoordinator } from './coordinator.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { PartitionQueue } from './partition-queue.ts'
@@ -89,18 +91,20 @@ export class Queues {
     this.coordinator.close(reason)
   }
 
-  /** The node that keeps the state of the queue, if that is another one. */
-  async keeperOf(place: QueuePlace): Promise<number | undefined> {
+  /** The partition of the state topic whose leader coordinates the queue. Creates that topic if necessary. */
+  async coordinatorOf(place: QueuePlace): Promise<TopicPartition> {
     const { topic } = this.coordinator
     await topic.ensure()
-    const leader = topic.partitionOf(queueKey(place))?.metadata.leader ?? -1
-    return leader < 0 || leader === this.#broker.config.nodeId ? undefined : leader
+    return { topic: topic.name, partition: topic.partitionOf(queueKey(place))?.number ?? 0 }
   }
 
   async #decide(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided> {
-    const keeper = await this.keeperOf(place)
-    if (keeper === undefined) return this.coordinator.decide(topic, place, request)
-    return this.#broker.nodeCalls.decideJobs(keeper, topic, place, request, DECIDE_TIMEOUT_MS)
+    return this.#broker.router.toLeader(THIS_NODE, await this.coordinatorOf(place), {
+      kind: 'idempotent',
+      timeoutMs: DECIDE_TIMEOUT_MS,
+      local: () => this.coordinator.decide(topic, place, request),
+      remote: (node) => node.decideJobs(topic, place, request),
+    })
   }
 
   #forgetIdle(): void {

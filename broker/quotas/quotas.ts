@@ -7,7 +7,7 @@
 import { type AccessChange, accessKey, type AccessEntry, type Quota } from '../../controller/metadata/access.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
-import { ANONYMOUS } from '../access/access.ts'
+import { ANONYMOUS, NODE_ACCESS } from '../access/access.ts'
 
 /** What can be limited, under Kafka's names. */
 export const QUOTA_KEYS = ['producer_byte_rate', 'consumer_byte_rate'] as const
@@ -22,7 +22,7 @@ const BUCKETS_MAX = 100_000
 /** Who writes or reads. A part of `RequestContext`. */
 export interface QuotaCaller {
   readonly access: { readonly principal: string }
-  readonly clientId: string | undefined
+  readonly clientId?: string | undefined
 }
 
 /** The quota that counts for a caller, and who shares it. */
@@ -116,7 +116,9 @@ export class Quotas {
     return new TidemarkError('BUSY', `${nameOf(caller)} writes more than its quota allows`, { retryAfterMs, outcome: 'failed' })
   }
 
-  #bucketOf(key: QuotaKey, { access: { principal }, clientId = '' }: QuotaCaller): Bucket | undefined {
+  #bucketOf(key: QuotaKey, { access, clientId = '' }: QuotaCaller): Bucket | undefined {
+    if (access === NODE_ACCESS) return undefined
+    const { principal } = access
     const caller = `${key} ${principal}\0${clientId}`
     if (this.#known.has(caller)) return this.#known.get(caller)
     if (Math.max(this.#known.size, this.#buckets.size) >= BUCKETS_MAX) this.#forgetIdle()

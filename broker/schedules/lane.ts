@@ -14,7 +14,7 @@ import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
-import { writeAsNode } from '../operations/write-as-node.ts'
+import { writeAsNode } from '../records/append.ts'
 import type { Move, WaitingRecord } from './schedule-records.ts'
 
 /** The header in which a record keeps the time that it had when it was sent, in milliseconds since 1970. */

@@ -9,6 +9,7 @@ import type { Timer } from '../../runtime/runtime.ts'
 import type { Broker } from '../broker.ts'
 import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Partition } from '../partition.ts'
+import { type Caller, THIS_NODE } from '../records/router.ts'
 import type { Schedule, ScheduleChange } from './recurring.ts'
 import { type KeptRecord, ScheduleShard } from './schedule-shard.ts'
 
@@ -67,38 +68,53 @@ export class Schedules {
   }
 
   /** Resolves when the records are committed, here or on the node that leads their place. */
-  async keep(request: DelayRequest, isForwarded: boolean): Promise<void> {
+  async keep(request: DelayRequest, caller: Caller): Promise<void> {
     await this.#ensureTopic()
-    const place = this.#placeFor(request, this.topic.metadata?.partitions.length ?? 1)
-    await this.#atLeader(
-      place,
-      isForwarded,
-      (shard) => shard.keep(request.records, request.producer),
-      (nodeId) => this.#broker.nodeCalls.delayRecords(nodeId, request, FORWARD_TIMEOUT_MS),
+    const partition = this.#placeFor(request, this.topic.metadata?.partitions.length ?? 1)
+    await this.#broker.router.toLeader(
+      caller,
+      { topic: SCHEDULED_TOPIC, partition },
+      {
+        kind: 'write',
+        permissions: [['write', 'topic', request.topic]],
+        timeoutMs: FORWARD_TIMEOUT_MS,
+        retryMs: this.#broker.router.failoverMs,
+        local: () => this.#shardOf(partition).keep(request.records, request.producer),
+        remote: (node) => node.delayRecords(request),
+      },
     )
   }
 
   /** Resolves with the schedule as it is then; undefined: it is deleted. */
-  async change(change: ScheduleChange, isForwarded: boolean): Promise<Schedule | undefined> {
+  async change(change: ScheduleChange, caller: Caller): Promise<Schedule | undefined> {
     if (change.kind === 'create') await this.#ensureTopic()
-    const place = this.topic.partitionOf(change.name)
-    if (place === undefined) throw new TidemarkError('UNKNOWN_SCHEDULE', 'there are no schedules yet', { outcome: 'failed' })
-    return this.#atLeader(
-      place.number,
-      isForwarded,
-      (shard) => shard.recurring.change(change),
-      (nodeId) => this.#broker.nodeCalls.changeSchedule(nodeId, change, FORWARD_TIMEOUT_MS),
+    const partition = this.topic.partitionOf(change.name)?.number
+    if (partition === undefined) throw new TidemarkError('UNKNOWN_SCHEDULE', 'there are no schedules yet', { outcome: 'failed' })
+    return this.#broker.router.toLeader(
+      caller,
+      { topic: SCHEDULED_TOPIC, partition },
+      {
+        kind: 'write',
+        timeoutMs: FORWARD_TIMEOUT_MS,
+        retryMs: this.#broker.router.failoverMs,
+        local: () => this.#shardOf(partition).recurring.change(change),
+        remote: (node) => node.changeSchedule(change),
+      },
     )
   }
 
-  /** All schedules. `isOwn`: those that this node keeps. */
+  /** All schedules, whatever the caller may see. `isOwn`: those that this node keeps. */
   async list(isOwn: boolean): Promise<readonly Schedule[]> {
-    const { config, nodeCalls } = this.#broker
-    const leaders = this.topic.metadata?.partitions.map(({ leader }) => leader) ?? []
-    if (!isOwn && leaders.some((leader) => leader < 0)) throw notAvailable(leaders.findIndex((leader) => leader < 0))
-    const own = leaders.flatMap((leader, place) => (leader === config.nodeId ? [...this.#shardOf(place).recurring.present()] : []))
-    const others = isOwn ? [] : [...new Set(leaders)].filter((leader) => leader !== config.nodeId)
-    return [...own, ...(await Promise.all(others.map((nodeId) => nodeCalls.listSchedules(nodeId, FORWARD_TIMEOUT_MS)))).flat()]
+    if (isOwn) return this.#own()
+    const { router } = this.#broker
+    const listAt = (nodeId: number): Promise<readonly Schedule[]> =>
+      router.toNode(THIS_NODE, nodeId, {
+        kind: 'read',
+        timeoutMs: FORWARD_TIMEOUT_MS,
+        local: () => this.#own(),
+        remote: (node) => node.listSchedules(),
+      })
+    return (await router.retry(THIS_NODE, router.failoverMs, () => Promise.all(router.leadersOf(SCHEDULED_TOPIC).map(listAt)))).flat()
   }
 
   close(reason: TidemarkError): void {
@@ -116,17 +132,10 @@ export class Schedules {
     await Promise.all(this.#shards.values().map(({ loaded }) => loaded))
   }
 
-  /** Does something with the shard of a place, here or on the node that leads it. A request of another node is not passed on. */
-  #atLeader<Result>(
-    place: number,
-    isForwarded: boolean,
-    here: (shard: ScheduleShard) => Promise<Result>,
-    there: (nodeId: number) => Promise<Result>,
-  ): Promise<Result> {
-    const leader = this.topic.metadata?.partitions[place]?.leader ?? -1
-    if (leader === this.#broker.config.nodeId) return here(this.#shardOf(place))
-    if (leader < 0 || isForwarded) throw notAvailable(place)
-    return there(leader)
+  #own(): readonly Schedule[] {
+    const { nodeId } = this.#broker.config
+    const partitions = this.topic.metadata?.partitions ?? []
+    return partitions.flatMap(({ leader }, place) => (leader === nodeId ? [...this.#shardOf(place).recurring.present()] : []))
   }
 
   /** A producer always comes to the same place, which knows what it has sent. Others are best served here. */
@@ -193,13 +202,6 @@ export class Schedules {
       else log.info('schedules.loaded', { partition: number, leaderEpoch: shard.leaderEpoch, waitingCount: shard.waitingCount })
     })
   }
-}
-
-function notAvailable(place: number): TidemarkError {
-  return new TidemarkError('COORDINATOR_NOT_AVAILABLE', `${SCHEDULED_TOPIC}-${place} has no leader that is known here`, {
-    retryAfterMs: 50,
-    outcome: 'failed',
-  })
 }
 
 function isLed({ isLeader, isRetired }: Partition): boolean {

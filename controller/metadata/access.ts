@@ -5,7 +5,8 @@ import type { AlterAccessRequest } from '../requests.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 
-export type { AccessRecord, AccessToken, Acl, Quota, ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'
+export { AccessRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+export type { AccessToken, Acl, Quota, ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'
 
 export type AccessEntry = NonNullable<AccessRecord['entry']>
 

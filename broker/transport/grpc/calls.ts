@@ -1,7 +1,8 @@
 /** Connects calls of grpc-js with operations: it finds out who calls, and makes handlers of unary calls from async functions. */
 import type * as grpc from '@grpc/grpc-js'
-import { FORWARDED_HEADER, VERSION_TRAILER } from '../../../protocol/forwarding.ts'
+import { CALLER_HEADER, FORWARDED_HEADER, VERSION_TRAILER } from '../../../protocol/forwarding.ts'
 import type { Access } from '../../access/access.ts'
+import { decodeCaller, type ForwardedCaller, unauthenticatedAccess } from '../../access/forwarded-caller.ts'
 import type { ByteBudget } from '../../backpressure.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
@@ -23,6 +24,8 @@ export class GrpcContext implements RequestContext {
   readonly peer: string
   readonly #call: Call
   readonly #broker: Broker
+  /** Undefined: the client has called this node itself. */
+  readonly #forwarded: ForwardedCaller | undefined
   #signal: AbortSignal | undefined
   #budget: ByteBudget | undefined
 
@@ -30,6 +33,7 @@ export class GrpcContext implements RequestContext {
     this.peer = call.getPeer()
     this.#call = call
     this.#broker = broker
+    this.#forwarded = forwardedCallerOf(call)
   }
 
   get listener(): string {
@@ -41,11 +45,13 @@ export class GrpcContext implements RequestContext {
   }
 
   get clientId(): string | undefined {
-    return clientIdOf(this.#call.metadata.get('user-agent')[0])
+    return this.#forwarded === undefined ? clientIdOf(this.#call.metadata.get('user-agent')[0]) : this.#forwarded.clientId
   }
 
   get access(): Access {
-    return accessOfCall(this.#call.metadata) ?? this.#broker.accessOf(this.peer)
+    return (
+      accessOfCall(this.#call.metadata) ?? (this.#forwarded ? unauthenticatedAccess(this.#forwarded) : this.#broker.accessOf(this.peer))
+    )
   }
 
   get signal(): AbortSignal {
@@ -74,6 +80,12 @@ export class GrpcContext implements RequestContext {
 /** The name of an application stands in its user agent before that of its gRPC library: `billing grpc-node-js/1.14.0`. */
 function clientIdOf(userAgent: grpc.MetadataValue | undefined): string | undefined {
   return /^(?!grpc-)(.+?)(?: grpc-|$)/.exec(userAgent?.toString() ?? '')?.[1]
+}
+
+/** Where nodes authenticate each other, `identifyCallers` has removed the header from the calls of clients. */
+function forwardedCallerOf({ metadata }: Pick<Call, 'metadata'>): ForwardedCaller | undefined {
+  const [header] = metadata.get(CALLER_HEADER)
+  return header === undefined ? undefined : decodeCaller(header.toString())
 }
 
 /** Aborts when the caller gives up, or its connection is lost. */

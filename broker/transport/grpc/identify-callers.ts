@@ -7,8 +7,8 @@
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { FORWARDED_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
-import { type Access, FULL_ACCESS } from '../../access/access.ts'
+import { CALLER_HEADER, FORWARDED_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { type Access, NODE_ACCESS } from '../../access/access.ts'
 import { GRPC_RIGHTS } from '../../access/call-rights.ts'
 import type { Guard } from '../../access/guard.ts'
 import { setAccessOfCall } from './call-access.ts'
@@ -41,7 +41,11 @@ export function identifyCallers(guard: Guard): grpc.ServerInterceptor {
 }
 
 async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Metadata): Promise<Access> {
-  if (guard.isNode(textOf(metadata, NODE_PROOF_HEADER))) return FULL_ACCESS
+  if (guard.isNode(textOf(metadata, NODE_PROOF_HEADER))) {
+    const caller = textOf(metadata, CALLER_HEADER)
+    return caller === undefined ? NODE_ACCESS : guard.forwarded(caller)
+  }
+  metadata.remove(CALLER_HEADER)
   if (guard.control.isEnforced) {
     if (FOR_NODES.test(path))
       throw new TidemarkError(

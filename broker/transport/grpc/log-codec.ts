@@ -64,14 +64,14 @@ export function encodeProduceResults(correlationId: number, results: readonly Pr
   return { correlationId, partitions: results.map((result) => ({ ...result, error: toErrorDetail(result.error) })) }
 }
 
-/** What one node asks another. Partitions are named without their ids. */
+/** For a forwarded write. */
 export function encodeProduceRequest({ timeoutMs, partitions }: ProduceRequest): ProduceRequestMessage {
-  const entries = partitions.map(({ topic, partition, batch, expectedOffset }) => ({
+  const entries = partitions.map(({ topic, topicId, partition, batch, expectedOffset }) => ({
     topic,
     partition,
     batch,
     expectedOffset,
-    topicId: NO_ID,
+    topicId: topicId === undefined ? NO_ID : Buffer.from(topicId, 'base64url'),
     leaderEpochPlusOne: 0,
   }))
   return { correlationId: 0, acks: Acks.ALL, timeoutMs, partitions: entries }

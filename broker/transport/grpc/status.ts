@@ -3,6 +3,7 @@ import type { Duplex } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
 import { encodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
+import { OUTCOME_TRAILER } from '../../../protocol/forwarding.ts'
 import { grpcJs } from './grpc-js.ts'
 
 /** The status with which a failed call ends. */
@@ -10,6 +11,7 @@ export function statusOf(error: unknown): grpc.StatusObject {
   const known = TidemarkError.from(error)
   const metadata = new (grpcJs().Metadata)()
   metadata.set(ERROR_TRAILER, encodeErrorDetail(known))
+  if (known.outcome !== undefined) metadata.set(OUTCOME_TRAILER, known.outcome)
   return { code: ERRORS[known.code].grpc, details: `${known.code}: ${known.message}`, metadata }
 }
 

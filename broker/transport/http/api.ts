@@ -6,6 +6,7 @@ import type { RequestContext } from '../../operations/request-context.ts'
 import { stillStarting } from '../grpc/status.ts'
 import { ContractCalls } from './contract-calls.ts'
 import { Console } from './console.ts'
+import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, contextOf, type Exchange, pathOf, replyError, replyJson } from './exchange.ts'
 import type { HttpNode } from './http-server.ts'
 import { badRequest } from './json.ts'
@@ -54,8 +55,15 @@ export class Api {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (error.code === 'INTERNAL') this.#node.broker()?.runtime.log.error('http.failed', { path: exchange.request.url, error })
-      if (!exchange.response.headersSent) replyError(exchange, error)
+      if (!exchange.response.headersSent) this.#refuse(exchange, error)
     }
+  }
+
+  #refuse(exchange: Exchange, error: TidemarkError): void {
+    if (!error.retriable || !wantsEvents(exchange.request)) replyError(exchange, error)
+    // A node that is starting sets no CORS headers yet. A browser takes that as final too, but not a lost connection.
+    else if (this.#node.broker() === undefined) exchange.response.destroy()
+    else deferEvents(exchange.response, error)
   }
 
   async #route(exchange: Exchange): Promise<void> {

@@ -2,10 +2,12 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
 import { type JobsWanted, type ReceivedJob, receiveJobs, settleJobs, type Worker } from '../../operations/jobs.ts'
+import { workPermissions } from '../../operations/queues.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import type { Outcome, Settlement } from '../../queues/work.ts'
 import { type Exchange, reply, replyError, replyJson } from './exchange.ts'
 import { badRequest, durationOf, isObject, type JsonObject, parseJson } from './json.ts'
+import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { recordText } from './record-json.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
 
@@ -34,8 +36,11 @@ export async function receive(exchange: Exchange, broker: Broker, context: Reque
   await broker.lazyQueues.load()
   const waitMs = Math.min(durationOf(body.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
   const worker = { topic, group, worker: `http-${broker.runtime.random.bytes(12).toString('hex')}` }
-  const jobs = await receiveJobs(context, broker, worker, wanted, waitMs)
-  reply(exchange, 200, 'application/json', `{"jobs":[${jobs.map((job) => textOf(worker, job)).join(',\n')}]}\n`)
+  await runLongRequest(broker, context, workPermissions(worker), async (caller) => {
+    const jobs = await receiveJobs(caller, broker, worker, wanted, waitMs)
+    throwIfRevoked(caller.signal)
+    reply(exchange, 200, 'application/json', `{"jobs":[${jobs.map((job) => textOf(worker, job)).join(',\n')}]}\n`)
+  })
 }
 
 function textOf(worker: Worker, { partition, attempt, leaseMs, record }: ReceivedJob): string {
@@ -56,20 +61,40 @@ export function settle(kind: Settling) {
     // Each worker has its jobs of a partition settled together.
     const groups = Map.groupBy(receipts.keys(), ({ group, worker, partition }) => JSON.stringify([group, worker, partition]))
     const late: string[] = []
+    const failed: string[] = []
+    const errors: TidemarkError[] = []
+    let isIndeterminate = false
     await Promise.all(
       [...groups.values()].map(async (together) => {
         const [first] = together as [Receipt]
+        const textsOf = (some: readonly Receipt[]): string[] => some.map((receipt) => receipts.get(receipt) as string)
         const settlements = together.map(({ offset, attempt }): Settlement => ({ offset, attempt, outcome }))
-        const lost = await settleJobs(context, broker, first, first.partition, settlements)
-        for (const receipt of together)
-          if (lost.some(({ offset, attempt }) => offset === receipt.offset && attempt === receipt.attempt))
-            late.push(receipts.get(receipt) as string)
+        try {
+          const result = await settleJobs(context, broker, first, first.partition, settlements)
+          late.push(
+            ...textsOf(
+              together.filter((one) => result.lost.some(({ offset, attempt }) => offset === one.offset && attempt === one.attempt)),
+            ),
+          )
+          // Extending a lease does not end it, so an earlier attempt cannot be why it is lost.
+          isIndeterminate ||= result.isIndeterminate && result.lost.length > 0 && kind !== 'extend'
+        } catch (error) {
+          errors.push(TidemarkError.from(error))
+          failed.push(...textsOf(together))
+        }
       }),
     )
-    const settled = receipts.size - late.length
-    if (late.length === 0) replyJson(exchange, 200, { settled })
-    else replyError(exchange, new TidemarkError('INVALID_RECORD_STATE'), { settled, late })
+    const settled = receipts.size - late.length - failed.length
+    const error = errors.find((one) => one.outcome === 'indeterminate') ?? errors[0]
+    if (error !== undefined) replyError(exchange, error, { settled, late, failed })
+    else if (late.length === 0) replyJson(exchange, 200, { settled })
+    else replyError(exchange, isIndeterminate ? perhapsSettled() : new TidemarkError('INVALID_RECORD_STATE'), { settled, late })
   }
+}
+
+function perhapsSettled(): TidemarkError {
+  const message = 'the lease has ended: either it expired, or this request settled the job just before the leader failed'
+  return new TidemarkError('INVALID_RECORD_STATE', message, { outcome: 'indeterminate' })
 }
 
 const OPTIONS: Readonly<Record<Settling, readonly string[]>> = {

@@ -8,7 +8,7 @@ import { type DueTime, dueTimeOf } from '../../../protocol/delays.ts'
 import { recordJson } from '../../../protocol/record-json.ts'
 import { parseTime } from '../../../protocol/times.ts'
 import { nearestName } from '../../../protocol/topic-config.ts'
-import type { NewRecord } from '../../operations/write-records.ts'
+import type { NewRecord } from '../../records/topic-writer.ts'
 import { badRequest, isObject, type JsonObject } from './json.ts'
 
 /** `topic` and `offset` come with records that were read. They mean nothing where a record is written. */

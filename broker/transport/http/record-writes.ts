@@ -1,11 +1,14 @@
 /** `POST /topics/NAME/records`: writes records, all of a body or line by line. */
+import { once } from 'node:events'
 import type http from 'node:http'
-import { TidemarkError } from '../../../protocol/errors.ts'
+import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { cancelled } from '../../../protocol/retry.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
-import { type NewRecord, TopicWriter, type WrittenRecord } from '../../operations/write-records.ts'
+import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
 import { type Exchange, replyError, replyJson } from './exchange.ts'
 import { badRequest, isObject, parseExactJson } from './json.ts'
+import { interruptionOf, runLongRequest } from './long-request.ts'
 import { parseRecord } from './record-json.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
 import { errorBody } from './status.ts'
@@ -13,9 +16,8 @@ import { errorBody } from './status.ts'
 /** A body that has to be there whole, and a line of one that has not. */
 const BODY_BYTES_MAX = 16 * 1024 * 1024
 
-/** How long to go on trying for a client that waits, and for one that sends more than the node takes at the moment. */
-const PATIENCE_MS = 5000
-const STREAM_PATIENCE_MS = 60_000
+/** An upload may be faster than the cluster or its quota, so it waits longer than a failover takes. */
+const UPLOAD_RETRY_MS = 60_000
 
 const NDJSON = /^application\/(x-ndjson|ndjson|jsonl|jsonlines|x-jsonlines)$/
 
@@ -23,11 +25,14 @@ export async function writeRecords(exchange: Exchange, broker: Broker, context: 
   const { request } = exchange
   const type = contentType(request)
   if (type !== 'application/json' && !NDJSON.test(type)) throw wrongType(request, 'application/json or application/x-ndjson')
-  const writer = await TopicWriter.open(context, broker, topic)
+  const writer = (caller: RequestContext): Promise<TopicWriter> => TopicWriter.open(caller, broker, topic)
   const expectedOffset = expectedOffsetOf(request.headers['if-match'])
-  if (type === 'application/json') await writeBody(exchange, broker, writer, expectedOffset)
-  else if (expectedOffset === undefined) await writeLines(exchange, broker, writer)
-  else throw badRequest('if-match is for application/json: lines are written as they come')
+  if (type === 'application/json') await writeBody(exchange, broker, await writer(context), expectedOffset)
+  else if (expectedOffset !== undefined) throw badRequest('if-match is for application/json: lines are written as they come')
+  else
+    await runLongRequest(broker, context, [['write', 'topic', topic]], async (caller) =>
+      writeLines(exchange, broker, await writer(caller), caller.signal),
+    )
 }
 
 /** All of the records are right, or none is written. */
@@ -46,12 +51,18 @@ async function writeBody(exchange: Exchange, broker: Broker, writer: TopicWriter
     }
     records.push(record)
   }
-  const results = await writer.write(records, { patienceMs: PATIENCE_MS, expectedOffset })
-  const index = results.findIndex(({ error }) => error !== undefined)
+  const results = await writer.write(records, { retryMs: broker.router.failoverMs, expectedOffset })
+  const { index, error } = reportedFailure(results) ?? {}
   const shown = isOne ? resultBody(results[0] as WrittenRecord) : { records: results.map(resultBody) }
-  if (index < 0) replyJson(exchange, 200, shown)
-  else if (isOne) replyError(exchange, results[0]?.error as TidemarkError, { written: 0 })
-  else replyError(exchange, results[index]?.error as TidemarkError, { index, written: countOf(results), ...shown })
+  if (error === undefined) replyJson(exchange, 200, shown)
+  else if (isOne) replyError(exchange, error, error.outcome === 'indeterminate' ? {} : { written: 0 })
+  else replyError(exchange, error, { index, written: countOf(results), ...shown })
+}
+
+/** The first record that may have been written despite its error, or else the first that failed. */
+function reportedFailure(results: readonly WrittenRecord[]): { readonly index: number; readonly error: TidemarkError } | undefined {
+  const failures = results.flatMap(({ error }, index) => (error === undefined ? [] : [{ index, error }]))
+  return failures.find(({ error }) => error.outcome === 'indeterminate') ?? failures[0]
 }
 
 function resultBody({ partition, offset, deliverAtMs, error }: WrittenRecord): object {
@@ -81,47 +92,75 @@ interface Span {
 }
 
 /** Lines are written as they come. The first that is wrong ends it: those before it are written, and none behind it. */
-async function writeLines(exchange: Exchange, broker: Broker, writer: TopicWriter): Promise<void> {
+async function writeLines(exchange: Exchange, broker: Broker, writer: TopicWriter, signal: AbortSignal): Promise<void> {
   const { clock } = broker.runtime
-  const spans = new Map<number, Span>()
-  let [line, written] = [0, 0]
-  const summary = (): object => ({ written, partitions: [...spans.values()].sort((a, b) => a.partition - b.partition) })
-  for await (const lines of linesOf(exchange.request, broker)) {
-    const records: NewRecord[] = []
-    const places: number[] = []
-    let wrong: TidemarkError | undefined
-    for (const text of lines) {
-      line++
-      if (text.length === 0) continue
-      const record = parsedLine(writer, text, clock.now())
-      if (TidemarkError.is(record)) {
-        wrong = record
-        break
+  const progress = new UploadProgress()
+  /** The last line that is accounted for. */
+  let line = 0
+  try {
+    for await (const lines of linesOf(exchange.request, broker, signal)) {
+      const records: NewRecord[] = []
+      const numbers: number[] = []
+      let wrong: TidemarkError | undefined
+      let last = line
+      for (const text of lines) {
+        last++
+        if (text.length === 0) continue
+        const record = parsedLine(writer, text, clock.now())
+        if (TidemarkError.is(record)) {
+          wrong = record
+          break
+        }
+        records.push(record)
+        numbers.push(last)
       }
-      records.push(record)
-      places.push(line)
+      const results = await writer.write(records, { retryMs: UPLOAD_RETRY_MS })
+      line = last
+      progress.add(results)
+      const failure = reportedFailure(results)
+      if (failure !== undefined) {
+        const linesWith = (outcome: Outcome): number[] => numbers.filter((_, at) => results[at]?.error?.outcome === outcome)
+        const lists = { notWritten: linesWith('failed'), indeterminate: linesWith('indeterminate'), lastLine: line }
+        const first = numbers[results.findIndex(({ error }) => error !== undefined)]
+        replyError(exchange, explained(failure.error, signal), { line: first, ...lists, ...progress.summary })
+        return
+      }
+      if (wrong !== undefined) {
+        replyError(exchange, wrong, { line, ...progress.summary })
+        return
+      }
     }
-    const results = await writer.write(records, { patienceMs: STREAM_PATIENCE_MS })
+    replyJson(exchange, 200, progress.summary)
+  } catch (error) {
+    replyError(exchange, explained(TidemarkError.from(error), signal), { line: line + 1, ...progress.summary })
+  }
+}
+
+/** Says why the node has cancelled the upload. */
+function explained(error: TidemarkError, signal: AbortSignal): TidemarkError {
+  const reason = error.code === 'CANCELLED' ? interruptionOf(signal) : undefined
+  return reason === undefined ? error : withOutcome(reason, error.outcome ?? 'failed')
+}
+
+/** The records of an upload that are known to be written. */
+class UploadProgress {
+  readonly #spans = new Map<number, Span>()
+  #written = 0
+
+  get summary(): object {
+    return { written: this.#written, partitions: [...this.#spans.values()].sort((a, b) => a.partition - b.partition) }
+  }
+
+  add(results: readonly WrittenRecord[]): void {
     for (const { partition, offset, error } of results) {
       if (error !== undefined) continue
-      written++
+      this.#written++
       if (offset === undefined || partition === undefined) continue
-      const span = spans.get(partition)
-      if (span === undefined) spans.set(partition, { partition, records: 1, firstOffset: offset, lastOffset: offset })
+      const span = this.#spans.get(partition)
+      if (span === undefined) this.#spans.set(partition, { partition, records: 1, firstOffset: offset, lastOffset: offset })
       else Object.assign(span, { records: span.records + 1, lastOffset: offset })
     }
-    const failed = results.flatMap(({ error }, index) => (error === undefined ? [] : [{ line: places[index], error }]))
-    if (failed[0] !== undefined) {
-      const { line: first, error } = failed[0]
-      replyError(exchange, error, { line: first, notWritten: failed.map((one) => one.line), ...summary() })
-      return
-    }
-    if (wrong !== undefined) {
-      replyError(exchange, wrong, { line, ...summary() })
-      return
-    }
   }
-  replyJson(exchange, 200, summary())
 }
 
 function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): NewRecord | TidemarkError {
@@ -132,29 +171,40 @@ function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): NewRecord
   }
 }
 
-/** The lines that have come since it was last asked. What comes meanwhile waits in the connection, and its sender with it. */
-async function* linesOf(request: http.IncomingMessage, { runtime, config }: Broker): AsyncGenerator<Buffer[], void, undefined> {
+/**
+ * The lines that have come since it was last asked. What comes meanwhile waits in the connection, and its sender with it. Throws `CANCELLED`
+ * when `signal` aborts.
+ */
+async function* linesOf(request: http.IncomingMessage, broker: Broker, signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {
   let pieces: Buffer[] = []
   let bytes = 0
-  const silence = { timer: runtime.timers.after(config.limits.idleTimeoutMs, () => request.destroy()) }
-  try {
-    // Whoever stops before the end still has to answer.
-    for await (const chunk of request.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
-      silence.timer.cancel()
-      pieces.push(chunk)
-      bytes += chunk.length
-      if (chunk.includes(0x0a)) {
-        const whole = Buffer.concat(pieces)
-        const end = whole.lastIndexOf(0x0a)
-        yield splitLines(whole.subarray(0, end))
-        pieces = [whole.subarray(end + 1)]
-        bytes = whole.length - end - 1
-      } else if (bytes > BODY_BYTES_MAX) throw new TidemarkError('LIMIT_EXCEEDED', `a line of more than ${BODY_BYTES_MAX} bytes`)
-      silence.timer = runtime.timers.after(config.limits.idleTimeoutMs, () => request.destroy())
-    }
-    yield splitLines(Buffer.concat(pieces))
-  } finally {
-    silence.timer.cancel()
+  for (;;) {
+    const chunk = await nextChunk(request, broker, signal)
+    if (chunk === undefined) break
+    pieces.push(chunk)
+    bytes += chunk.length
+    if (chunk.includes(0x0a)) {
+      const whole = Buffer.concat(pieces)
+      const end = whole.lastIndexOf(0x0a)
+      yield splitLines(whole.subarray(0, end))
+      pieces = [whole.subarray(end + 1)]
+      bytes = whole.length - end - 1
+    } else if (bytes > BODY_BYTES_MAX) throw new TidemarkError('LIMIT_EXCEEDED', `a line of more than ${BODY_BYTES_MAX} bytes`)
+  }
+  yield splitLines(Buffer.concat(pieces))
+}
+
+/** Undefined at the end of the body. Leaves no listener on the request, so that an early response can discard the rest. */
+async function nextChunk(request: http.IncomingMessage, { runtime, config }: Broker, signal: AbortSignal): Promise<Buffer | undefined> {
+  for (;;) {
+    if (signal.aborted) throw cancelled(signal)
+    const chunk: Buffer | null = request.read()
+    if (chunk !== null) return chunk
+    if (request.complete) return undefined
+    const idle = runtime.timers.after(config.limits.idleTimeoutMs, () => request.destroy())
+    await once(request, 'readable', { signal })
+      .catch(() => Promise.reject(cancelled(signal)))
+      .finally(() => idle.cancel())
   }
 }
 

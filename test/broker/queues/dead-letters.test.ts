@@ -2,8 +2,11 @@
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
 import { DeadLetters } from '../../../broker/queues/dead-letters.ts'
+import { Router } from '../../../broker/records/router.ts'
+import type { MetadataView } from '../../../controller/metadata-view.ts'
 import { patchBatch } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { nodeRuntime } from '../../../runtime/node.ts'
 import { batchOf } from '../../log/support.ts'
 
 const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
@@ -24,9 +27,10 @@ function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLett
   }
   const topic = { name: 'jobs', topicId: PLACE.topicId, partitions: [{ leader: 1, replicas: [1] }], configs: {} }
   const image = { topics: new Map([['jobs', topic]]), topicNamesById: new Map([[PLACE.topicId, 'jobs']]) }
+  const view = { image, subscribe: () => () => {} } as unknown as MetadataView
   return new DeadLetters({
-    config: { nodeId: 1 },
-    view: { image },
+    view,
+    router: new Router({ nodeId: 1, sessionTimeoutMs: 0, runtime: nodeRuntime(), view, connect: () => expect.unreachable() }),
     time: { atMost: () => 0 },
     partitions: { find: () => partition },
     controller: { ask: () => Promise.reject(COPIED) },

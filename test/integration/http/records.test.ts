@@ -97,7 +97,7 @@ it('shows the beginning of long values to who looks through them', async () => {
     { value: '{"a', valueBytes: 7 },
     { value: null, valueBytes: 0 },
   ])
-  expect(next).toBe('/topics/long/records?preview=3&from=0:3')
+  expect(next).toBe('/topics/long/records?preview=3&partition=all&from=0:3')
 })
 
 it('gives a value alone, byte for byte, and as a file to browsers', async () => {

@@ -8,23 +8,18 @@ import { checkTimestamp } from '../../log/append-checks.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/delays.ts'
-import { type Outcome, TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import type { Broker } from '../broker.ts'
-import { ledPartition, partitionOf, refusalOf, type UnplacedRecord } from './new-records.ts'
-import { produce, type ProduceResult, writtenByUs } from './produce.ts'
-import type { RequestContext } from './request-context.ts'
-import { describeTopics } from './topics.ts'
+import { append } from './append.ts'
+import { presentTopic } from './present-topic.ts'
+import { ledPartition, partitionOf, refusalOf, type UnplacedRecord } from '../operations/new-records.ts'
+import { writtenByUs } from '../operations/produce.ts'
+import type { RequestContext } from '../operations/request-context.ts'
+import { describeTopics } from '../operations/topics.ts'
 
 /** A batch ends with the record with which it would grow beyond this. */
 const BATCH_BYTES = 1024 * 1024
-
-/** How long the replicas of one batch may take. */
-const ACK_TIMEOUT_MS = 30_000
-
-/** Pauses before a batch is sent again that certainly was not written. */
-const PAUSE_MIN_MS = 20
-const PAUSE_MAX_MS = 1000
 
 export interface NewRecord extends UnplacedRecord {
   readonly timestampMs: number
@@ -44,9 +39,9 @@ export interface WrittenRecord {
 }
 
 export interface WriteOptions {
-  /** How long to try, in milliseconds, while a batch is refused that would be taken later. */
-  readonly patienceMs: number
-  /** Writes only if the partition ends there. For records of one partition that fit into a batch. */
+  /** How long to retry a batch that certainly was not written. */
+  readonly retryMs: number
+  /** Writes only if the partition ends there. All records are written or none, so they have to fit into one batch of one partition. */
   readonly expectedOffset?: number | undefined
 }
 
@@ -73,8 +68,9 @@ export class TopicWriter {
 
   /** Why the topic does not take a record; undefined: it does. A record that is refused would take its batch with it. */
   refusalOf(record: NewRecord): TidemarkError | undefined {
-    const { name, config } = this.#topic
-    const refusal = refusalOf(this.#topic, record)
+    const topic = presentTopic(this.#broker.view.image, this.#topic)
+    const { name, config } = topic
+    const refusal = refusalOf(topic, record)
     if (refusal !== undefined) return refusal
     try {
       if (config.timestampType === 'create') checkTimestamp(record.timestampMs, name, config, this.#broker.time)
@@ -100,14 +96,14 @@ export class TopicWriter {
 
   /** Has the records kept until they are due. */
   async #delay(records: readonly NewRecord[]): Promise<WrittenRecord[]> {
-    const { delayRecords } = await import('./delayed-records.ts')
+    const { delayRecords } = await import('../operations/delayed-records.ts')
     await this.#broker.lazySchedules.load()
     const results: WrittenRecord[] = []
     for (let from = 0; from < records.length; from += DELAYED_RECORDS_MAX) {
       const part = records.slice(from, from + DELAYED_RECORDS_MAX)
       const delayed = part.map(({ due, ...record }) => ({ ...record, due: { atMs: due?.atMs ?? 0 } }))
       const request = { topic: this.#topic.name, topicId: this.#topic.topicId, producer: undefined, records: delayed }
-      const told = await delayRecords(this.#context, this.#broker, request).catch((error: unknown) => TidemarkError.from(error))
+      const told = await delayRecords(this.#context, this.#broker, request).catch(delayError)
       for (const at of part.keys())
         results.push({
           partition: undefined,
@@ -120,79 +116,71 @@ export class TopicWriter {
 
   async #writeNow(records: readonly NewRecord[], options: WriteOptions): Promise<WrittenRecord[]> {
     const results = new Array<WrittenRecord>(records.length)
-    const untilMs = this.#broker.runtime.clock.monotonic() + options.patienceMs
-    const keyless = ledPartition(this.#present(), Math.floor(this.#broker.runtime.random.float() * Number.MAX_SAFE_INTEGER))
-    const byPartition = Map.groupBy(records.keys(), (index) => partitionOf(this.#topic, records[index] as NewRecord, () => keyless))
-    if (options.expectedOffset !== undefined && byPartition.size > 1)
+    const { clock, random } = this.#broker.runtime
+    const { expectedOffset } = options
+    const untilMs = clock.monotonic() + options.retryMs
+    const topic = presentTopic(this.#broker.view.image, this.#topic)
+    const keyless = ledPartition(topic, Math.floor(random.float() * Number.MAX_SAFE_INTEGER))
+    const byPartition = Map.groupBy(records.keys(), (index) => partitionOf(topic, records[index] as NewRecord, () => keyless))
+    if (expectedOffset !== undefined && byPartition.size > 1)
       throw new TidemarkError('INVALID_REQUEST', 'only records of one partition can expect an offset', { outcome: 'failed' })
     await Promise.all(
       [...byPartition].map(async ([partition, indexes]) => {
+        const own = indexes.map((index) => records[index] as NewRecord)
         let failed: TidemarkError | undefined
-        for (let at = 0; at < indexes.length; ) {
-          const builder = new BatchBuilder()
-          const from = at
-          for (; at < indexes.length; at++) {
-            const { key, value, headers, timestampMs } = records[indexes[at] as number] as NewRecord
-            if (at > from && builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > this.#batchBytesMax) break
-            builder.append(key, value, timestampMs, headers)
-          }
-          const written = failed ?? (await this.#append(partition, builder.buildSync(), untilMs, options.expectedOffset))
-          indexes.slice(from, at).forEach((index, place) => {
-            const isError = TidemarkError.is(written)
+        let at = 0
+        for (const builder of expectedOffset === undefined ? batchesOf(own, this.#batchBytesMax) : [this.#oneBatchOf(own)]) {
+          const count = builder.recordCount
+          const entry = { topic: topic.name, topicId: topic.topicId, partition, expectedOffset }
+          const written =
+            failed ??
+            (await append(this.#context, this.#broker, { ...entry, batch: builder.buildSync() }, untilMs - clock.monotonic()).catch(
+              (error: unknown) => TidemarkError.from(error),
+            ))
+          const isError = TidemarkError.is(written)
+          indexes.slice(at, at + count).forEach((index, place) => {
             results[index] = { partition, offset: isError ? undefined : written + place, error: isError ? written : undefined }
           })
-          if (TidemarkError.is(written)) failed = withOutcome(written, 'failed')
+          at += count
+          if (isError) failed = withOutcome(written, 'failed')
         }
       }),
     )
     return results
   }
 
+  /** Only a single batch is written atomically. */
+  #oneBatchOf(records: readonly NewRecord[]): BatchBuilder {
+    const [builder] = batchesOf(records, Number.POSITIVE_INFINITY)
+    const { name, config } = this.#topic
+    if (builder !== undefined && builder.sizeBytes <= config.maxMessageBytes) return builder
+    throw new TidemarkError(
+      'RECORD_TOO_LARGE',
+      `a conditional write has to fit into one batch: the records take ${builder?.sizeBytes} bytes, and max.message.bytes of ${name} is ${config.maxMessageBytes}`,
+      { outcome: 'failed' },
+    )
+  }
+
   get #batchBytesMax(): number {
     return Math.min(BATCH_BYTES, this.#topic.config.maxMessageBytes)
   }
-
-  #present(): TopicMetadata {
-    return this.#broker.view.image.topics.get(this.#topic.name) ?? this.#topic
-  }
-
-  /** The offset of the first record, or why there is none. */
-  async #append(partition: number, batch: Buffer, untilMs: number, expectedOffset: number | undefined): Promise<number | TidemarkError> {
-    const { runtime, catchUp } = this.#broker
-    for (let pauseMs = PAUSE_MIN_MS; ; pauseMs = Math.min(2 * pauseMs, PAUSE_MAX_MS)) {
-      try {
-        return await this.#send(partition, batch, expectedOffset)
-      } catch (caught) {
-        const error = TidemarkError.from(caught)
-        const waitMs = Math.max(pauseMs, error.retryAfterMs ?? 0)
-        const isWorthIt = error.retriable && error.outcome === 'failed' && runtime.clock.monotonic() + waitMs < untilMs
-        if (!isWorthIt || this.#context.signal.aborted) return error
-        await new Promise<void>((resolve) => void runtime.timers.after(waitMs, resolve))
-        if (error.code === 'NOT_LEADER') await catchUp.present()
-      }
-    }
-  }
-
-  async #send(partition: number, batch: Buffer, expectedOffset: number | undefined): Promise<number> {
-    const { config, nodeCalls, quotas } = this.#broker
-    const { name } = this.#topic
-    const leader = this.#present().partitions[partition]?.leader ?? -1
-    if (leader < 0) throw new TidemarkError('LEADER_NOT_AVAILABLE', `${name}-${partition} has no leader`, { outcome: 'failed' })
-    const entry = { topic: name, topicId: this.#topic.topicId, partition, leaderEpoch: undefined, batch, expectedOffset }
-    const request = { acks: 'all' as const, timeoutMs: ACK_TIMEOUT_MS, partitions: [entry] }
-    if (leader !== config.nodeId) {
-      const refusal = quotas.refusal(this.#context)
-      if (refusal !== undefined) throw refusal
-      quotas.count('producer_byte_rate', this.#context, batch.length)
-      return nodeCalls.produce(leader, request, ACK_TIMEOUT_MS + PAUSE_MAX_MS)
-    }
-    const [result] = await new Promise<ProduceResult[]>((resolve) => produce(this.#context, this.#broker, request, resolve))
-    const { error, notWritten, baseOffset } = result as ProduceResult
-    if (error === undefined) return baseOffset
-    throw withOutcome(error, notWritten ? 'failed' : 'indeterminate')
-  }
 }
 
-function withOutcome({ code, message, retriable, retryAfterMs, leader }: TidemarkError, outcome: Outcome): TidemarkError {
-  return new TidemarkError(code, message, { retriable, retryAfterMs, leader, outcome })
+/** The router gives an outcome to every error after the records have left this node's checks. */
+function delayError(caught: unknown): TidemarkError {
+  const error = TidemarkError.from(caught)
+  return withOutcome(error, error.outcome ?? 'failed')
+}
+
+/** A batch ends before the record with which it would exceed `bytesMax`. */
+function* batchesOf(records: readonly NewRecord[], bytesMax: number): Generator<BatchBuilder, void, undefined> {
+  let builder = new BatchBuilder()
+  for (const { key, value, headers, timestampMs } of records) {
+    if (builder.recordCount > 0 && builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) {
+      yield builder
+      builder = new BatchBuilder()
+    }
+    builder.append(key, value, timestampMs, headers)
+  }
+  if (builder.recordCount > 0) yield builder
 }

@@ -1,0 +1,53 @@
+/**
+ * The operations of another node, for one attempt of a routed call. A method rejects with that node's error, or with `UNAVAILABLE` or
+ * `REQUEST_TIMED_OUT` if it does not respond. An error has an `outcome` only where that is known.
+ */
+import type { FetchRequest, FetchResult } from '../operations/fetch.ts'
+import type { CommittedOffsets, FetchOffsetsRequest } from '../operations/groups.ts'
+import type { ListOffsetsPartition, ListOffsetsResult } from '../operations/logs.ts'
+import type { ProduceRequest } from '../operations/produce.ts'
+import type { PushDescription } from '../operations/push.ts'
+import type { WorkRequest as JobsRequest } from '../operations/queues.ts'
+import type { Decided, Peeked, QueueSummary } from '../queues/coordinator.ts'
+import type { JobAnswer } from '../queues/partition-queue.ts'
+import type { QueuePlace } from '../queues/queue-state.ts'
+import type { WorkRequest } from '../queues/work.ts'
+import type { Schedule, ScheduleChange } from '../schedules/recurring.ts'
+import type { DelayRequest } from '../schedules/schedules.ts'
+
+/** The log of a partition. */
+export interface PurgedRange {
+  readonly from: number
+  readonly upTo: number
+}
+
+/** One forwarded request. */
+export interface Hop {
+  readonly nodeId: number
+  /** From `encodeCaller`. */
+  readonly caller: string
+  readonly timeoutMs: number
+  /** Cancels the request. */
+  readonly signal: AbortSignal
+}
+
+export interface RemoteNode {
+  /** For a request with one partition. Resolves with the offset of the first record; rejects with the error of the partition. */
+  produce(request: ProduceRequest): Promise<number>
+  /** One result per partition. */
+  fetch(request: FetchRequest): Promise<readonly FetchResult[]>
+  listOffsets(partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]>
+  fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets>
+  /** Leases and settles jobs. */
+  work(request: JobsRequest): Promise<JobAnswer>
+  decideJobs(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided>
+  listQueues(group: string | undefined, topicId: string | undefined): Promise<readonly QueueSummary[]>
+  peekQueue(place: QueuePlace, max: number): Promise<Peeked>
+  purgeQueue(topic: string, place: QueuePlace, range: PurgedRange): Promise<number>
+  delayRecords(request: DelayRequest): Promise<void>
+  changeSchedule(change: ScheduleChange): Promise<Schedule | undefined>
+  /** The schedules that the node coordinates. */
+  listSchedules(): Promise<readonly Schedule[]>
+  /** The node's delivery progress for one webhook, or for all if `name` is empty. */
+  listSubscriptions(name: string): Promise<readonly PushDescription[]>
+}

@@ -1,0 +1,195 @@
+/**
+ * Runs a call on the leader of a partition, whether that is this node or another. A coordinator is the leader of a partition of an internal
+ * topic. The result does not depend on which node the client connected to:
+ *
+ * - A forwarded call carries the caller's principal and client id. The leader authorizes it and charges the caller's quota, and does so
+ *   again when a parked call wakes up.
+ * - This node authorizes every attempt too, and a read once more before it returns data. Whichever node learns of a revocation first
+ *   enforces it.
+ * - Retriable errors are retried with backoff, at whichever node leads by then.
+ * - The error of a call that changes something always has an `outcome`. It is `failed` only if no attempt can have taken effect.
+ * - A call is forwarded at most once.
+ */
+import type { MetadataView } from '../../controller/metadata-view.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import type { TopicPartition } from '../../protocol/ids.ts'
+import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { type RetryRuntime, withRetries } from '../../protocol/retry.ts'
+import { type LinkedAbort, linkAbort } from '../../runtime/abort.ts'
+import { type Access, authorize, NODE_ACCESS, type Permission } from '../access/access.ts'
+import { encodeCaller } from '../access/forwarded-caller.ts'
+import type { Hop, RemoteNode } from './remote-node.ts'
+
+/** Time for an election and for the new leader to load its state, once the old leader's session has expired. */
+const ELECTION_MS = 4000
+
+const RETRY_AFTER_MS = 50
+
+/** On whose behalf a call is made. Every `RequestContext` is a caller. */
+export interface Caller {
+  readonly access: Access
+  readonly clientId?: string | undefined
+  /** Stops retries, and cancels a read. A change that is in flight runs to its end, so that its outcome is known. */
+  readonly signal?: AbortSignal
+  readonly isForwarded?: boolean
+}
+
+/** For the node's own work, such as copying dead letters. No ACL and no quota applies. */
+export const THIS_NODE: Caller = { access: NODE_ACCESS }
+
+export interface RoutedCall<Result> {
+  /** `idempotent`: a change that may be repeated after an indeterminate outcome. `write`: a change that may not. */
+  readonly kind: 'read' | 'idempotent' | 'write'
+  readonly permissions?: readonly Permission[]
+  /** For one attempt on another node. */
+  readonly timeoutMs: number
+  local(): Result | Promise<Result>
+  remote(node: RemoteNode): Promise<Result>
+}
+
+export interface RetriedCall<Result> extends RoutedCall<Result> {
+  /** How long to keep retrying. Default: one attempt, for callers that retry by themselves. */
+  readonly retryMs?: number
+  /** Called when an attempt has failed but may have taken effect. */
+  onIndeterminate?(): void
+}
+
+export interface RouterParts {
+  readonly nodeId: number
+  readonly sessionTimeoutMs: number
+  readonly runtime: RetryRuntime
+  readonly view: MetadataView
+  readonly connect: (hop: Hop) => RemoteNode
+}
+
+export class Router {
+  /** How long it takes to replace a leader that has crashed. A call that is retried for so long survives a failover. */
+  readonly failoverMs: number
+  readonly #parts: RouterParts
+  /** Forwarded calls in flight, with the id of their node. */
+  readonly #inFlight = new Map<LinkedAbort, number>()
+  #isStopping = false
+
+  constructor(parts: RouterParts) {
+    this.#parts = parts
+    this.failoverMs = parts.sessionTimeoutMs + ELECTION_MS
+    // A node that hangs keeps its connections open. Once it is fenced there is no reason to wait for it.
+    parts.view.subscribe(({ nodes }) => {
+      for (const [call, nodeId] of this.#inFlight)
+        if (nodes.get(nodeId)?.fenced !== false) call.abort(new TidemarkError('UNAVAILABLE', `node ${nodeId} has stopped responding`))
+    })
+  }
+
+  /** Runs `call` on the leader of a partition. */
+  async toLeader<Result>(caller: Caller, target: TopicPartition, call: RetriedCall<Result>): Promise<Result> {
+    let mayHaveApplied = false
+    const attempt = async (): Promise<Result> => {
+      try {
+        return await this.toNode(caller, this.#requireLeader(target), call)
+      } catch (caught) {
+        const error = this.explain(target, TidemarkError.from(caught))
+        if (error.outcome === 'indeterminate') {
+          mayHaveApplied = true
+          call.onIndeterminate?.()
+        }
+        throw error
+      }
+    }
+    try {
+      return await this.retry(caller, call.retryMs ?? 0, attempt, () => call.kind !== 'write' || !mayHaveApplied)
+    } catch (caught) {
+      throw call.kind === 'read' ? caught : withOutcome(TidemarkError.from(caught), mayHaveApplied ? 'indeterminate' : 'failed')
+    }
+  }
+
+  /** Groups partitions by the id of their leader, for `toNode`. Partitions without a leader are under -1. */
+  byLeader<Entry extends TopicPartition>(entries: Iterable<Entry>): Map<number, Entry[]> {
+    return Map.groupBy(entries, (entry) => this.#leaderOf(entry) ?? -1)
+  }
+
+  /** The nodes that lead the partitions of a topic; -1 if a partition has no leader. */
+  leadersOf(topic: string): number[] {
+    return [...new Set(this.#parts.view.image.topics.get(topic)?.partitions.map(({ leader }) => leader))]
+  }
+
+  /** Makes one attempt on a node. For calls that cover several partitions, which have to be grouped again before a retry. */
+  async toNode<Result>(caller: Caller, nodeId: number, call: RoutedCall<Result>): Promise<Result> {
+    const { kind, permissions = [] } = call
+    const isLocal = nodeId === this.#parts.nodeId
+    try {
+      authorize(caller.access, permissions)
+      if (nodeId < 0) throw new TidemarkError('LEADER_NOT_AVAILABLE', 'a partition has no leader', { retryAfterMs: RETRY_AFTER_MS })
+      if (!isLocal && caller.isForwarded === true)
+        throw new TidemarkError('NOT_LEADER', `the request was forwarded to node ${this.#parts.nodeId}, but node ${nodeId} is the leader`)
+    } catch (refusal) {
+      throw withOutcome(TidemarkError.from(refusal), 'failed')
+    }
+    try {
+      const result = await (isLocal ? call.local() : this.#forward(caller, nodeId, call))
+      if (kind === 'read') authorize(caller.access, permissions)
+      return result
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      throw kind === 'read' || error.outcome !== undefined ? error : withOutcome(error, isRefusal(error) ? 'failed' : 'indeterminate')
+    }
+  }
+
+  /** Repeats `attempt` after retriable errors for up to `retryMs`. A forwarded call is retried by the node that forwarded it. */
+  retry<Result>(caller: Caller, retryMs: number, attempt: () => Promise<Result>, mayRepeat = (): boolean => true): Promise<Result> {
+    const { runtime } = this.#parts
+    if (retryMs <= 0 || caller.isForwarded === true) return attempt()
+    const deadlineMs = runtime.clock.monotonic() + retryMs
+    return withRetries(runtime, deadlineMs, caller.signal, attempt, { mayRepeat: () => !this.#isStopping && mayRepeat() })
+  }
+
+  /** A leader that does not know a partition yet is no reason to say that it does not exist. Returns a retriable error for that case. */
+  explain(target: TopicPartition, error: TidemarkError): TidemarkError {
+    const isUnknown = error.code === 'UNKNOWN_TOPIC' || error.code === 'UNKNOWN_PARTITION'
+    return isUnknown && !isInternalTopic(target.topic) && this.#leaderOf(target) !== undefined ? noLeader(target) : error
+  }
+
+  /** The node is stopping: calls get no further attempts. */
+  stopRetrying(): void {
+    this.#isStopping = true
+  }
+
+  /** Undefined: there is no such partition. */
+  #leaderOf({ topic, partition }: TopicPartition): number | undefined {
+    return this.#parts.view.image.topics.get(topic)?.partitions[partition]?.leader
+  }
+
+  #requireLeader(target: TopicPartition): number {
+    const { topic, partition } = target
+    const leader = this.#leaderOf(target)
+    if (leader !== undefined && leader >= 0) return leader
+    if (leader !== undefined || isInternalTopic(topic)) throw noLeader(target)
+    throw this.#parts.view.image.topics.has(topic)
+      ? new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}`)
+      : new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+  }
+
+  async #forward<Result>({ access, clientId, signal }: Caller, nodeId: number, call: RoutedCall<Result>): Promise<Result> {
+    const { connect, view } = this.#parts
+    const abort = linkAbort(call.kind === 'read' ? signal : undefined)
+    this.#inFlight.set(abort, nodeId)
+    try {
+      const caller = encodeCaller(access, clientId, view.image.version)
+      return await call.remote(connect({ nodeId, caller, timeoutMs: call.timeoutMs, signal: abort.signal }))
+    } catch (error) {
+      throw TidemarkError.is(abort.signal.reason) ? abort.signal.reason : error
+    } finally {
+      this.#inFlight.delete(abort)
+      abort.release()
+    }
+  }
+}
+
+function noLeader({ topic, partition }: TopicPartition): TidemarkError {
+  const code = isInternalTopic(topic) ? 'COORDINATOR_NOT_AVAILABLE' : 'LEADER_NOT_AVAILABLE'
+  return new TidemarkError(code, `${topic}-${partition} has no leader at the moment`, { retryAfterMs: RETRY_AFTER_MS, outcome: 'failed' })
+}
+
+/** Whether the node has turned the request down, as opposed to failing or losing its connection while it worked on it. */
+function isRefusal({ code, retriable }: TidemarkError): boolean {
+  return retriable ? code === 'BUSY' : code !== 'INTERNAL' && code !== 'CANCELLED'
+}

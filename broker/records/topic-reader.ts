@@ -1,0 +1,256 @@
+/** Reads partitions of a topic from their leaders as one sequence of records, for clients that do not know the leaders. */
+import type { TopicMetadata } from '../../controller/metadata/image.ts'
+import { readLastOffset } from '../../protocol/batch-header.ts'
+import { readRecords, type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { pause } from '../../protocol/retry.ts'
+import { linkAbort } from '../../runtime/abort.ts'
+import type { Timer } from '../../runtime/runtime.ts'
+import type { Broker } from '../broker.ts'
+import { fetch, type FetchAnswer, fetchPartition, type FetchRequest, type FetchResult } from '../operations/fetch.ts'
+import type { RequestContext } from '../operations/request-context.ts'
+import { ResponseShare } from '../response-memory.ts'
+import { presentTopic } from './present-topic.ts'
+
+/** Partitions per reader. Its cursor names all of them, and a stream sends the cursor with every event. */
+const PARTITIONS_MAX = 100
+
+/** How many bytes of batches each leader is asked for at once, by the number of records wanted. One batch may be larger. */
+const STEP_BYTES_MAX = 1024 * 1024
+const STEP_BYTES_MIN = 16 * 1024
+const RECORD_BYTES = 256
+
+/** How long another node may take beyond the time it was given to wait. */
+const RESPONSE_MS = 5000
+
+/** How long the records of one leader wait for those of the others. */
+const STRAGGLER_MS = 1000
+
+/** Backoff after a partition has returned a retriable error. */
+const BACKOFF_MS = 100
+
+export interface ReadRecord extends RecordView {
+  readonly partition: number
+}
+
+/** The next offset to read, by partition. */
+export type Positions = ReadonlyMap<number, number>
+
+export interface ReadStart {
+  readonly topic: TopicMetadata
+  readonly positions: Positions
+  /** Partitions that `positions` lacks, now or after the topic has grown, are read from offset 0. */
+  readonly followsGrowth: boolean
+}
+
+export class TopicReader {
+  readonly #context: RequestContext
+  readonly #broker: Broker
+  readonly #topic: TopicMetadata
+  readonly #followsGrowth: boolean
+  readonly #positions: Map<number, number>
+  readonly #memory: ResponseShare
+  #heldBytes = 0
+  /** Fetched records that were not returned yet: one list per partition. */
+  #ahead: ReadRecord[][] = []
+
+  /** Throws `INVALID_REQUEST` for too many partitions. */
+  constructor(context: RequestContext, broker: Broker, { topic, positions, followsGrowth }: ReadStart) {
+    this.#context = context
+    this.#broker = broker
+    this.#topic = topic
+    this.#followsGrowth = followsGrowth
+    this.#positions = new Map(positions)
+    this.#memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
+    this.#followTopic()
+  }
+
+  /** Where reading continues. */
+  get positions(): Positions {
+    return this.#positions
+  }
+
+  /**
+   * The next records, at most `max`, those of each partition in order and otherwise by time. Waits at most `maxWaitMs` while there are none,
+   * and longer only for a failover. The buffers of the records belong to the reader until it is called again or closed.
+   */
+  async next(max: number, maxWaitMs: number): Promise<ReadRecord[]> {
+    const { runtime, router } = this.#broker
+    const { signal } = this.#context
+    const stepBytes = Math.max(STEP_BYTES_MIN, Math.min(max * RECORD_BYTES, STEP_BYTES_MAX))
+    const startedMs = runtime.clock.monotonic()
+    /** The last round has shown that there is nothing to read, so the next one is a long poll. */
+    let isIdle = false
+    let wasIdle = false
+    while (this.#ahead.length === 0 && !signal.aborted) {
+      this.close()
+      this.#followTopic()
+      const results = await this.#fetch(stepBytes, isIdle ? Math.ceil(Math.max(0, startedMs + maxWaitMs - runtime.clock.monotonic())) : 0)
+      const error = firstError(results)
+      if (error?.retriable === false) throw error
+      this.#ahead = await this.#decode(results)
+      // Batches without a wanted record, as compaction leaves them, have still moved the positions.
+      if (results.some(({ batches }) => batches.length > 0)) continue
+      const waitedMs = runtime.clock.monotonic() - startedMs
+      isIdle = error === undefined
+      wasIdle ||= isIdle
+      if (waitedMs >= maxWaitMs && wasIdle) {
+        this.#checkQuota(results)
+        break
+      }
+      if (error === undefined) continue
+      if (waitedMs >= Math.max(maxWaitMs, router.failoverMs)) throw error
+      await pause(BACKOFF_MS, runtime.timers, signal).catch(() => {})
+    }
+    // Records that were fetched ahead may be older than a revocation.
+    this.#context.access.check('read', 'topic', this.#topic.name)
+    return this.#take(max)
+  }
+
+  close(): void {
+    this.#memory.release(this.#heldBytes)
+    this.#heldBytes = 0
+  }
+
+  /** Adds the partitions that the topic has gained. */
+  #followTopic(): void {
+    const { partitions } = presentTopic(this.#broker.view.image, this.#topic)
+    const count = this.#followsGrowth ? partitions.length : this.#positions.size
+    if (count > PARTITIONS_MAX)
+      throw new TidemarkError(
+        'INVALID_REQUEST',
+        `${count} partitions in one request, at most ${PARTITIONS_MAX} are read: name some by partition=0,1`,
+        { outcome: 'failed' },
+      )
+    if (count > this.#positions.size) for (const partition of partitions.keys()) this.#positions.set(partition, this.#offsetOf(partition))
+  }
+
+  #offsetOf(partition: number): number {
+    return this.#positions.get(partition) ?? 0
+  }
+
+  /** A leader returns no batches to a caller that is over its quota. That must not look like the end of the partition. */
+  #checkQuota(results: readonly FetchResult[]): void {
+    const hasQuota = Number.isFinite(this.#broker.quotas.readableBytes(this.#context))
+    if (hasQuota && results.some(({ partition, highWatermark }) => this.#offsetOf(partition) < highWatermark))
+      throw new TidemarkError('BUSY', `${this.#context.access.principal} reads more than its quota allows`, { retryAfterMs: 1000 })
+  }
+
+  /** Fetches from all leaders at once. A long poll ends with the first batch or error, and when the topic changes. */
+  async #fetch(stepBytes: number, maxWaitMs: number): Promise<FetchResult[]> {
+    const { router, view, runtime } = this.#broker
+    const { name } = this.#topic
+    const round = linkAbort(this.#context.signal)
+    const unsubscribe = view.subscribe((_, { changedTopics, removedTopics }) => {
+      if (maxWaitMs > 0 && [...changedTopics, ...removedTopics].some((topic) => topic.name === name)) round.abort()
+    })
+    let stragglers: Timer | undefined
+    const byLeader = router.byLeader([...this.#positions].map(([partition, offset]) => fetchPartition(name, partition, offset)))
+    const results = await Promise.all(
+      [...byLeader].map(async ([leader, entries]) => {
+        const maxBytes = Math.max(STEP_BYTES_MIN, Math.floor(stepBytes / entries.length))
+        const request = { maxWaitMs, minBytes: 1, maxBytes: stepBytes, partitions: entries.map((entry) => ({ ...entry, maxBytes })) }
+        const own = await this.#fetchFrom(leader, request, round.signal)
+        const hasBatches = own.some(({ batches }) => batches.length > 0)
+        if (maxWaitMs > 0 && (hasBatches || firstError(own) !== undefined)) round.abort()
+        else if (hasBatches) stragglers ??= runtime.timers.after(STRAGGLER_MS, round.abort)
+        return own
+      }),
+    )
+    stragglers?.cancel()
+    unsubscribe()
+    round.release()
+    return results.flat()
+  }
+
+  /** Never rejects: errors are among the results. No results if `signal` has aborted. */
+  async #fetchFrom(leader: number, request: FetchRequest, signal: AbortSignal): Promise<readonly FetchResult[]> {
+    const { router } = this.#broker
+    const { access, clientId } = this.#context
+    try {
+      const results = await router.toNode({ access, clientId, signal }, leader, {
+        kind: 'read',
+        permissions: [['read', 'topic', this.#topic.name]],
+        timeoutMs: request.maxWaitMs + RESPONSE_MS,
+        local: () => this.#fetchLocally(request, signal),
+        remote: async (node) => this.#hold(await node.fetch(request)),
+      })
+      return results.map((result) => ({ ...result, error: result.error && router.explain(result, result.error) }))
+    } catch (error) {
+      return signal.aborted ? [] : request.partitions.map(({ topic, partition }) => failed(topic, partition, TidemarkError.from(error)))
+    }
+  }
+
+  #fetchLocally(request: FetchRequest, signal: AbortSignal): Promise<readonly FetchResult[]> {
+    return new Promise((resolve) => {
+      const abort = (): void => {
+        pending.cancel()
+        resolve([])
+      }
+      const done = ({ results, bytes }: FetchAnswer): void => {
+        signal.removeEventListener('abort', abort)
+        this.#heldBytes += bytes
+        resolve(results)
+      }
+      const pending = fetch(this.#context, this.#broker, this.#memory, request, done)
+      if (signal.aborted) abort()
+      signal.addEventListener('abort', abort, { once: true })
+    })
+  }
+
+  /** Counts batches from another node in this node's response memory. */
+  #hold(results: readonly FetchResult[]): readonly FetchResult[] {
+    const bytes = results.reduce((sum, { batches }) => sum + batches.reduce((all, { length }) => all + length, 0), 0)
+    this.#memory.take(bytes)
+    this.#heldBytes += bytes
+    return results
+  }
+
+  /** Moves the positions of partitions whose batches have no record that is wanted. */
+  async #decode(results: readonly FetchResult[]): Promise<ReadRecord[][]> {
+    const decoded = await Promise.all(
+      results.map(async ({ partition, batches }) => {
+        const from = this.#offsetOf(partition)
+        const records: ReadRecord[] = []
+        for (const batch of batches.flatMap(splitBatches)) {
+          for (const record of await readRecords(batch)) if (record.offset >= from) records.push({ ...record, partition })
+          if (records.length === 0) this.#positions.set(partition, readLastOffset(batch) + 1)
+        }
+        return records
+      }),
+    )
+    return decoded.filter(({ length }) => length > 0)
+  }
+
+  /** The next ones by time, as far as the order of each partition allows. */
+  #take(max: number): ReadRecord[] {
+    const taken: ReadRecord[] = []
+    const next = this.#ahead.map(() => 0)
+    while (taken.length < max) {
+      let first: ReadRecord | undefined
+      let from = 0
+      for (const [place, list] of this.#ahead.entries()) {
+        const record = list[next[place] as number]
+        if (record === undefined || (first !== undefined && record.timestampMs >= first.timestampMs)) continue
+        first = record
+        from = place
+      }
+      if (first === undefined) break
+      taken.push(first)
+      next[from] = (next[from] as number) + 1
+      this.#positions.set(first.partition, first.offset + 1)
+    }
+    this.#ahead = this.#ahead.map((list, place) => list.slice(next[place])).filter(({ length }) => length > 0)
+    return taken
+  }
+}
+
+function failed(topic: string, partition: number, error: TidemarkError): FetchResult {
+  return { topic, partition, error, highWatermark: 0, logStartOffset: 0, batches: [] }
+}
+
+/** An error that a retry cannot fix comes first. */
+function firstError(results: readonly FetchResult[]): TidemarkError | undefined {
+  const errors = results.flatMap(({ error }) => error ?? [])
+  return errors.find(({ retriable }) => !retriable) ?? errors[0]
+}

@@ -1,0 +1,137 @@
+/** Forwards routed calls to another node over gRPC. */
+import type { MethodDefinition } from '@grpc/grpc-js'
+import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
+import { logService } from '../../../protocol/log-codec.ts'
+import type { CommittedOffsets, FetchOffsetsRequest } from '../../operations/groups.ts'
+import type { FetchRequest, FetchResult } from '../../operations/fetch.ts'
+import type { ListOffsetsPartition, ListOffsetsResult } from '../../operations/logs.ts'
+import type { Hop, PurgedRange, RemoteNode } from '../../records/remote-node.ts'
+import type { ProduceRequest } from '../../operations/produce.ts'
+import type { WorkRequest as JobsRequest } from '../../operations/queues.ts'
+import type { Decided, KeptJob, Peeked, QueueSummary } from '../../queues/coordinator.ts'
+import type { JobAnswer } from '../../queues/partition-queue.ts'
+import type { QueuePlace } from '../../queues/queue-state.ts'
+import type { WorkRequest } from '../../queues/work.ts'
+import type { PushDescription } from '../../operations/push.ts'
+import type { Schedule, ScheduleChange } from '../../schedules/recurring.ts'
+import type { DelayRequest } from '../../schedules/schedules.ts'
+import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './log-codec.ts'
+
+export class GrpcRemoteNode implements RemoteNode {
+  readonly #hop: Hop
+  readonly #address: PeerAddress | undefined
+  readonly #channels: () => Promise<PeerChannels>
+
+  constructor(hop: Hop, address: PeerAddress | undefined, channels: () => Promise<PeerChannels>) {
+    this.#hop = hop
+    this.#address = address
+    this.#channels = channels
+  }
+
+  async listOffsets(partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]> {
+    return decodeListOffsetsResults(await this.#call(LogService.listOffsets, encodeListOffsetsRequest(partitions)))
+  }
+
+  async fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets> {
+    // The caller has loaded both modules already.
+    const [{ GroupsService }, { decodeCommittedOffsets, encodeFetchOffsetsRequest }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/groups.ts'),
+      import('./groups-codec.ts'),
+    ])
+    return decodeCommittedOffsets(await this.#call(GroupsService.fetchOffsets, encodeFetchOffsetsRequest(request)))
+  }
+
+  async decideJobs(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided> {
+    const [{ QueueCoordinatorService }, { decodeDecided, encodeDecideRequest }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts'),
+      import('./queue-coordinator-codec.ts'),
+    ])
+    const message = encodeDecideRequest(topic, place, request)
+    return decodeDecided(await this.#call(QueueCoordinatorService.decide, message))
+  }
+
+  async delayRecords(request: DelayRequest): Promise<void> {
+    const [{ SchedulesService }, { encodeDelayRequest }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/schedules.ts'),
+      import('./schedules-codec.ts'),
+    ])
+    await this.#call(SchedulesService.delayRecords, encodeDelayRequest(request))
+  }
+
+  async changeSchedule(change: ScheduleChange): Promise<Schedule | undefined> {
+    const [{ SchedulesService }, { decodeChanged, encodeCreation, encodeScheduleChange }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/schedules.ts'),
+      import('./schedules-codec.ts'),
+    ])
+    return decodeChanged(
+      change.kind === 'create'
+        ? await this.#call(SchedulesService.createSchedule, encodeCreation(change.definition))
+        : await this.#call(SchedulesService.changeSchedule, encodeScheduleChange(change)),
+    )
+  }
+
+  async listSubscriptions(name: string): Promise<readonly PushDescription[]> {
+    const [{ PushService }, { decodeSubscriptions }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/push.ts'),
+      import('./push-codec.ts'),
+    ])
+    return decodeSubscriptions(await this.#call(PushService.listSubscriptions, { name }))
+  }
+
+  async listSchedules(): Promise<readonly Schedule[]> {
+    const [{ SchedulesService }, { decodeSchedules }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/schedules.ts'),
+      import('./schedules-codec.ts'),
+    ])
+    return decodeSchedules(await this.#call(SchedulesService.listSchedules, {}))
+  }
+
+  async listQueues(group = '', topicId = ''): Promise<readonly QueueSummary[]> {
+    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
+    return (await this.#call(QueueCoordinatorService.list, { group, topicId })).queues
+  }
+
+  async peekQueue(place: QueuePlace, maxJobs: number): Promise<Peeked> {
+    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
+    const { jobs, nextOffset } = await this.#call(QueueCoordinatorService.peek, { ...place, maxJobs })
+    return { jobs: jobs as readonly KeptJob[], nextOffset }
+  }
+
+  async purgeQueue(topic: string, place: QueuePlace, { from, upTo }: PurgedRange): Promise<number> {
+    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
+    const request = { ...place, topic, upTo, logStartOffset: from }
+    return (await this.#call(QueueCoordinatorService.purge, request)).purged
+  }
+
+  async work(request: JobsRequest): Promise<JobAnswer> {
+    const [{ QueuesService }, { decodeWorkAnswer, encodeWorkRequest }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/queues.ts'),
+      import('./queue-codec.ts'),
+    ])
+    return decodeWorkAnswer(request, await this.#call(QueuesService.work, encodeWorkRequest(request)))
+  }
+
+  async fetch(request: FetchRequest): Promise<readonly FetchResult[]> {
+    const { partitions } = await this.#call(logService.fetch, encodeFetchRequest(request))
+    return partitions.map((result) => ({ ...result, error: fromErrorDetail(result.error) }))
+  }
+
+  async produce(request: ProduceRequest): Promise<number> {
+    const { partitions } = await this.#call(logService.produce, encodeProduceRequest(request))
+    const [result] = partitions
+    if (result === undefined) throw new TidemarkError('INTERNAL', `node ${this.#hop.nodeId} returned no result`)
+    const { error, notWritten, baseOffset } = result
+    if (error !== undefined) throw fromErrorDetail(error, notWritten ? 'failed' : 'indeterminate')
+    return baseOffset
+  }
+
+  async #call<Request, Response>(method: MethodDefinition<Request, Response>, request: Request): Promise<Response> {
+    const { nodeId, ...options } = this.#hop
+    if (this.#address === undefined) throw new TidemarkError('UNAVAILABLE', `node ${nodeId} has no known address`, { outcome: 'failed' })
+    const { response } = await (await this.#channels()).call(this.#address, method, request, { ...options, isForwarded: true })
+    return response
+  }
+}

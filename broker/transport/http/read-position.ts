@@ -1,0 +1,98 @@
+/**
+ * Where a read over HTTP starts, and the cursor from which the next one continues. The cursor `0:12,1:7` is offset 12 of partition 0 and
+ * offset 7 of partition 1. It is the `from` of a page's `next` URL and the id of a server-sent event.
+ */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { parseTime } from '../../../protocol/times.ts'
+import type { Broker } from '../../broker.ts'
+import { askPositions } from '../../operations/log-positions.ts'
+import type { OffsetTarget } from '../../operations/logs.ts'
+import type { RequestContext } from '../../operations/request-context.ts'
+import { describeTopics } from '../../operations/topics.ts'
+import type { Positions, ReadStart } from '../../records/topic-reader.ts'
+import { badRequest } from './json.ts'
+import { numberOf } from './query.ts'
+
+/** As `partition`: every partition, including those that are added later. */
+export const ALL_PARTITIONS = 'all'
+
+const CURSOR = /^\d{1,9}:\d{1,15}(,\d{1,9}:\d{1,15})*$/
+
+export interface PositionQuery {
+  readonly partition: string | undefined
+  readonly from: string
+  /** Of a stream that reconnects. It replaces the offsets of `from`. */
+  readonly lastEventId: string | undefined
+}
+
+export function formatCursor(positions: Positions): string {
+  return [...positions].map((position) => position.join(':')).join(',')
+}
+
+export async function resolveStart(context: RequestContext, broker: Broker, name: string, query: PositionQuery): Promise<ReadStart> {
+  const from = query.lastEventId || query.from
+  const cursor = parseCursor(from)
+  const isAll = query.partition === ALL_PARTITIONS
+  const named = isAll ? undefined : query.partition?.split(',').map((one) => numberOf(one, 'partition', 0, 1e9) ?? 0)
+  const wanted = cursor === undefined ? named : [...cursor.keys()]
+  const topic = await topicWith(context, broker, name, wanted ?? [])
+  // Without `partition`, a cursor in the URL that leaves partitions out selects those that it names.
+  const selected = parseCursor(query.from)?.size ?? topic.partitions.length
+  const followsGrowth = isAll || (named === undefined && selected >= topic.partitions.length)
+  const positions = cursor ?? (await positionsAt(context, broker, name, [...new Set(wanted ?? topic.partitions.keys())], from))
+  return { topic, positions, followsGrowth }
+}
+
+function parseCursor(text: string): Positions | undefined {
+  return CURSOR.test(text) ? new Map(text.split(',').map((position) => position.split(':').map(Number) as [number, number])) : undefined
+}
+
+/** Rejects unless the topic has these partitions. */
+async function topicWith(context: RequestContext, broker: Broker, name: string, partitions: readonly number[]): Promise<TopicMetadata> {
+  const isMissingIn = (topic: TopicMetadata | undefined) => (partition: number) => topic?.partitions[partition] === undefined
+  // The cursor may come from a node that has learned of new partitions sooner.
+  const current = partitions.some(isMissingIn(broker.view.image.topics.get(name)))
+  const request = { topics: [name], create: [], all: false, current, maxWaitMs: 0, afterVersion: 0 }
+  const [described] = (await describeTopics(context, broker, request)).topics
+  if (described?.topic === undefined) throw described?.error ?? new TidemarkError('UNKNOWN_TOPIC')
+  const { topic } = described
+  const missing = partitions.find(isMissingIn(topic))
+  if (missing === undefined) return topic
+  throw new TidemarkError('UNKNOWN_PARTITION', `${name} has no partition ${missing}, only 0 to ${topic.partitions.length - 1}`)
+}
+
+async function positionsAt(
+  context: RequestContext,
+  broker: Broker,
+  topic: string,
+  partitions: readonly number[],
+  from: string,
+): Promise<Positions> {
+  const offset = numberOf(/^\d+$/.test(from) ? from : undefined, 'from', 0, Number.MAX_SAFE_INTEGER)
+  if (offset !== undefined) return new Map(partitions.map((partition) => [partition, offset]))
+  const target = targetOf(from, broker.runtime.clock.now())
+  const positions = new Map<number, number>()
+  // A partition that has responded is not asked again: `latest` would move past records that were written meanwhile.
+  await broker.router.retry(context, broker.router.failoverMs, async () => {
+    const open = partitions.filter((partition) => !positions.has(partition)).map((partition) => ({ topic, partition, target }))
+    const found = await askPositions(broker, open)
+    for (const [at, { partition }] of open.entries()) {
+      const position = found[at]
+      if (position !== undefined && !TidemarkError.is(position)) positions.set(partition, position.found?.offset ?? position.highWatermark)
+    }
+    const error = found.find((position) => TidemarkError.is(position))
+    if (error !== undefined) throw error
+  })
+  return new Map(partitions.map((partition) => [partition, positions.get(partition) as number]))
+}
+
+function targetOf(from: string, nowMs: number): OffsetTarget {
+  if (from === 'earliest' || from === 'start') return { kind: 'earliest' }
+  if (from === 'latest' || from === 'end') return { kind: 'latest' }
+  try {
+    return { kind: 'timestamp', timestampMs: parseTime(from.replace(/^@/, ''), nowMs) }
+  } catch (error) {
+    throw badRequest(`from: ${(error as Error).message}; or earliest, latest, an offset, or what \`next\` says`)
+  }
+}
