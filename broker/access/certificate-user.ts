@@ -1,26 +1,11 @@
-/** Which user a client certificate stands for. */
+/** Maps a client certificate to a user name, as `auth.certificate_user` configures it. */
 import type { PeerCertificate } from 'node:tls'
 import type { AuthSettings } from '../config.ts'
+import { subjectName } from './distinguished-name.ts'
 
-/** In the order in which Kafka writes them: the most specific first. */
-const PARTS = ['CN', 'OU', 'O', 'L', 'ST', 'C'] as const
-
-/**
- * Undefined: the certificate names nobody. The parts of the subject are taken as they are parsed, never from its text, in which one part
- * could pretend to be two.
- */
-export function certificateUser({ subject }: PeerCertificate, kind: AuthSettings['certificateUser']): string | undefined {
-  const parts = subject as unknown as Readonly<Record<string, string | string[] | undefined>>
-  if (kind === 'common-name') {
-    const { CN: name } = parts
-    // Of several names none is better than the others.
-    return typeof name === 'string' && name !== '' ? name : undefined
-  }
-  const written = PARTS.flatMap((part) => [parts[part] ?? []].flat().map((value) => `${part}=${escape(value)}`))
-  return written.length === 0 ? undefined : written.join(',')
-}
-
-/** As RFC 2253 has it. */
-function escape(value: string): string {
-  return value.replaceAll(/[,+"\\<>;]/g, '\\$&').replace(/^[ #]| $/g, '\\$&')
+/** Undefined if the certificate identifies no user: its subject is empty or, for `common-name`, does not have exactly one CN. */
+export function certificateUser(certificate: PeerCertificate, kind: AuthSettings['certificateUser']): string | undefined {
+  // Node.js returns an array for a repeated attribute, and may omit a subject that it cannot decode.
+  const name: unknown = kind === 'subject' ? subjectName(certificate.raw) : certificate.subject?.CN
+  return typeof name === 'string' && name !== '' ? name : undefined
 }

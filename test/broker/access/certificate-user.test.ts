@@ -21,12 +21,10 @@ it('S16 a certificate stands for its common name, whatever that looks like', () 
 })
 
 it('S16 a subject is written so that no part of it passes for two', () => {
-  expect(certificateUser(parsed('x,O=admins'), 'subject')).toBe('CN=x\\,O=admins')
-  const subject = { C: 'DE', O: 'example, inc', CN: 'app' }
-  expect(certificateUser({ subject } as unknown as PeerCertificate, 'subject')).toBe('CN=app,O=example\\, inc,C=DE')
+  expect(certificateUser(parsed('x,O=admins'), 'subject')).toBe('CN=x\\,O\\=admins')
 })
 
 it('S16 a certificate with two names, or none, stands for nobody', () => {
-  for (const subject of [{ CN: ['app', 'admin'] }, {}, { O: 'admin' }])
+  for (const subject of [{ CN: ['app', 'admin'] }, {}, { O: 'admin' }, undefined])
     expect(certificateUser({ subject } as unknown as PeerCertificate, 'common-name')).toBeUndefined()
 })
