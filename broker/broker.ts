@@ -56,10 +56,10 @@ export interface DamageView {
 
 /** The certificate that the node shows. */
 export interface CertificateStatus {
-  /** Below 0 once it has expired. */
+  /** Until the first certificate of its chain expires; negative afterwards. */
   readonly daysLeft: number
-  /** What a person should do something about. */
-  readonly trouble: string | undefined
+  /** Problems that an operator has to fix. */
+  readonly warnings: readonly string[]
 }
 
 /** Numbers of the ports, for `/metrics`. */

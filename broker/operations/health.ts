@@ -101,8 +101,7 @@ function clockWarnings({ time, config }: Broker): HealthReason[] {
 }
 
 function certificateWarnings(broker: Broker): HealthReason[] {
-  const message = broker.certificate()?.trouble
-  return message === undefined ? [] : [{ code: 'CERTIFICATE', message }]
+  return (broker.certificate()?.warnings ?? []).map((message) => ({ code: 'CERTIFICATE', message }))
 }
 
 function storageReasons(broker: Broker): HealthReason[] {

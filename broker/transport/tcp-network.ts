@@ -71,6 +71,13 @@ function perAddress({ connectionsMax, connectionsPerAddressMax, newConnectionsPe
   return { openMax: connectionsPerAddressMax || Math.ceil(connectionsMax * 0.9), perSecondMax: newConnectionsPerAddressMax }
 }
 
+/** The names at which other nodes connect to this one: its voter address and its registered address. Undefined: it is the only node. */
+function interNodeHosts({ nodeId, voters, join }: NodeConfig, broker: Broker | undefined): string[] | undefined {
+  const nodes = [...voters, ...(broker?.view.image.nodes.values() ?? [])]
+  if (join.length === 0 && nodes.every((node) => node.nodeId === nodeId)) return undefined
+  return nodes.filter((node) => node.nodeId === nodeId).map(({ host }) => host)
+}
+
 async function openGrpc({ broker, controllerNode, guard }: ServedNode, { limits, listen }: NodeConfig): Promise<ProtocolServer> {
   const { addNodeServices, addServices, openGrpcServer } = await import('./grpc/services.ts')
   const grpc = openGrpcServer(limits, listen.length, guard)
@@ -108,7 +115,14 @@ export const tcpNetwork: NodeNetwork = {
         http2: (socket, place) => void grpc.inject(socket, place),
         kafka: (socket, place) => void kafka.inject(socket, place),
         direct: (socket, place) => direct.inject(socket, place),
-        refuse: (socket, speaks, error) => void import('./tls/refuse.ts').then(({ refuse }) => refuse(socket, speaks, error, timers)),
+        refuse: (socket, speaks, error) => {
+          import('./tls/refuse.ts')
+            .then(({ refuse }) => refuse(socket, speaks, error, timers))
+            .catch((failure: unknown) => {
+              quiet.info('connection.not-served', { protocol: speaks, error: failure })
+              socket.destroy()
+            })
+        },
         secured: (peer, inside) => {
           guard?.secured(peer)
           if (inside.authorized) guard?.certified(peer, inside.getPeerCertificate())
@@ -123,6 +137,7 @@ export const tcpNetwork: NodeNetwork = {
       new AddressLimits(perAddress(limits), clock),
       tls?.door(limits.handshakeTimeoutMs),
     )
+    tls?.checkForCluster(() => interNodeHosts(config, broker()))
     const opened = await ports.listen()
     const loading = timers.after(GRPC_AFTER_MS, () => grpc.load())
     return {

@@ -5,7 +5,7 @@ import https from 'node:https'
 import type { TlsSettings } from '../../broker/config.ts'
 import { createAuthority, issue, type Issued, type Wanted } from '../../cli/certificate-maker.ts'
 import { connect, type ConnectOptions, type Tidemark } from '../../client/index.ts'
-import type { Files } from '../../runtime/runtime.ts'
+import type { Files, Log } from '../../runtime/runtime.ts'
 import { clients, type TestNode } from './cluster-support.ts'
 
 export const authority = createAuthority({ commonName: 'test authority', days: 30, nowMs: Date.now() })
@@ -48,4 +48,12 @@ export async function page(node: TestNode, path: string): Promise<Page> {
   const [response] = (await once(request, 'response')) as [IncomingMessage]
   const { serialNumber } = (response.socket as import('node:tls').TLSSocket).getPeerCertificate()
   return { text: Buffer.concat(await Array.fromAsync(response as AsyncIterable<Buffer>)).toString(), serialNumber }
+}
+
+/** Collects the log entries of a node from its next start on. */
+export function recordLog(node: TestNode): Record<string, unknown>[] {
+  const entries: Record<string, unknown>[] = []
+  const record: Log['info'] = (event, fields) => void entries.push({ event, ...fields })
+  node.log = { debug: () => {}, info: record, warn: record, error: record }
+  return entries
 }

@@ -4,20 +4,19 @@
  * Files that are wrong end the start. Later the node goes on with what it has, and says so.
  */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
+import type { SecureContextOptions } from 'node:tls'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Files, Runtime, Timer } from '../../../runtime/runtime.ts'
 import { readSmallFile } from '../../../runtime/small-file.ts'
 import { TlsClient } from '../../../runtime/tls-client.ts'
 import type { CertificateStatus } from '../../broker.ts'
 import type { TlsSettings } from '../../config.ts'
+import { certificateWarnings, DAY_MS, type Inspected } from './certificate-warnings.ts'
+import { expiriesOf, parseCertificates } from './expiry.ts'
+import { selfCheck } from './self-check.ts'
 
 /** How often the files are looked at. What has changed is used once a look finds it as the last one did: it may come file by file. */
 const LOOK_EVERY_MS = 2000
-
-const DAY_MS = 86_400_000
-
-/** How long before its end a certificate is a warning. */
-const WARN_DAYS = 14
 
 /** Larger than any chain or list of authorities. */
 const FILE_MAX_BYTES = 4 * 1024 * 1024
@@ -27,11 +26,13 @@ const FILES = ['cert', 'key', 'ca'] as const
 /** What the files hold. */
 export type Pems = Readonly<Record<(typeof FILES)[number], Buffer | undefined>>
 
-interface Loaded {
+/** The names at which other nodes connect to this one. Undefined: there are no other nodes. */
+export type InterNodeHosts = () => readonly string[] | undefined
+
+interface Loaded extends Inspected {
   readonly pems: Pems
-  /** Shows the certificate of the node to others. */
+  /** Connects to other nodes. Presents the node certificate if it is valid for client authentication. */
   readonly client: TlsClient
-  readonly endsMs: number
 }
 
 export class Certificates {
@@ -45,6 +46,8 @@ export class Certificates {
   #seen: Pems | string
   #failure: string | undefined
   #isLooking = false
+  #interNodeHosts: InterNodeHosts = () => undefined
+  #loggedWarnings: readonly string[] = []
 
   private constructor(settings: TlsSettings, runtime: Runtime, loaded: Loaded) {
     this.#settings = settings
@@ -53,15 +56,16 @@ export class Certificates {
     this.#used = loaded.pems
     this.#seen = loaded.pems
     this.#looks = runtime.timers.every(LOOK_EVERY_MS, () => void this.#look())
+    this.#logWarnings()
   }
 
   /** Rejects with `INVALID_CONFIG`, which names the setting and the file. */
   static async open(settings: TlsSettings, runtime: Runtime): Promise<Certificates> {
-    return new Certificates(settings, runtime, load(settings, await readAll(settings, runtime.files), runtime.clock.now()))
+    return new Certificates(settings, runtime, await load(settings, await readAll(settings, runtime.files), runtime.clock.now()))
   }
 
-  get pems(): Pems {
-    return this.#loaded.pems
+  get contextOptions(): SecureContextOptions {
+    return contextOptionsOf(this.#loaded.pems)
   }
 
   get client(): TlsClient {
@@ -69,15 +73,14 @@ export class Certificates {
   }
 
   get status(): CertificateStatus {
-    const daysLeft = (this.#loaded.endsMs - this.#runtime.clock.now()) / DAY_MS
-    const { cert } = this.#settings
-    const end =
-      daysLeft < 0
-        ? `the certificate in ${cert} has expired: nobody who checks it connects any more`
-        : daysLeft < WARN_DAYS
-          ? `the certificate in ${cert} expires in ${Math.floor(daysLeft)} days`
-          : undefined
-    return { daysLeft, trouble: this.#failure ?? end }
+    const daysLeft = (this.#loaded.expiries.chain.expiresMs - this.#runtime.clock.now()) / DAY_MS
+    return { daysLeft, warnings: [...(this.#failure === undefined ? [] : [this.#failure]), ...this.#warnings()] }
+  }
+
+  /** Enables the warnings about connections between nodes. */
+  checkForCluster(hosts: InterNodeHosts): void {
+    this.#interNodeHosts = hosts
+    this.#logWarnings()
   }
 
   /** Calls `changed` when there are new ones. */
@@ -96,19 +99,35 @@ export class Certificates {
     const found = await readAll(this.#settings, this.#runtime.files).catch((error: Error) => error.message)
     if (!isSame(found, this.#used) && isSame(found, this.#seen)) {
       this.#used = found
-      this.#renew(found)
+      await this.#renew(found)
+    } else if (this.#loaded.check.asServer === 'CERT_NOT_YET_VALID') {
+      // The only failure that time resolves.
+      this.#loaded = await load(this.#settings, this.#loaded.pems, this.#runtime.clock.now()).catch(() => this.#loaded)
     }
+    this.#logWarnings()
     this.#seen = found
     this.#isLooking = false
   }
 
-  #renew(found: Pems | string): void {
+  #warnings(): string[] {
+    return certificateWarnings(this.#settings, this.#loaded, this.#interNodeHosts(), this.#runtime.clock.now())
+  }
+
+  /** Logs each warning once, when it appears. */
+  #logWarnings(): void {
+    const warnings = this.#warnings()
+    for (const reason of warnings) if (!this.#loggedWarnings.includes(reason)) this.#runtime.log.warn('certificate.warning', { reason })
+    this.#loggedWarnings = warnings
+  }
+
+  async #renew(found: Pems | string): Promise<void> {
     const { log, clock } = this.#runtime
     try {
       if (typeof found === 'string') throw new TidemarkError('INVALID_CONFIG', found)
-      this.#loaded = load(this.#settings, found, clock.now())
+      this.#loaded = await load(this.#settings, found, clock.now())
       this.#failure = undefined
-      log.info('certificate.renewed', { file: this.#settings.cert, ends: new Date(this.#loaded.endsMs).toISOString() })
+      this.#loggedWarnings = []
+      log.info('certificate.renewed', { file: this.#settings.cert, ends: new Date(this.#loaded.expiries.chain.expiresMs).toISOString() })
       for (const changed of this.#listeners) changed()
     } catch (error) {
       const reason = (error as Error).message
@@ -128,7 +147,11 @@ async function readAll(settings: TlsSettings, files: Files): Promise<Pems> {
   return { cert, key, ca }
 }
 
-function load(settings: TlsSettings, pems: Pems, nowMs: number): Loaded {
+function contextOptionsOf(pems: Pems): SecureContextOptions {
+  return { ...pems, minVersion: 'TLSv1.2' }
+}
+
+async function load(settings: TlsSettings, pems: Pems, nowMs: number): Promise<Loaded> {
   const { cert, key, ca } = pems
   const certificate = parse(settings, 'cert', () => new X509Certificate(cert as Buffer))
   const privateKey = parse(settings, 'key', () => createPrivateKey(key as Buffer))
@@ -136,7 +159,13 @@ function load(settings: TlsSettings, pems: Pems, nowMs: number): Loaded {
   if (!certificate.checkPrivateKey(privateKey)) throw wrong(settings, 'key', `is not the key of the certificate in ${settings.cert}`)
   const endsMs = Date.parse(certificate.validTo)
   if (endsMs <= nowMs) throw wrong(settings, 'cert', `has expired on ${new Date(endsMs).toISOString()}`)
-  return { pems, client: parse(settings, 'cert', () => new TlsClient(pems)), endsMs }
+  const presenting = parse(settings, 'cert', () => new TlsClient(pems))
+  const fileOf = (name: 'cert' | 'ca') => ({ path: settings[name], certificates: parse(settings, name, () => parseCertificates(pems[name])) })
+  const expiries = expiriesOf(fileOf('cert'), fileOf('ca'))
+  const check = await selfCheck(contextOptionsOf(pems))
+  // With `tls.client_auth=want`, a peer rejects a certificate that lacks clientAuth but accepts a connection without one.
+  const client = check.asClient === 'INVALID_PURPOSE' ? new TlsClient({ ca }) : presenting
+  return { pems, client, certificate, expiries, check }
 }
 
 async function read(files: Files, name: keyof Pems, path: string): Promise<Buffer | undefined> {

@@ -7,7 +7,7 @@ import { speaksNoTls } from '../../../runtime/tls-client.ts'
 import type { CertificateStatus } from '../../broker.ts'
 import type { TlsSettings } from '../../config.ts'
 import { quietLog } from '../../quiet-log.ts'
-import { Certificates } from './certificates.ts'
+import { Certificates, type InterNodeHosts } from './certificates.ts'
 import { TlsDoor } from './tls-door.ts'
 
 /** How long a node that knew no TLS is dialled without: it may be started again with TLS any time. */
@@ -40,6 +40,11 @@ export class NodeTls {
 
   get status(): CertificateStatus {
     return this.#certificates.status
+  }
+
+  /** Enables the warnings about a certificate that other nodes would reject. */
+  checkForCluster(hosts: InterNodeHosts): void {
+    this.#certificates.checkForCluster(hosts)
   }
 
   /** For the ports of the node. */

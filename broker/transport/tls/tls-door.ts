@@ -1,8 +1,10 @@
 /**
  * TLS on the ports of a node. A connection that begins with it is handed to a server of Node's, and comes back as the connection inside.
  *
- * Handshakes cost more than what comes after them, so their time and number are bounded.
+ * Handshakes cost more than what comes after them, so their time and number are bounded. An exception while a
+ * connection is accepted closes that connection only.
  */
+import { constants } from 'node:crypto'
 import type net from 'node:net'
 import tls from 'node:tls'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -36,15 +38,15 @@ export class TlsDoor {
     this.#timers = timers
     this.#log = log
     this.#server = tls.createServer({
-      ...contextOf(certificates),
+      ...contextOf(settings, certificates),
       // Browsers offer both and get HTTP/1, clients of gRPC offer the other one alone.
       ALPNProtocols: ['http/1.1', 'h2'],
       requestCert: settings.clientAuth !== 'none',
       // Who has none is told so in the words of its protocol.
       rejectUnauthorized: false,
     })
-    certificates.onChange(() => this.#server.setSecureContext(contextOf(certificates)))
-    this.#server.on('secureConnection', (inside) => this.#secured(inside))
+    certificates.onChange(() => this.#server.setSecureContext(contextOf(settings, certificates)))
+    this.#server.on('secureConnection', (inside) => this.#isolate(inside, () => this.#secured(inside)))
     this.#server.on('tlsClientError', (error, inside) => {
       this.#log.info('tls.failed', { peer: peerOf(inside), reason: reasonOf(error) })
       inside.destroy()
@@ -72,7 +74,17 @@ export class TlsDoor {
       deadline.cancel()
       secured(inside, refusal)
     })
-    this.#server.emit('connection', socket)
+    this.#isolate(socket, () => this.#server.emit('connection', socket))
+  }
+
+  /** These steps run in socket callbacks, where an exception would terminate the process. */
+  #isolate(socket: net.Socket, step: () => void): void {
+    try {
+      step()
+    } catch (error) {
+      this.#log.error('tls.failed', { peer: peerOf(socket), reason: (error as Error).message, error })
+      socket.destroy()
+    }
   }
 
   #secured(inside: tls.TLSSocket): void {
@@ -85,16 +97,21 @@ export class TlsDoor {
   }
 
   #refusalOf(inside: tls.TLSSocket): TidemarkError | undefined {
-    if (this.#clientAuth === 'none' || inside.authorized) return undefined
+    if (this.#clientAuth === 'none') return undefined
     const hasShownOne = Object.keys(inside.getPeerCertificate()).length > 0
-    if (!hasShownOne && this.#clientAuth === 'want') return undefined
+    if (hasShownOne ? inside.authorized : this.#clientAuth === 'want') return undefined
     const why = hasShownOne ? `does not believe this certificate (${inside.authorizationError})` : 'wants to see a certificate'
     return new TidemarkError('UNAUTHENTICATED', `the node ${why}`)
   }
 }
 
-function contextOf({ pems }: Certificates): tls.SecureContextOptions {
-  return { ...pems, minVersion: 'TLSv1.2' }
+/**
+ * Client authentication disables session resumption. A resumed handshake verifies no certificate, so a client could outlive the expiry of
+ * its chain, and some Node.js versions (22.15, 24.12) report a resumed TLS 1.3 session without a certificate as `authorized`. Disabling
+ * tickets is sufficient, because a Node.js server has no session cache of its own.
+ */
+function contextOf({ clientAuth }: TlsSettings, { contextOptions }: Certificates): tls.SecureContextOptions {
+  return { ...contextOptions, ...(clientAuth !== 'none' && { secureOptions: constants.SSL_OP_NO_TICKET }) }
 }
 
 function endsOf({ remoteAddress, remotePort, localAddress, localPort }: net.Socket): string {

@@ -1,0 +1,40 @@
+/**
+ * Predicts whether other nodes with the same `tls.ca` accept this node's certificate, by a TLS handshake of the node with itself in memory.
+ * OpenSSL thereby applies the rules of a real connection: trust, key usages of the whole chain, validity and constraints.
+ */
+import { duplexPair } from 'node:stream'
+import tls from 'node:tls'
+
+/** OpenSSL's error codes, such as `INVALID_PURPOSE`. Undefined: the certificate is accepted in that role. */
+export interface SelfCheck {
+  readonly asServer: string | undefined
+  readonly asClient: string | undefined
+}
+
+/** Host names are not checked: they depend on the cluster metadata, which can change without a reload. */
+export function selfCheck(options: tls.SecureContextOptions): Promise<SelfCheck> {
+  const [serverEnd, clientEnd] = duplexPair()
+  const server = tls.createServer({ ...options, requestCert: true, rejectUnauthorized: false })
+  const client = tls.connect({ ...options, socket: clientEnd, rejectUnauthorized: false, checkServerIdentity: () => undefined })
+  return new Promise((resolve) => {
+    const finish = (accepted: tls.TLSSocket | undefined, result: SelfCheck): void => {
+      resolve(result)
+      client.destroy()
+      accepted?.destroy()
+    }
+    const failed = ({ code, message }: NodeJS.ErrnoException, accepted?: tls.TLSSocket): void =>
+      finish(accepted, { asServer: code ?? message, asClient: undefined })
+    client.on('error', failed)
+    server.on('tlsClientError', failed)
+    const verified = new Promise<void>((done) => client.once('secureConnect', done))
+    server.on('secureConnection', (accepted) => {
+      accepted.on('error', failed)
+      void verified.then(() => finish(accepted, { asServer: errorOf(client), asClient: errorOf(accepted) }))
+    })
+    server.emit('connection', serverEnd)
+  })
+}
+
+function errorOf(socket: tls.TLSSocket): string | undefined {
+  return socket.authorized ? undefined : String(socket.authorizationError)
+}
