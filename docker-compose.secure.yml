@@ -5,6 +5,9 @@
 #   tidemark topic list --bootstrap localhost:19092 --tls-ca certs/ca.pem --tls-cert certs/admin.pem --tls-key certs/admin.key
 #
 # The container's user (1000) has to be able to read certs/node.key and certs/cluster.secret.
+#
+# The files are mounted individually, so that certs/ca.key and certs/admin.key stay on the host. A container does not see a mounted file
+# being replaced: after renewing the certificates, restart the nodes one at a time.
 x-settings: &settings
   TIDEMARK_INSECURE: "false"
   TIDEMARK_TLS_CA: /certs/ca.pem
@@ -19,7 +22,11 @@ x-settings: &settings
 
 x-node: &node
   environment: *settings
-  volumes: ["./certs:/certs:ro"]
+  volumes:
+    - ./certs/ca.pem:/certs/ca.pem:ro
+    - ./certs/node.pem:/certs/node.pem:ro
+    - ./certs/node.key:/certs/node.key:ro
+    - ./certs/cluster.secret:/certs/cluster.secret:ro
   healthcheck:
     test: ["CMD", "node", "-e", "fetch('https://127.0.0.1:9092/readyz').then((r) => process.exit(r.ok ? 0 : 1), () => process.exit(1))"]
 

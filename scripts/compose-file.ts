@@ -13,7 +13,7 @@ export interface ComposeService {
   readonly port: { readonly host: number; readonly container: number }
   /** Where the volume is in the container. */
   readonly volumePath: string
-  /** Directories of the host, by where they are in the container. */
+  /** Files and directories of the host, by where they are in the container. */
   readonly mounts: ReadonlyMap<string, string>
   /** The command of the health check. */
   readonly healthcheck: readonly string[]
@@ -140,7 +140,7 @@ export function processEnvironment(
 ): Record<string, string> {
   const map = (text: string): string => {
     const here = new Map<string, string>([[service.volumePath, dataDir]])
-    for (const [path, there] of service.mounts) here.set(`${path}/`, `${join(mountsDir, there)}/`)
+    for (const [path, there] of service.mounts) here.set(path, join(mountsDir, there))
     for (const { name, port, insidePort } of file.services) {
       const { inside, published } = ports.get(name) as { readonly inside: number; readonly published: number }
       here.set(`${name}:${insidePort}`, `127.0.0.1:${inside}`).set(`localhost:${port.host}`, `localhost:${published}`)

@@ -1,11 +1,12 @@
 /** The lines at the head of docker-compose.secure.yml, as processes. */
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { join, posix } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { connect, type ConnectOptions } from '../../client/index.ts'
 import { ComposeCluster } from '../../scripts/compose-cluster.ts'
+import { readComposeFile, SECURE_FILES } from '../../scripts/compose-file.ts'
 import { root } from '../../scripts/tools.ts'
 
 let directory: string
@@ -27,6 +28,20 @@ afterAll(async () => {
 function pem(name: string): Buffer {
   return readFileSync(join(directory, 'certs', name))
 }
+
+it('mounts only the files that a node needs, and not the keys of the CA and the administrator', () => {
+  const created = readdirSync(join(directory, 'certs')).map((name) => `certs/${name}`)
+  expect(created).toEqual(expect.arrayContaining(['certs/ca.key', 'certs/admin.key']))
+  for (const { name, mounts } of readComposeFile(...SECURE_FILES).services) {
+    const sources = [...mounts.values()]
+    const visible = created.filter((file) => sources.some((source) => !posix.relative(source, file).startsWith('..')))
+    expect(visible.sort(), name).toEqual(['certs/ca.pem', 'certs/cluster.secret', 'certs/node.key', 'certs/node.pem'])
+  }
+})
+
+it('keeps the certificates out of the image build and of version control', () => {
+  for (const name of ['.dockerignore', '.gitignore']) expect(readFileSync(join(root, name), 'utf8'), name).toMatch(/^\/?certs\/?$/m)
+})
 
 it('the secured cluster does what the user admin wants, and nothing for others', async () => {
   const asAdmin: ConnectOptions = { tls: { ca: pem('ca.pem'), cert: pem('admin.pem'), key: pem('admin.key') } }
