@@ -4,10 +4,11 @@
  */
 import { existsSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
-import { mkdir, readdir, readFile, stat, writeFile } from 'node:fs/promises'
+import { copyFile, mkdir, readdir, readFile, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { VERSION } from '../../protocol/version.ts'
+import { freePort } from '../../scripts/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { parseSource } from '../house/source.ts'
 import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
@@ -18,6 +19,9 @@ const PACKED_MAX_BYTES = 1_500_000
 /** The Node that `engines` names, exactly. */
 const OLDEST_NODE = '22.15.0'
 const TOO_OLD = 'tidemark needs Node 22.15 or newer'
+
+/** TLS behavior differs between Node versions, so these files run on the oldest one as well. */
+const TLS_TESTS = ['tls.test.ts', 'tls-client-auth.test.ts', 'tls-warnings.test.ts']
 
 describe('the packed package', () => {
   let directory: Awaited<ReturnType<typeof temporaryDirectory>>
@@ -270,6 +274,29 @@ await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code
     expect(stdout).toMatch(
       /^1\nDATA_DIR_INVALID a node that keeps its data on disk needs the package level, .*: run `npm install level`\n$/,
     )
+  })
+
+  it('serves TLS, authentication, HTTP, server-sent events and a queue on the oldest supported Node', async () => {
+    const command = join(installed, 'dist/cli/tidemark.mjs')
+    const options = { cwd: directory.path, env }
+    await runOk(oldest, [command, 'cert', 'create', '--out', 'certs', '--host', '127.0.0.1'], options)
+    const address = `127.0.0.1:${await freePort()}`
+    const tls = ['--tls-ca', 'certs/ca.pem', '--tls-cert', 'certs/node.pem', '--tls-key', 'certs/node.key', '--set', 'tls.client_auth=want']
+    const serve = ['serve', '--listen', address, '--data-dir', 'smoke-data', '--log-format', 'json', '--set', 'auth.mode=required']
+    await using server = new Server(oldest, [command, ...serve, ...tls], options)
+    await server.said(/"node\.started"/)
+    await copyFile(join(root, 'test/e2e/package-smoke.mjs'), join(directory.path, 'smoke.mjs'))
+    const done = await run(oldest, ['smoke.mjs', address], { ...options, env: { ...env, NODE_EXTRA_CA_CERTS: 'certs/ca.pem' } })
+    expect(done, server.output).toEqual({ code: 0, stdout: `passed on ${OLDEST_NODE}\n`, stderr: '' })
+  })
+
+  it('passes the TLS tests on the oldest supported Node', async () => {
+    const report = join(directory.path, 'tls-tests.json')
+    const files = TLS_TESTS.map((name) => join(root, 'test/integration', name))
+    const args = [join(root, 'node_modules/vitest/vitest.mjs'), 'run', ...files, '--reporter=default', '--reporter=json']
+    await runOk(oldest, [...args, `--outputFile.json=${report}`], { cwd: root, env })
+    const { testResults }: { testResults: { name: string; status: string }[] } = JSON.parse(await readFile(report, 'utf8'))
+    expect(testResults.map(({ name, status }) => `${name} ${status}`).sort()).toEqual(files.map((file) => `${file} passed`).sort())
   })
 
   it('has no fault that publint knows', async () => {
