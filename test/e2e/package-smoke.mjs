@@ -26,7 +26,9 @@ const headers = { authorization: `Bearer ${token}` }
 const agent = new https.Agent({ keepAlive: false })
 const statusOf = (options) =>
   new Promise((resolve, reject) => {
-    https.get(records, { agent, ...options }, (response) => response.resume().on('end', () => resolve(response.statusCode))).on('error', reject)
+    https
+      .get(records, { agent, ...options }, (response) => response.resume().on('end', () => resolve(response.statusCode)))
+      .on('error', reject)
   })
 assert.deepEqual([await statusOf({}), await statusOf({}), await statusOf({ headers })], [401, 401, 200])
 

@@ -37,7 +37,9 @@ export function renderProtocolMetrics({ portStats, counters, certificate }: Brok
   for (const [protocol, count] of Object.entries(portStats().protocols)) lines.push(`${connections}{protocol="${protocol}"} ${count}`)
   const shown = certificate()
   if (shown !== undefined) {
-    lines.push(...gauge('tidemark_node_certificate_days_left', 'Days until the certificate chain of the node expires', shown.daysLeft.toFixed(2)))
+    lines.push(
+      ...gauge('tidemark_node_certificate_days_left', 'Days until the certificate chain of the node expires', shown.daysLeft.toFixed(2)),
+    )
     lines.push(...gauge('tidemark_node_certificate_warnings', 'Certificate warnings listed in /healthz', String(shown.warnings.length)))
     lines.push(...gauge('tidemark_node_tls_connections', 'Open connections with TLS, of all', String(portStats().tlsCount)))
   }

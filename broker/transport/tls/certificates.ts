@@ -160,7 +160,10 @@ async function load(settings: TlsSettings, pems: Pems, nowMs: number): Promise<L
   const endsMs = Date.parse(certificate.validTo)
   if (endsMs <= nowMs) throw wrong(settings, 'cert', `has expired on ${new Date(endsMs).toISOString()}`)
   const presenting = parse(settings, 'cert', () => new TlsClient(pems))
-  const fileOf = (name: 'cert' | 'ca') => ({ path: settings[name], certificates: parse(settings, name, () => parseCertificates(pems[name])) })
+  const fileOf = (name: 'cert' | 'ca') => ({
+    path: settings[name],
+    certificates: parse(settings, name, () => parseCertificates(pems[name])),
+  })
   const expiries = expiriesOf(fileOf('cert'), fileOf('ca'))
   const check = await selfCheck(contextOptionsOf(pems))
   // With `tls.client_auth=want`, a peer rejects a certificate that lacks clientAuth but accepts a connection without one.
