@@ -1,51 +1,51 @@
 /** JSON as people send it. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/units.ts'
+import { measureJson } from '../../json-source.ts'
 
 /** Two bytes of JSON may become an object of a hundred. */
 const VALUES_MAX = 500_000
 
-const [COMMA, BRACE, BRACKET] = [0x2c, 0x7b, 0x5b]
+/** Code that handles parsed JSON, such as `JSON.stringify`, is recursive. */
+const DEPTH_MAX = 1000
 
-/** What may be a number that JavaScript would write in another way, or round. */
-const UNUSUAL_NUMBER = /\d{16}|\d[eE]|-0|\.\d*0(?!\d)/
-
-/** Newer than the types of the language. */
-const { rawJSON } = JSON as unknown as { rawJSON(text: string): object }
+const UTF8 = new TextDecoder('utf-8', { fatal: true })
 
 export type JsonObject = Readonly<Record<string, unknown>>
 
+export interface ParsedJson {
+  /** The result of `JSON.parse`. Its numbers may be rounded, so record keys and values are taken from `source`. */
+  readonly json: unknown
+  readonly source: string
+}
+
 /** Throws `INVALID_REQUEST` that says where the text stops to be JSON. Empty text is an empty object. */
 export function parseJson(bytes: Buffer): unknown {
-  return parsed(bytes, JSON.parse)
+  return parseJsonWithSource(bytes).json
 }
 
-/** The same for values that are stored: their numbers keep all digits. `JSON.stringify` writes them as they were read. */
-export function parseExactJson(bytes: Buffer): unknown {
-  return parsed(bytes, (text) => (UNUSUAL_NUMBER.test(text) ? JSON.parse(text, exact) : JSON.parse(text)))
-}
-
-function parsed(bytes: Buffer, parse: (text: string) => unknown): unknown {
-  let count = 1
-  for (const byte of bytes) if (byte === COMMA || byte === BRACE || byte === BRACKET) count++
-  if (count > VALUES_MAX) throw new TidemarkError('LIMIT_EXCEEDED', `the JSON has more than ${VALUES_MAX} values`, { outcome: 'failed' })
+/** Like `parseJson`, but also returns the source text. */
+export function parseJsonWithSource(bytes: Buffer): ParsedJson {
   const text = textOf(bytes)
-  if (text.trim() === '') return {}
+  const source = text.trim() === '' ? '{}' : text
+  checkLimits(source)
   try {
-    return parse(text)
+    return { json: JSON.parse(source), source }
   } catch (error) {
     throw badRequest(`this is no JSON: ${(error as Error).message}`)
   }
 }
 
-function exact(_: string, value: unknown, context?: { readonly source?: string }): unknown {
-  const source = context?.source
-  return typeof value === 'number' && source !== undefined && JSON.stringify(value) !== source ? rawJSON(source) : value
+function checkLimits(text: string): void {
+  if (text.length <= DEPTH_MAX) return
+  const { values, depth } = measureJson(text)
+  if (depth > DEPTH_MAX) throw badRequest(`the JSON is nested ${depth} levels deep, at most ${DEPTH_MAX} are allowed`)
+  if (values > VALUES_MAX) throw new TidemarkError('LIMIT_EXCEEDED', `the JSON has more than ${VALUES_MAX} values`, { outcome: 'failed' })
 }
 
 function textOf(bytes: Buffer): string {
   try {
-    return new TextDecoder('utf-8', { fatal: true }).decode(bytes)
+    return UTF8.decode(bytes)
   } catch {
     throw badRequest('this is not encoded in UTF-8')
   }

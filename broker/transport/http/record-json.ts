@@ -8,8 +8,9 @@ import { type DueTime, dueTimeOf } from '../../../protocol/delays.ts'
 import { recordJson } from '../../../protocol/record-json.ts'
 import { parseTime } from '../../../protocol/times.ts'
 import { nearestName } from '../../../protocol/topic-config.ts'
+import { compactJson, elementSources, memberSources } from '../../json-source.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
-import { badRequest, isObject, type JsonObject } from './json.ts'
+import { badRequest, isObject, type JsonObject, type ParsedJson } from './json.ts'
 
 /** `topic` and `offset` come with records that were read. They mean nothing where a record is written. */
 const FIELDS = [
@@ -27,21 +28,30 @@ const FIELDS = [
   'offset',
 ]
 
+/** The records of a body such as `{"records": […]}`, or undefined if the body is a single record. Throws `INVALID_REQUEST`. */
+export function recordListOf({ json, source }: ParsedJson): ParsedJson[] | undefined {
+  if (!(isObject(json) && 'records' in json)) return undefined
+  const { records } = json
+  if (!Array.isArray(records)) throw badRequest('records is no list')
+  return elementSources(memberSources(source).get('records') as string).map((element, at) => ({ json: records[at], source: element }))
+}
+
 /** Throws `INVALID_REQUEST` that names the field. */
-export function parseRecord(json: unknown, nowMs: number): NewRecord {
+export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRecord {
   if (!isObject(json)) throw badRequest('a record is an object such as {"key": "c1", "value": {"total": 9}}')
   const unknown = Object.keys(json).find((name) => !FIELDS.includes(name))
   if (unknown !== undefined) {
     const near = nearestName(unknown, FIELDS)
     throw badRequest(`a record has no ${JSON.stringify(unknown.slice(0, 80))}${near === undefined ? '' : `; did you mean ${near}?`}`)
   }
-  const value = contentOf(json, 'value')
+  const sources = memberSources(source)
+  const value = contentOf(json, sources, 'value')
   if (value === undefined) throw badRequest('the record has no value; null is one, and deletes its key where the topic is compacted')
   const { partition, timestamp } = json
   if (partition !== undefined && !(Number.isSafeInteger(partition) && Number(partition) >= 0))
     throw badRequest(`partition is ${JSON.stringify(partition)}, expected a number from 0 on`)
   return {
-    key: contentOf(json, 'key') ?? null,
+    key: contentOf(json, sources, 'key') ?? null,
     value,
     headers: [...headersOf(json, 'headers', 'utf8'), ...headersOf(json, 'headersBase64', 'base64')],
     timestampMs: timestamp === undefined ? nowMs : timestampOf(timestamp, nowMs),
@@ -64,12 +74,12 @@ function timestampOf(timestamp: unknown, nowMs: number): number {
 }
 
 /** Undefined: the record does not say. */
-function contentOf(json: JsonObject, name: 'key' | 'value'): Buffer | null | undefined {
+function contentOf(json: JsonObject, sources: ReadonlyMap<string, string>, name: 'key' | 'value'): Buffer | null | undefined {
   const [content, base64] = [json[name], json[`${name}Base64`]]
   if (content !== undefined && base64 !== undefined) throw badRequest(`the record has both ${name} and ${name}Base64`)
   if (base64 !== undefined) return bytesOf(base64, `${name}Base64`, 'base64')
   if (content === undefined || content === null) return content
-  return typeof content === 'string' ? bytesOf(content, name, 'utf8') : Buffer.from(JSON.stringify(content))
+  return typeof content === 'string' ? bytesOf(content, name, 'utf8') : Buffer.from(compactJson(sources.get(name) as string))
 }
 
 function headersOf(json: JsonObject, name: string, encoding: 'utf8' | 'base64'): HeaderEntry[] {

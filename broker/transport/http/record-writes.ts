@@ -7,9 +7,9 @@ import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
 import { type Exchange, replyError, replyJson } from './exchange.ts'
-import { badRequest, isObject, parseExactJson } from './json.ts'
+import { badRequest, type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
-import { parseRecord } from './record-json.ts'
+import { parseRecord, recordListOf } from './record-json.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
 import { errorBody } from './status.ts'
 
@@ -38,10 +38,10 @@ export async function writeRecords(exchange: Exchange, broker: Broker, context: 
 /** All of the records are right, or none is written. */
 async function writeBody(exchange: Exchange, broker: Broker, writer: TopicWriter, expectedOffset: number | undefined): Promise<void> {
   const { timers, clock } = broker.runtime
-  const json = parseExactJson(await readBody(exchange.request, BODY_BYTES_MAX, timers))
-  const isOne = !(isObject(json) && 'records' in json)
-  const given = isOne ? [json] : json.records
-  if (!Array.isArray(given)) throw badRequest('records is no list')
+  const body = parseJsonWithSource(await readBody(exchange.request, BODY_BYTES_MAX, timers))
+  const list = recordListOf(body)
+  const isOne = list === undefined
+  const given = list ?? [body]
   const records: NewRecord[] = []
   for (const [index, one] of given.entries()) {
     const record = checkedRecord(writer, one, clock.now())
@@ -74,7 +74,7 @@ function countOf(results: readonly WrittenRecord[]): number {
   return results.filter(({ error }) => error === undefined).length
 }
 
-function checkedRecord(writer: TopicWriter, json: unknown, nowMs: number): NewRecord | TidemarkError {
+function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number): NewRecord | TidemarkError {
   try {
     const record = parseRecord(json, nowMs)
     return writer.refusalOf(record) ?? record
@@ -165,7 +165,7 @@ class UploadProgress {
 
 function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): NewRecord | TidemarkError {
   try {
-    return checkedRecord(writer, parseExactJson(text), nowMs)
+    return checkedRecord(writer, parseJsonWithSource(text), nowMs)
   } catch (error) {
     return TidemarkError.from(error)
   }
