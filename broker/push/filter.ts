@@ -1,6 +1,8 @@
 /** Which records a push subscription sends. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { quoteNumbers } from '../json-source.ts'
+import { canonicalDecimal } from './decimal.ts'
 
 const CONDITIONS_MAX = 50
 const LENGTH_MAX = 1000
@@ -14,19 +16,28 @@ interface Condition {
   /** `key`, `value`, or `header.` and its name, or `value.` and the way to a field of it. */
   readonly field: string
   readonly pattern: Pattern
+  /** The canonical form of the pattern, if the pattern is a JSON number. */
+  readonly decimal: string | undefined
+}
+
+/** A value that conditions are tested against. */
+interface Candidate {
+  /** For a JSON number, its source text. */
+  readonly text: string
+  /** The canonical form, if the value is a JSON number. */
+  readonly decimal?: string | undefined
 }
 
 export class Filter {
   /** By field: of each, one pattern has to match. */
-  readonly #fields: readonly (readonly [field: string, patterns: readonly Pattern[]])[]
+  readonly #fields: readonly (readonly [field: string, conditions: readonly Condition[]])[]
   readonly #readsJson: boolean
 
   /** Throws `INVALID_REQUEST`. */
   constructor(conditions: readonly string[]) {
     if (conditions.length > CONDITIONS_MAX)
       throw wrong(`a filter of ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
-    const byField = Map.groupBy(conditions.map(conditionOf), ({ field }) => field)
-    this.#fields = [...byField].map(([field, its]) => [field, its.map(({ pattern }) => pattern)] as const)
+    this.#fields = [...Map.groupBy(conditions.map(conditionOf), ({ field }) => field)]
     this.#readsJson = this.#fields.some(([field]) => field.startsWith('value.'))
   }
 
@@ -35,12 +46,16 @@ export class Filter {
   }
 
   matches(record: Content): boolean {
-    const json = this.#readsJson ? jsonOf(record.value) : undefined
-    return this.#fields.every(([field, patterns]) => {
-      const texts = textsOf(record, json, field)
-      return patterns.some((pattern) => texts.some((text) => isLike(text, pattern)))
+    const json = this.#readsJson ? JsonFields.parse(record.value) : undefined
+    return this.#fields.every(([field, conditions]) => {
+      const candidates = candidatesOf(record, json, field)
+      return conditions.some((condition) => candidates.some((candidate) => satisfies(candidate, condition)))
     })
   }
+}
+
+function satisfies({ text, decimal }: Candidate, condition: Condition): boolean {
+  return (decimal !== undefined && decimal === condition.decimal) || isLike(text, condition.pattern)
 }
 
 function conditionOf(text: string): Condition {
@@ -51,29 +66,66 @@ function conditionOf(text: string): Condition {
     throw wrong(`${JSON.stringify(text)} is no condition: write header.NAME=…, key=…, value=… or value.FIELD=…, with * for any text`)
   if (/[\s!<>~]$/.test(field) || /^\s/.test(text.slice(divider + 1)))
     throw wrong(`${JSON.stringify(text)} has more than a = between field and text: there is neither space nor != in a condition`)
-  return { field, pattern: text.slice(divider + 1).split('*') }
+  const operand = text.slice(divider + 1)
+  return { field, pattern: operand.split('*'), decimal: decimalOf(operand) }
+}
+
+/** A number whose exponent is longer than a whole condition cannot equal the number in any condition. */
+function decimalOf(text: string): string | undefined {
+  return canonicalDecimal(text, LENGTH_MAX)
 }
 
 /** What a record has in a field: nothing, one text, or those of a list. */
-function textsOf({ key, value, headers }: Content, json: unknown, field: string): readonly string[] {
-  const text = (bytes: Buffer | null): string[] => (bytes === null ? [] : [bytes.toString()])
+function candidatesOf({ key, value, headers }: Content, json: JsonFields | undefined, field: string): readonly Candidate[] {
+  const text = (bytes: Buffer | null): Candidate[] => (bytes === null ? [] : [{ text: bytes.toString() }])
   if (field === 'key') return text(key)
   if (field === 'value') return text(value)
   const [kind = ''] = field.split('.', 1)
   const rest = field.slice(kind.length + 1)
   if (kind === 'header') return headers.flatMap(([name, bytes]) => (name === rest ? text(bytes) : []))
-  const found = rest.split('.').reduce((at: unknown, name) => {
-    return typeof at === 'object' && at !== null && Object.hasOwn(at, name) ? (at as Record<string, unknown>)[name] : undefined
-  }, json)
-  return (Array.isArray(found) ? found : [found]).flatMap((one) => (one === undefined || typeof one === 'object' ? [] : [String(one)]))
+  return json?.candidatesAt(rest.split('.')) ?? []
 }
 
-function jsonOf(value: Buffer | null): unknown {
-  try {
-    return value === null ? undefined : JSON.parse(value.toString())
-  } catch {
-    return undefined
+/** The fields of a record value that is JSON. */
+class JsonFields {
+  readonly #source: string
+  readonly #parsed: unknown
+  /** The same structure with the source text in place of each number. Parsed only when a condition addresses a number. */
+  #quoted: unknown
+
+  private constructor(source: string) {
+    this.#source = source
+    this.#parsed = JSON.parse(source)
   }
+
+  /** Undefined if the value is not JSON. */
+  static parse(value: Buffer | null): JsonFields | undefined {
+    try {
+      return value === null ? undefined : new JsonFields(value.toString())
+    } catch {
+      return undefined
+    }
+  }
+
+  candidatesAt(path: readonly string[]): Candidate[] {
+    let sources: readonly unknown[] | undefined
+    return valuesAt(this.#parsed, path).flatMap((value, index): Candidate[] => {
+      if (typeof value === 'string' || typeof value === 'boolean') return [{ text: String(value) }]
+      if (typeof value !== 'number') return []
+      this.#quoted ??= JSON.parse(quoteNumbers(this.#source))
+      sources ??= valuesAt(this.#quoted, path)
+      const text = String(sources[index])
+      return [{ text, decimal: decimalOf(text) }]
+    })
+  }
+}
+
+/** The value at a path, or its elements if it is an array. */
+function valuesAt(json: unknown, path: readonly string[]): readonly unknown[] {
+  const found = path.reduce((at: unknown, name) => {
+    return typeof at === 'object' && at !== null && Object.hasOwn(at, name) ? (at as Record<string, unknown>)[name] : undefined
+  }, json)
+  return Array.isArray(found) ? found : [found]
 }
 
 /** Takes time as the text is long, whatever the pattern. */

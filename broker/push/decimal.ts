@@ -1,0 +1,22 @@
+/** Exact comparison of JSON numbers, without converting them to doubles or expanding their exponents. */
+
+const JSON_NUMBER = /^(-?)(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?)(\d+))?$/
+
+/**
+ * Returns a text that is the same for two JSON numbers exactly if their values are equal: `1.50`, `15e-1` and `0.15E1` all give `15e-1`.
+ * Undefined if the text is not a JSON number, or if a nonzero number has an exponent of more than `exponentDigitsMax` digits, which would be
+ * expensive to compute with.
+ */
+export function canonicalDecimal(text: string, exponentDigitsMax: number): string | undefined {
+  const parts = JSON_NUMBER.exec(text)
+  if (parts === null) return undefined
+  const [, sign = '', integer = '', fraction = '', exponentSign = '', paddedExponent = '0'] = parts
+  const digits = (integer + fraction).replace(/^0+/, '')
+  if (digits === '') return '0'
+  const exponent = paddedExponent.replace(/^0+(?=\d)/, '')
+  if (exponent.length > exponentDigitsMax) return undefined
+  // A loop, because /0+$/ takes quadratic time.
+  let end = digits.length
+  while (digits[end - 1] === '0') end--
+  return `${sign}${digits.slice(0, end)}e${BigInt(exponentSign + exponent) + BigInt(digits.length - end - fraction.length)}`
+}
