@@ -1,5 +1,7 @@
 /** Topics with types: the name of a topic, with the codecs that turn its keys and values into bytes and back. */
 import { TidemarkError } from '../protocol/errors.ts'
+import { checkKnown } from './known-options.ts'
+import { parseLossless, stringifyLossless } from './lossless-json.ts'
 
 /**
  * Turns keys or values into bytes and back. The type that is written may differ from the type that is read. Both functions may be
@@ -55,22 +57,40 @@ export const stringCodec: Codec<string> = { encode: (value) => Buffer.from(value
 /** Bytes as they are. `'bytes'` means this codec. */
 export const bytesCodec: Codec<Buffer> = { encode: (value) => value, decode: (bytes) => bytes }
 
+export interface JsonOptions {
+  /**
+   * Preserves the text of every number. An integer outside the safe range is read as a `bigint`, and any other number that a `number` would
+   * round or reformat, such as `19.90`, as a `JsonNumber`. Both are written as JSON numbers. Default: false, which rounds like `JSON.parse`.
+   */
+  readonly lossless?: boolean | undefined
+}
+
+/** A codec for JSON without a schema. Nothing checks the type `T`. */
+export function json<T = unknown>(options: JsonOptions & { readonly '~standard'?: never }): Codec<T>
 /**
  * A codec for JSON.
  *
  * With a schema, a value that does not fit is refused with `SERIALIZATION_FAILED`, in writing and in reading. A value is stored as it was
  * given, and read as the schema returns it. Without a schema nothing checks the type `T`.
  */
-export function json<T = unknown, Input = unknown>(schema?: StandardSchema<T, Input>): Codec<T, unknown extends Input ? T : Input> {
+export function json<T = unknown, Input = unknown>(
+  schema?: StandardSchema<T, Input>,
+  options?: JsonOptions,
+): Codec<T, unknown extends Input ? T : Input>
+export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOptions): Codec<T, unknown> {
+  const schema = isSchema(first) ? first : undefined
+  const options = (isSchema(first) ? second : (first ?? second)) ?? {}
+  checkKnown<JsonOptions>(options, { lossless: true }, 'json()')
+  const [parse, stringify] = options.lossless === true ? [parseLossless, stringifyLossless] : [JSON.parse, JSON.stringify]
   return {
     encode: (value) => {
       // The application may change the value before an asynchronous schema has checked it.
-      const bytes = toJson(value)
+      const bytes = Buffer.from(stringify(value))
       const checked = schema === undefined ? value : check(schema, value)
       return checked instanceof Promise ? checked.then(() => bytes) : bytes
     },
     decode: (bytes) => {
-      const value = fromJson(bytes)
+      const value = fromJson(bytes, parse)
       return schema === undefined ? (value as T) : check(schema, value)
     },
   }
@@ -115,13 +135,13 @@ function codecOf<T>(like: CodecLike<T> | undefined): Codec<T> {
   return like === 'string' ? (stringCodec as unknown as Codec<T>) : (like as Codec<T>)
 }
 
-function toJson(value: unknown): Buffer {
-  return Buffer.from(JSON.stringify(value))
+function isSchema<T>(argument: StandardSchema<T> | JsonOptions | undefined): argument is StandardSchema<T> {
+  return argument !== undefined && '~standard' in Object(argument)
 }
 
-function fromJson(bytes: Buffer): unknown {
+function fromJson(bytes: Buffer, parse: (text: string) => unknown): unknown {
   try {
-    return JSON.parse(bytes.toString())
+    return parse(bytes.toString())
   } catch (error) {
     throw new TidemarkError('SERIALIZATION_FAILED', `a value is not JSON: ${error instanceof Error ? error.message : String(error)}`, {
       cause: error,

@@ -1,0 +1,49 @@
+/** JSON parsing and serialization that preserve the text of every number, for `json({ lossless: true })`. */
+import { TidemarkError } from '../protocol/errors.ts'
+
+/** `JSON.rawJSON` exists in every supported Node, but not yet in TypeScript's library types. */
+const rawJson = (text: string): unknown => (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(text)
+
+/** A JSON number that is kept as text, such as `19.90` or `0.1234567890123456789`. `JSON.stringify` writes it unquoted. */
+export class JsonNumber {
+  readonly text: string
+
+  /** Throws `USAGE` if the text is not a JSON number. */
+  constructor(text: string) {
+    if (typeof text !== 'string' || !/^-?(0|[1-9]\d*)(\.\d+)?([eE][+-]?\d+)?$/.test(text))
+      throw new TidemarkError('USAGE', `JsonNumber expects a string such as "19.90", got ${typeof text} ${String(text).slice(0, 80)}`)
+    this.text = text
+  }
+
+  toString(): string {
+    return this.text
+  }
+
+  toJSON(): unknown {
+    return rawJson(this.text)
+  }
+}
+
+export function parseLossless(text: string): unknown {
+  return JSON.parse(text, (_name, value: unknown, context?: { readonly source: string }) =>
+    typeof value === 'number' ? exactNumber(value, (context as { readonly source: string }).source) : value,
+  )
+}
+
+function exactNumber(rounded: number, source: string): number | bigint | JsonNumber {
+  if (/^-?\d+$/.test(source)) return Number.isSafeInteger(rounded) ? rounded : BigInt(source)
+  return String(rounded) === source ? rounded : new JsonNumber(source)
+}
+
+/** Throws `SERIALIZATION_FAILED` for `NaN` and infinities, which `JSON.stringify` would write as `null`. */
+export function stringifyLossless(root: unknown): string {
+  return JSON.stringify(root, function (this: Readonly<Record<string, unknown>>, name, value: unknown) {
+    // `value` is the result of `toJSON`, which some applications define for all bigints.
+    const original = this[name]
+    if (typeof original === 'bigint') return rawJson(String(original))
+    if (typeof value === 'bigint') return rawJson(String(value))
+    if (typeof value === 'number' && !Number.isFinite(value))
+      throw new TidemarkError('SERIALIZATION_FAILED', `JSON cannot represent ${value}${name === '' ? '' : ` in ${JSON.stringify(name)}`}`)
+    return Object.is(value, -0) ? rawJson('-0') : value
+  })
+}
