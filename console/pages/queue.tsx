@@ -137,7 +137,8 @@ const JOBS: readonly Column<Job>[] = [
 
 /** The beginning is enough for a table. */
 function textOf(base64 = ''): string {
-  return new TextDecoder().decode(bytesFrom(base64.slice(0, 400)))
+  const text = new TextDecoder().decode(bytesFrom(base64.slice(0, 400)))
+  return base64.length > 400 ? `${text}…` : text
 }
 
 interface JobsProps {

@@ -19,7 +19,8 @@ const SHORT = 240
 /** The beginning, for a line in a list. */
 export function shortOf({ kind, text }: Content): string {
   if (kind === 'none') return 'null'
-  return kind === 'binary' ? `0x${hexOf(text.slice(0, 64))}…` : text.slice(0, SHORT)
+  if (kind === 'binary') return `0x${hexOf(text.slice(0, 64))}…`
+  return text.length > SHORT ? `${text.slice(0, SHORT)}…` : text
 }
 
 function hexOf(base64: string): string {
@@ -45,12 +46,13 @@ export function indented(text: string): string {
   if (!/^\s*[[{]/.test(text)) return text
   let depth = 0
   const tokens = text.match(/"(?:[^"\\]|\\.)*"?|[{}[\],:]|[^\s{}[\],:"]+/g) ?? []
+  if (hasAdjacentValues(tokens)) return text
   const line = (): string => `\n${'  '.repeat(Math.min(depth, DEPTH_MAX))}`
   return tokens
     .map((token, at) => {
       if (token === '{' || token === '[') {
         depth++
-        return /[}\]]/.test(tokens[at + 1] ?? '') ? token : token + line()
+        return /^[}\]]/.test(tokens[at + 1] ?? '') ? token : token + line()
       }
       if (token === '}' || token === ']') {
         depth = Math.max(0, depth - 1)
@@ -59,6 +61,11 @@ export function indented(text: string): string {
       return token === ',' ? `,${line()}` : token === ':' ? ': ' : token
     })
     .join('')
+}
+
+/** JSON has punctuation between any two values. Formatting other text, such as `[INFO] 12 34`, would join them into `1234`. */
+function hasAdjacentValues(tokens: readonly string[]): boolean {
+  return tokens.some((token, at) => at > 0 && !/^[}\],:]/.test(token) && !/^[{[,:]/.test(tokens[at - 1] ?? ''))
 }
 
 /** Sixteen bytes a line: where they are, what they are, and what they are as letters. */
