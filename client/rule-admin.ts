@@ -153,7 +153,11 @@ function wireRule(rule: Rule): AccessRule {
 /** As the contract numbers them. */
 const PATTERN = { any: 0, exact: 1, prefixed: 2, matching: 3 } as const
 
-function wireFilter({ user, operation, host, denied, resource, matching = false }: RuleFilter): WireFilter {
+/** A `Rule` passes for a filter. Ignoring its resource would select, and remove, the user's rules for all other resources too. */
+function wireFilter(filter: RuleFilter): WireFilter {
+  const { user, operation, host, denied, matching = false } = filter
+  const isRule = ['topic', 'group', 'transactionalId', 'cluster'].some((name) => name in filter)
+  const resource = filter.resource ?? (isRule ? (filter as RuleResource) : undefined)
   const about = { principal: user === undefined ? undefined : principalOf(user), operation, host, denied }
   if (resource === undefined) return { ...about, resourceType: undefined, resourceName: undefined, pattern: PATTERN.any }
   if (matching) return { ...about, ...wireName(resource), pattern: PATTERN.matching }
