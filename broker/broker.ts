@@ -79,9 +79,9 @@ export type Protocol = 'grpc' | 'http' | 'kafka'
 
 export type ServingState = 'starting' | 'serving' | 'stopping'
 
-/** A change that only adds rights concerns nobody who waits. */
-function takesRights({ before, after }: AccessChange): boolean {
-  return before !== undefined || (after?.$case === 'acl' && after.value.denied)
+/** Parked requests are authorized again after a revocation, and their wait is recomputed after a change of a quota. */
+function affectsParked({ before, after }: AccessChange): boolean {
+  return before !== undefined || after?.$case === 'quota' || (after?.$case === 'acl' && after.value.denied)
 }
 
 export interface BrokerParts {
@@ -212,8 +212,7 @@ export class Broker {
     this.quotas = new Quotas(runtime.clock, parts.view.image.access)
     parts.view.subscribe((_, { changedAccess }) => {
       this.quotas.apply(changedAccess)
-      // Whoever may not read a topic any more is told now, and not when the next record comes.
-      if (this.guard !== undefined && changedAccess.some(takesRights)) this.purgatory.wakeAll()
+      if (changedAccess.some(affectsParked)) this.purgatory.wakeAll()
     })
     this.responseMemory = new ResponseMemory(RESPONSE_MEMORY_FACTOR * config.limits.fetchBytesMax)
   }
