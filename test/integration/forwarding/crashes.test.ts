@@ -1,0 +1,114 @@
+/** HTTP requests through a healthy node of an authenticated cluster, while the leader is killed or hangs. The nodes are processes. */
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, it, onTestFinished } from 'vitest'
+import { connect } from '../../../client/index.ts'
+import { ClusterProcess } from '../../../scripts/cluster-process.ts'
+import type { NodeProcess } from '../../../scripts/node-process.ts'
+import { ADMIN, AS_ADMIN, SECRET } from '../auth/auth-support.ts'
+import type { Deployment } from '../topologies.ts'
+import { Events, getPage, metricIn, openUpload, postJson, receive, valuesOf } from './support.ts'
+
+async function startCluster() {
+  const directory = await mkdtemp(join(tmpdir(), 'tidemark-forwarding-'))
+  await writeFile(join(directory, 'admin'), ADMIN.password)
+  await writeFile(join(directory, 'secret'), SECRET)
+  const cluster = await ClusterProcess.start(directory, 3, {
+    TIDEMARK_AUTH_MODE: 'required',
+    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: join(directory, 'admin'),
+    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: join(directory, 'secret'),
+    TIDEMARK_SESSION_TIMEOUT: '4s',
+    TIDEMARK_HEARTBEAT_INTERVAL: '200ms',
+    TIDEMARK_ELECTION_TIMEOUT: '1s',
+    TIDEMARK_LIMITS_DISK_MIN_FREE: '0B',
+  })
+  const tm = await connect(cluster.addresses, { auth: ADMIN })
+  onTestFinished(async () => {
+    await tm.close()
+    await cluster.stop('SIGKILL')
+    await rm(directory, { recursive: true, force: true })
+  })
+  const node = (nodeId: number | undefined): NodeProcess => cluster.nodes[(nodeId ?? 0) - 1] as NodeProcess
+  return { tm, node, nodes: cluster.nodes }
+}
+
+function clientOf({ address }: NodeProcess): Pick<Deployment, 'fetch'> {
+  return { fetch: (path, init) => fetch(`http://${address}${path}`, { ...init, headers: { ...AS_ADMIN, ...init?.headers } }) }
+}
+
+it('when the leader is killed, writes in flight are indeterminate, and readers, later writes and acknowledgements go on', async () => {
+  const { tm, node } = await startCluster()
+  await tm.admin.createTopic('orders')
+  const { replicas = [] } = (await tm.admin.describeTopic('orders')).partitions[0] ?? {}
+  const [leader, entry, follower] = replicas.map(node) as [NodeProcess, NodeProcess, NodeProcess]
+  const client = clientOf(entry)
+  const path = '/topics/orders/records'
+  await postJson(client, path, { records: [{ value: 'expires' }, { value: 'held' }] })
+  const [expired] = (await receive(client, 'orders', { wait: '20s', lease: '2s' })).body.jobs
+  const [held] = (await receive(client, 'orders', { wait: '20s', lease: '5m' })).body.jobs
+  const events = await Events.open(client, path)
+  const pending = async (): Promise<number> =>
+    metricIn(await (await clientOf(leader).fetch('/metrics')).text(), 'tidemark_produce_records_total')
+  const before = await pending()
+
+  // While a follower is paused, the leader appends but cannot acknowledge.
+  follower.signal('SIGSTOP')
+  const single = postJson(client, path, { value: 'a' })
+  const several = postJson(client, path, { records: [{ value: 'b' }, { value: 'c' }] })
+  const upload = openUpload(client, 'orders')
+  upload.send({ value: 'd' })
+  await expect.poll(pending, { interval: 10 }).toBeGreaterThanOrEqual(before + 4)
+  await leader.stop('SIGKILL')
+  follower.signal('SIGCONT')
+
+  const unknown = { outcome: 'indeterminate' }
+  expect(await single).toMatchObject({ status: 503, body: unknown })
+  expect((await single).body).not.toHaveProperty('written')
+  expect(await several).toMatchObject({ status: 503, body: { ...unknown, records: [{ error: unknown }, { error: unknown }] } })
+  expect(await upload.reply).toMatchObject({ status: 503, body: { ...unknown, notWritten: [], indeterminate: [1], lastLine: 1 } })
+
+  // These begin while the dead node still counts as the leader. Only a refusal that says that nothing happened is repeated.
+  const repeated = async <Answer extends { status: number; body: object }>(request: () => Promise<Answer>): Promise<Answer> => {
+    const answer = await request()
+    return answer.status === 503 && !JSON.stringify(answer.body).includes('indeterminate') ? repeated(request) : answer
+  }
+  const [written, late, inTime] = await Promise.all([
+    repeated(() => postJson(client, path, { value: 'later' })),
+    repeated(() => postJson(client, '/queues/orders/ack', { receipt: expired?.receipt })),
+    repeated(() => postJson(client, '/queues/orders/ack', { receipt: held?.receipt })),
+  ])
+  expect([written.status, late.status, inTime.status]).toEqual([200, 409, 200])
+  const stored = valuesOf((await getPage(client, `${path}?from=2`)).body.records)
+  expect(stored).toContain('later')
+  expect(new Set(stored).size).toBe(stored.length)
+  await events.until(stored)
+  await events.close()
+})
+
+it('a node that hangs does not hold back the records and jobs of other leaders, and no lease is reported longer than it is', async () => {
+  const { tm, node } = await startCluster()
+  await tm.admin.createTopic('jobs', { partitions: 3 })
+  const controller = (await tm.admin.cluster.describeQuorum()).leaderId
+  const client = clientOf(node(controller))
+  const groups = ['a', 'b', 'c', 'd', 'e', 'f']
+  for (const group of groups) await receive(client, 'jobs', { group, wait: '100ms' })
+  await postJson(client, '/topics/jobs/records', { records: [0, 1, 2].map((partition) => ({ partition, value: `${partition}` })) })
+  node((controller % 3) + 1).signal('SIGSTOP')
+
+  const page = getPage(client, '/topics/jobs/records?from=0:0,1:0,2:0')
+  const received = await Promise.all(
+    groups.map(async (group) => {
+      const { jobs = [] } = (await receive(client, 'jobs', { group, max: 3, lease: '3s', wait: '20s' })).body
+      const expiryMs = Math.min(...jobs.map(({ leaseMs }) => performance.now() + leaseMs))
+      const others = (await receive(client, 'jobs', { group, max: 3 })).body.jobs ?? []
+      // Allows for the time that the first response took to arrive.
+      const isWithinLease = performance.now() < expiryMs - 1000
+      if (isWithinLease) expect(valuesOf(others).filter((value) => valuesOf(jobs).includes(value))).toEqual([])
+      return jobs
+    }),
+  )
+  expect(received.flat().length).toBeGreaterThan(0)
+  for (const { leaseMs } of received.flat()) expect(leaseMs).toSatisfy((ms: number) => ms > 0 && ms <= 3000)
+  expect((await page).body.records.length).toBeGreaterThanOrEqual(2)
+})
