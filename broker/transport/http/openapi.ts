@@ -70,7 +70,10 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       outcome: about({ type: 'string', enum: ['failed', 'indeterminate'] }, 'Whether a write may have happened all the same.'),
       index: about(whole, 'Which of the records is meant.'),
       line: about(whole, 'Which of the lines is meant.'),
-      written: about(whole, 'How many records were written all the same.'),
+      written: about(whole, 'How many records are known to be written.'),
+      notWritten: about(list(whole), 'Lines of an upload that were not written.'),
+      indeterminate: about(list(whole), 'Lines of an upload that may have been written.'),
+      lastLine: about(whole, 'No line of the upload after this one was written.'),
     },
     ['code', 'message', 'retriable', 'retryAfterMs', 'help'],
   ),
@@ -118,7 +121,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
     tag: 'Records',
     query: {
       from: about(text, 'earliest, latest, an offset, a time, or places such as 0:12,1:7. Default: earliest; of a live stream latest.'),
-      partition: about(text, 'One partition or several, such as 0,2. Default: all.'),
+      partition: about(text, 'One partition, several such as 0,2, or all, which includes partitions that are added later.'),
       limit: { type: 'integer', minimum: 1, maximum: 10_000, default: 100 },
       wait: about(text, 'How long to wait while there is nothing, such as 20s.'),
       preview: about(
