@@ -31,9 +31,9 @@ it('waits for the metadata that the forwarding node had, and applies ACLs with t
 
 it('does not take a credential for revoked while this node is behind', async () => {
   const { leader, guard, header } = await setUp()
-  const refused = expect(guard.forwarded(header)).rejects.toMatchObject({ code: 'UNAVAILABLE', retriable: true })
+  const refused = guard.forwarded(header).catch((error: unknown) => error)
   await leader.time.advance(5000)
-  await refused
+  expect(await refused).toMatchObject({ code: 'UNAVAILABLE', retriable: true })
 })
 
 it('refuses a token that was replaced under the same name, also for a call that is in progress', async () => {

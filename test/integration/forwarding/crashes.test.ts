@@ -99,9 +99,9 @@ it('a node that hangs does not hold back the records and jobs of other leaders, 
   const page = getPage(client, '/topics/jobs/records?from=0:0,1:0,2:0')
   const received = await Promise.all(
     groups.map(async (group) => {
-      const { jobs = [] } = (await receive(client, 'jobs', { group, max: 3, lease: '3s', wait: '20s' })).body
+      const { jobs } = (await receive(client, 'jobs', { group, max: 3, lease: '3s', wait: '20s' })).body
       const expiryMs = Math.min(...jobs.map(({ leaseMs }) => performance.now() + leaseMs))
-      const others = (await receive(client, 'jobs', { group, max: 3 })).body.jobs ?? []
+      const others = (await receive(client, 'jobs', { group, max: 3 })).body.jobs
       // Allows for the time that the first response took to arrive.
       const isWithinLease = performance.now() < expiryMs - 1000
       if (isWithinLease) expect(valuesOf(others).filter((value) => valuesOf(jobs).includes(value))).toEqual([])

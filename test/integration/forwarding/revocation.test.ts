@@ -89,10 +89,10 @@ it('a stream ends when its token expires, and a library worker when it loses its
   ])
   const library = await cluster.connect({ auth: { token: user.token } })
   const working = library.queue('orders', { group: 'workers' }).work(() => expect.unreachable())
-  const stopped = expect(working).rejects.toMatchObject({ code: 'GROUP_AUTHORIZATION_FAILED' })
+  const stopped = working.catch((error: unknown) => error)
   await untilParked(cluster, 'orders')
   await admin.rules.remove([{ user: 'worker', resource: { group: 'workers' } }])
-  await stopped
+  expect(await stopped).toMatchObject({ code: 'GROUP_AUTHORIZATION_FAILED' })
 
   const authorization = `Bearer ${await admin.users.createToken('worker', 'brief', { expires: new Date(Date.now() + 5000) })}`
   const events = await Events.open(cluster, '/topics/orders/records', { authorization })
