@@ -5,7 +5,7 @@ import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { TidemarkError } from '../protocol/errors.ts'
-import { decodeText } from './text-input.ts'
+import { decodeText } from '../protocol/text-files.ts'
 import type { TlsFiles } from './tls-options.ts'
 import type { LoginFlags } from './login-options.ts'
 

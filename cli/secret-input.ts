@@ -4,7 +4,7 @@ import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
 import { TidemarkError } from '../protocol/errors.ts'
 import { printable } from '../protocol/printable.ts'
-import { decodeText } from './text-input.ts'
+import { decodeSecret } from '../protocol/text-files.ts'
 
 const LENGTH_MAX = 4096
 
@@ -32,12 +32,8 @@ export async function readSecretStdin(option: string): Promise<string> {
 }
 
 function secretIn(bytes: Buffer, name: string): string {
-  const wrong = (problem: string): TidemarkError => new TidemarkError('USAGE', `${name} ${problem}`)
-  if (bytes.length > 4 * LENGTH_MAX) throw wrong('is too long for a password or a token')
-  const secret = decodeText(bytes, name).replace(/\n$/, '')
-  if (secret === '') throw wrong('is empty')
-  if (secret.includes('\n') || secret.includes('\0')) throw wrong('has more than one line')
-  return secret
+  if (bytes.length > 4 * LENGTH_MAX) throw new TidemarkError('USAGE', `${name} is too long for a password or a token`)
+  return decodeSecret(bytes, name, 'USAGE')
 }
 
 /** Asks on the terminal and shows nothing of the answer. Throws `USAGE` with `otherwise` when nobody can be asked, and `CANCELLED`. */

@@ -3,7 +3,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { loadFromFlags } from '../../cli/node-options.ts'
-import { decodeLines, decodeText } from '../../cli/text-input.ts'
+import { decodeLines } from '../../cli/text-input.ts'
+import { decodeText } from '../../protocol/text-files.ts'
 
 const utf8Mark = Buffer.from([0xef, 0xbb, 0xbf])
 const littleEndian = (text: string) => Buffer.from(text, 'utf16le')
