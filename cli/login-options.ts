@@ -1,7 +1,6 @@
 /** Logging in on the command line: the options that all commands have, and what they mean together. */
 import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
-import type { AuthOptions } from '../client/index.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { askSecret, readSecretFile } from './secret-input.ts'
 
@@ -11,6 +10,8 @@ export interface LoginFlags {
   readonly passwordFile?: string | undefined
   readonly tokenFile?: string | undefined
 }
+
+type Credentials = { readonly user: string; readonly password: string } | { readonly token: string }
 
 const FLAGS = ['user', 'passwordFile', 'tokenFile'] as const
 
@@ -70,7 +71,7 @@ function checkLogin({ user, passwordFile, tokenFile }: LoginFlags = {}): void {
 const typedPasswords = new Map<string, string>()
 
 /** The option of `connect`. Undefined: without logging in. Throws `USAGE` for a file that cannot be read. `mayAsk`: for the password. */
-export async function readLogin({ user, passwordFile, tokenFile }: LoginFlags, mayAsk: boolean): Promise<AuthOptions | undefined> {
+export async function readLogin({ user, passwordFile, tokenFile }: LoginFlags, mayAsk: boolean): Promise<Credentials | undefined> {
   if (tokenFile !== undefined) return { token: readSecretFile('--token-file', tokenFile) }
   if (user === undefined) {
     const { TIDEMARK_TOKEN: token = '' } = process.env

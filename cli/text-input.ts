@@ -76,4 +76,3 @@ function decoded(decoder: TextDecoder, chunk: Buffer | undefined, name: string):
     throw new TidemarkError('USAGE', `${name} is not ${decoder.encoding} throughout: --encoding ${BYTES} sends it as it is`, { cause })
   }
 }
-

@@ -12,6 +12,7 @@ import { checkKnown, type KnownOptions } from './known-options.ts'
 import { Producer } from './producer/producer.ts'
 import { Queue } from './queue/queue.ts'
 import type { QueueOptions } from './queue/types.ts'
+import { isTokenCallbackFailure } from './token-callback.ts'
 import type { ReadTopic } from './topic.ts'
 import { unreachableReason } from './unreachable.ts'
 import type { ConnectOptions, ConsumerOptions, ProducerOptions } from './types.ts'
@@ -144,6 +145,7 @@ export async function connect(bootstrap: string | number | readonly string[], op
     client.close()
     const error = TidemarkError.from(caught)
     if (error.code !== 'UNAVAILABLE' && error.code !== 'REQUEST_TIMED_OUT') throw error
+    if (isTokenCallbackFailure(error)) throw error
     const reason = unreachableReason(error.message) ?? `nothing came within ${timeoutMs} ms`
     throw new TidemarkError('UNAVAILABLE', `no node answered at ${addresses.join(', ')}: ${reason}`, { cause: error })
   }

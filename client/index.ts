@@ -87,5 +87,6 @@ export type {
   Receipt,
   StartPosition,
   TlsOptions,
+  TokenCallback,
 } from './types.ts'
 export type { TokenInfo, UserAdmin, UserInfo } from './user-admin.ts'

@@ -1,8 +1,10 @@
 /** A transport whose calls and streams show who calls. Loaded only by clients that log in. */
 import { TidemarkError } from '../protocol/errors.ts'
+import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
 import { checkKnown, type KnownOptions } from './known-options.ts'
 import type { RetryRuntime } from '../protocol/retry.ts'
 import { Session } from './session.ts'
+import { isToken } from './token-callback.ts'
 import type { CallOptions, Connection, MessageStream, StreamEvents, Transport, UnaryCalls } from './transport.ts'
 import type { AuthOptions } from './types.ts'
 
@@ -36,13 +38,22 @@ function checkAuth(auth: AuthOptions): void {
   if (typeof auth !== 'object' || auth === null) throw wrong('auth is { user, password } or { token }')
   if ('token' in auth) {
     checkKnown(auth, BY_TOKEN, 'auth with a token')
-    if (typeof auth.token !== 'string' || !/^[!-~]+$/.test(auth.token))
+    if (typeof auth.token !== 'function' && !isToken(auth.token))
       throw wrong('auth.token is no token: it has no spaces, line ends or letters beyond ASCII')
     return
   }
   checkKnown(auth, BY_PASSWORD, 'auth')
   if (typeof auth.user !== 'string' || auth.user === '') throw wrong('auth.user is missing')
   if (typeof auth.password !== 'string' || auth.password === '') throw wrong('auth.password is missing')
+}
+
+interface StreamResponse {
+  readonly error?: ErrorDetail | undefined
+  readonly partitions?: readonly { readonly error: ErrorDetail | undefined }[]
+}
+
+function authenticationErrorIn(response: StreamResponse): ErrorDetail | undefined {
+  return (response.partitions ?? [response]).find(({ error }) => error?.code === 'UNAUTHENTICATED')?.error
 }
 
 class LoggedInConnection implements Connection {
@@ -88,7 +99,7 @@ class LoggedInConnection implements Connection {
    * A stream ends with the token that it was opened with. So that nobody notices, another one takes its place after a renewal, in a moment
    * in which no answer is awaited.
    */
-  #open<Out, In>(
+  #open<Out, In extends StreamResponse>(
     events: StreamEvents<In>,
     open: (events: StreamEvents<In>, authorization: string | undefined) => MessageStream<Out>,
   ): MessageStream<Out> {
@@ -104,8 +115,16 @@ class LoggedInConnection implements Connection {
     }
     const own: StreamEvents<In> = {
       message: (message) => {
+        if (isOver) return
         awaitedCount--
-        events.message(message)
+        const expired = session.canRenew ? authenticationErrorIn(message) : undefined
+        if (expired === undefined) {
+          events.message(message)
+          return
+        }
+        // The token expired before the node got to close the stream.
+        stream.close()
+        void closed(new TidemarkError('UNAUTHENTICATED', expired.message))
       },
       closed: (error) => void closed(error),
     }

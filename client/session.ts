@@ -1,5 +1,6 @@
 /**
- * What a client shows of itself with every call: a token that the user gave, or one that it gets for a password and renews in time.
+ * What a client shows of itself with every call: a token that the user gave, or one that it gets for a password or from a callback
+ * and renews in time.
  *
  * Every node of the cluster knows the token, whichever has given it out.
  */
@@ -8,8 +9,9 @@ import { SCRAM_MECHANISMS, type ScramMechanism } from '../protocol/scram.ts'
 import type { AuthenticateResponse } from '../protocol/gen/tidemark/v1/access.ts'
 import type { RetryRuntime } from '../protocol/retry.ts'
 import { logInByScram, type PasswordLogIn } from './scram-log-in.ts'
+import { awaitToken, fetchToken } from './token-callback.ts'
 import type { Connection } from './transport.ts'
-import type { AuthOptions } from './types.ts'
+import type { AuthOptions, TokenCallback } from './types.ts'
 
 /** After a renewal that failed, while the old token still counts. */
 const RENEW_AGAIN_MS = 10_000
@@ -19,7 +21,8 @@ const STEP_MAX_MS = 10_000
 
 export class Session {
   readonly #runtime: RetryRuntime
-  readonly #login: PasswordLogIn | undefined
+  /** The source of new tokens. Undefined for a fixed token. */
+  readonly #login: PasswordLogIn | TokenCallback | undefined
   readonly #closed = new AbortController()
   #authorization: string | undefined
   /** Monotonic. */
@@ -32,13 +35,18 @@ export class Session {
 
   constructor(runtime: RetryRuntime, auth: AuthOptions) {
     this.#runtime = runtime
-    if ('token' in auth) this.#authorization = `Bearer ${auth.token}`
-    else this.#login = auth
+    if (!('token' in auth)) this.#login = auth
+    else if (typeof auth.token === 'function') this.#login = auth.token
+    else this.#authorization = `Bearer ${auth.token}`
   }
 
   /** What to show now. Undefined: nothing, as far as is known. */
   get authorization(): string | undefined {
     return this.#authorization
+  }
+
+  get canRenew(): boolean {
+    return this.#login !== undefined
   }
 
   /** Logs in when that is needed at this node. Rejects with `UNAUTHENTICATED`. */
@@ -70,10 +78,19 @@ export class Session {
 
   /** Everybody who needs a token at the same time waits for the same log-in. */
   #logIn(connection: Connection, timeoutMs: number): Promise<void> {
-    this.#underWay ??= this.#exchange(connection, Math.min(timeoutMs, STEP_MAX_MS)).finally(() => {
+    const login = this.#login
+    const stepMs = Math.min(timeoutMs, STEP_MAX_MS)
+    this.#underWay ??= (typeof login === 'function' ? this.#fetchToken(login) : this.#exchange(connection, stepMs)).finally(() => {
       this.#underWay = undefined
     })
-    return this.#underWay
+    // A slow callback outlasts the request that started it, so that the retry finds its token.
+    return typeof login === 'function' ? awaitToken(this.#underWay, this.#runtime.timers, timeoutMs) : this.#underWay
+  }
+
+  async #fetchToken(callback: TokenCallback): Promise<void> {
+    const { token, refreshInMs } = await fetchToken(callback, this.#runtime, this.#closed.signal)
+    this.#authorization = `Bearer ${token}`
+    this.#renewMs = this.#runtime.clock.monotonic() + refreshInMs
   }
 
   async #exchange(connection: Connection, timeoutMs: number): Promise<void> {

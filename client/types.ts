@@ -238,8 +238,14 @@ export interface TlsOptions {
   readonly serverName?: string
 }
 
+/**
+ * Returns a current token, for example from an OIDC provider. It is called for the first request, halfway through the remaining lifetime
+ * of a JWT, and when a node rejects the token. If it throws, the previous token stays in use and the call is retried.
+ */
+export type TokenCallback = () => string | Promise<string>
+
 /** Who logs in: a user with a password, which never crosses the network, or whoever has a token. */
-export type AuthOptions = { readonly user: string; readonly password: string } | { readonly token: string }
+export type AuthOptions = { readonly user: string; readonly password: string } | { readonly token: string | TokenCallback }
 
 /** The options of `connect`. Durations are milliseconds or a text such as `'30s'`. */
 export interface ConnectOptions {
