@@ -127,10 +127,12 @@ export async function ask(path: string, init: RequestInit = {}, expected: readon
   const token = sessionStorage.getItem(TOKEN)
   const headers = new Headers(init.headers)
   if (token !== null) headers.set('authorization', `Bearer ${token}`)
+  // Tells the node not to offer Basic authentication, for which the browser would open its own password dialog.
+  headers.set('x-requested-with', 'tidemark-console')
   let response: Response
   try {
-    // Without credentials the browser does not ask for a password of its own.
-    response = await fetch(path, { ...init, headers, credentials: 'omit' })
+    // With `omit` the browser would not present a client certificate.
+    response = await fetch(path, { ...init, headers, credentials: 'same-origin' })
   } catch (error) {
     if (init.signal?.aborted) throw error
     throw new CallError('UNAVAILABLE', 'The node does not answer. It may have stopped, or the connection is lost.')

@@ -1,45 +1,76 @@
 /** Shown when the node wants to know who asks. The token stays in this tab and goes with it. */
 import { useState } from 'preact/hooks'
-import { call, logIn } from '../api/call.ts'
+import { ask, call, logIn, logOut } from '../api/call.ts'
 import { Problem } from '../parts/notices.tsx'
 
 export function LogIn({ onDone }: { readonly onDone: () => void }) {
+  const [usesToken, setUsesToken] = useState(false)
   const [user, setUser] = useState('')
-  const [password, setPassword] = useState('')
+  const [secret, setSecret] = useState('')
   const [error, setError] = useState<Error>()
   const submit = async (event: SubmitEvent): Promise<void> => {
     event.preventDefault()
     try {
-      const { token } = await call('Access', 'authenticate', { password: { user, password } })
-      if (token !== '') logIn(token)
+      await (usesToken ? logInWithToken(secret.trim()) : logInWithPassword(user, secret))
       onDone()
     } catch (problem) {
       setError(problem as Error)
     }
   }
+  const toggle = (): void => {
+    setUsesToken(!usesToken)
+    setSecret('')
+    setError(undefined)
+  }
   return (
     <main class="log-in">
       <form onSubmit={(event) => void submit(event)}>
         <h1>tidemark</h1>
+        {!usesToken && (
+          <label class="field">
+            <span>User</span>
+            <input value={user} onInput={({ currentTarget }) => setUser(currentTarget.value)} autocomplete="username" required autofocus />
+          </label>
+        )}
         <label class="field">
-          <span>User</span>
-          <input value={user} onInput={({ currentTarget }) => setUser(currentTarget.value)} autocomplete="username" required autofocus />
-        </label>
-        <label class="field">
-          <span>Password</span>
+          <span>{usesToken ? 'Token' : 'Password'}</span>
           <input
             type="password"
-            value={password}
-            onInput={({ currentTarget }) => setPassword(currentTarget.value)}
-            autocomplete="current-password"
+            value={secret}
+            onInput={({ currentTarget }) => setSecret(currentTarget.value)}
+            autocomplete={usesToken ? 'off' : 'current-password'}
             required
           />
         </label>
+        {usesToken && (
+          <p>
+            Paste an OIDC token, or create one with <code>tidemark token create USER --expires 1d</code>.
+          </p>
+        )}
         <Problem error={error} />
         <button type="submit" class="primary">
           Log in
         </button>
+        <button type="button" class="plain" onClick={toggle}>
+          {usesToken ? 'Use a password' : 'Use a token'}
+        </button>
       </form>
     </main>
   )
+}
+
+async function logInWithPassword(user: string, password: string): Promise<void> {
+  const { token } = await call('Access', 'authenticate', { password: { user, password } })
+  if (token !== '') logIn(token)
+}
+
+async function logInWithToken(token: string): Promise<void> {
+  if (!/^[!-~]+$/.test(token)) throw new Error('This is not a token: a token has only ASCII characters and no spaces.')
+  logIn(token)
+  try {
+    await ask('/console/session')
+  } catch (error) {
+    logOut()
+    throw error
+  }
 }

@@ -4,6 +4,7 @@ import { createRequire } from 'node:module'
 import type { Browser, BrowserContext, Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, type TestContext } from 'vitest'
 import { loadNodeConfig, type NodeConfig } from '../../../broker/config.ts'
+import type { Issued } from '../../../cli/certificate-maker.ts'
 import { openConsole } from '../../../cli/console-files.ts'
 import { openBrowser } from '../../../scripts/console/browser.ts'
 import { clusterOf, type TestNode } from '../cluster-support.ts'
@@ -38,17 +39,27 @@ interface Look {
   readonly width?: number
   /** Answers that are errors by design: the browser mentions each of them. */
   readonly expected?: RegExp
+  /** The client certificate that the browser presents. */
+  readonly certificate?: Issued
 }
 
 /** Opens a page of the console. Skips the test where there is no browser. */
 export async function visit(
   context: TestContext,
-  { address }: TestNode,
+  { address, settings }: TestNode,
   hash = '',
-  { colorScheme = 'light', width = 1280, expected }: Look = {},
+  { colorScheme = 'light', width = 1280, expected, certificate }: Look = {},
 ): Promise<Page> {
   if (browser === undefined) return context.skip('needs Chromium or Chrome on the PATH')
-  const visitor = await browser.newContext({ colorScheme, viewport: { width, height: 800 }, timezoneId: 'UTC' })
+  const origin = `${settings.tls === undefined ? 'http' : 'https'}://${address}`
+  const visitor = await browser.newContext({
+    colorScheme,
+    viewport: { width, height: 800 },
+    timezoneId: 'UTC',
+    // The browser does not know the test CA.
+    ignoreHTTPSErrors: true,
+    ...(certificate && { clientCertificates: [{ origin, cert: Buffer.from(certificate.cert), key: Buffer.from(certificate.key) }] }),
+  })
   contexts.push(visitor)
   const page = await visitor.newPage()
   const complain = (words: string): void => {
@@ -62,7 +73,7 @@ export async function visit(
     const url = new URL(request.url())
     if (url.protocol !== 'blob:' && url.host !== address) complain(`asks ${url.host}`)
   })
-  await page.goto(`http://${address}/${hash}`)
+  await page.goto(`${origin}/${hash}`)
   return page
 }
 
