@@ -100,6 +100,10 @@ export interface AuthSettings {
   readonly adminPasswordFile: string
   /** What nodes know each other by; empty: none. */
   readonly clusterSecretFile: string
+  /** A second secret that is accepted during a rotation; empty: none. */
+  readonly secondaryClusterSecretFile: string
+  /** Addresses and networks whose connections count as encrypted. */
+  readonly tlsProxies: readonly string[]
   readonly certificateUser: 'common-name' | 'subject'
   /** Undefined: none. */
   readonly oidc: OidcSettings | undefined
@@ -254,6 +258,8 @@ function checkAuth({ auth, voters, join }: NodeConfig): void {
     throw wrong(
       'auth.mode is required, and auth.cluster_secret_file is not set: the nodes of a cluster could not tell each other from clients',
     )
+  if (auth.secondaryClusterSecretFile !== '' && auth.clusterSecretFile === '')
+    throw wrong('auth.secondary_cluster_secret_file requires auth.cluster_secret_file, the secret that this node presents')
   if (auth.adminPasswordFile !== '' && auth.admins.length === 0)
     throw wrong('auth.admin_password_file is set, and auth.admins names nobody whose password it is')
 }
@@ -403,6 +409,8 @@ function authOf(get: <T>(key: string) => T): AuthSettings {
     admins: get<readonly string[]>('auth.admins'),
     adminPasswordFile: get<string>('auth.admin_password_file'),
     clusterSecretFile: get<string>('auth.cluster_secret_file'),
+    secondaryClusterSecretFile: get<string>('auth.secondary_cluster_secret_file'),
+    tlsProxies: get<readonly string[]>('auth.tls_proxies'),
     certificateUser: get<AuthSettings['certificateUser']>('auth.certificate_user'),
     oidc: oidcOf(get),
   })

@@ -63,7 +63,17 @@ export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = {
   'auth.cluster_secret_file': {
     type: { kind: 'string' },
     defaultText: '',
-    text: 'A file with a secret that only the nodes of this cluster have: by it they know each other. 16 characters or more, the same for every node.',
+    text: 'A file with a secret that only the nodes of this cluster have: by it they know each other. 16 characters or more, the same for every node. It also signs session tokens; on a single node without it, sessions end with a restart.',
+  },
+  'auth.secondary_cluster_secret_file': {
+    type: { kind: 'string' },
+    defaultText: '',
+    text: 'A file with a second cluster secret that this node accepts but does not present. Set it only while you rotate the cluster secret.',
+  },
+  'auth.tls_proxies': {
+    type: { kind: 'networks' },
+    defaultText: '',
+    text: 'IP addresses or networks of proxies that terminate TLS in front of this node, separated by commas: `10.0.0.7,10.1.0.0/16`. Passwords (Basic authentication, SASL PLAIN, the console) are accepted without TLS only from these and from this machine.',
   },
   'auth.certificate_user': {
     type: { kind: 'choice', values: ['common-name', 'subject'] },
@@ -78,7 +88,7 @@ export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = {
   'auth.oidc_audience': {
     type: { kind: 'string' },
     defaultText: '',
-    text: 'What tokens of the identity provider have to be made for: the name that it knows the cluster by.',
+    text: 'The audience that OIDC tokens must have in their `aud` claim. For tokens without `aud`, such as access tokens of Amazon Cognito, it is compared with `client_id`.',
   },
   'auth.oidc_user_claim': {
     type: { kind: 'string' },

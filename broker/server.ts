@@ -235,10 +235,10 @@ class Node implements RunningNode {
   }
 
   async #readSecret(): Promise<void> {
-    const { clusterSecretFile } = this.#config.auth
-    if (clusterSecretFile === '') return
+    const { auth } = this.#config
+    if (auth.clusterSecretFile === '') return
     const { NodeSecret } = await import('./access/node-secret.ts')
-    this.#secret = await NodeSecret.read(clusterSecretFile, this.#runtime.files)
+    this.#secret = await NodeSecret.read(auth, this.#runtime.files)
   }
 
   /** How the node dials others. Undefined: as gRPC does. */
@@ -247,7 +247,8 @@ class Node implements RunningNode {
     if (this.#secret === undefined) return dial
     const { dialGrpc } = await import('../protocol/grpc-dial.ts')
     const log = quietLog(this.#runtime.log, this.#runtime.clock)
-    const hint = 'auth.cluster_secret_file has to hold the same on every node'
+    const hint =
+      "this node's auth.cluster_secret_file must match that node's auth.cluster_secret_file or auth.secondary_cluster_secret_file"
     return this.#secret.dial(dial ?? dialGrpc, (address) => log.warn('node.refuses-this-one', { address, hint }))
   }
 

@@ -22,7 +22,7 @@ const PORTS_MAX = 9
 export type NodeSettingType =
   | { readonly kind: 'string' }
   | { readonly kind: 'boolean' }
-  | { readonly kind: 'roles' | 'voters' | 'addresses' | 'ports' | 'names' | 'origins' | 'destinations' }
+  | { readonly kind: 'roles' | 'voters' | 'addresses' | 'ports' | 'names' | 'origins' | 'destinations' | 'networks' }
   | { readonly kind: 'choice'; readonly values: readonly string[] }
   | { readonly kind: 'integer' | 'duration' | 'size'; readonly min: number; readonly max: number }
 
@@ -62,6 +62,8 @@ export function parseValue(key: string, type: NodeSettingType, text: string): un
       return listOf(text).map((part) => parseOrigin(key, part))
     case 'destinations':
       return listOf(text).map((part) => parseDestination(key, part))
+    case 'networks':
+      return listOf(text).map((part) => parseNetwork(key, part))
     case 'integer':
       if (!/^\d+$/.test(text)) throw wrong(key, text, 'a whole number')
       return within(key, Number(text), type, String)
@@ -86,6 +88,13 @@ function parseDestination(key: string, text: string): string {
   const isHost = /^(\*\.)?[\w.-]+(:\d{1,5})?$/.test(text) || /^\[[\da-fA-F:.]+\](:\d{1,5})?$/.test(text)
   if (!isHost && !isNetwork(text))
     throw wrong(key, text, 'a host such as hooks.internal, *.internal or 127.0.0.1:3000, or a network such as 10.0.0.0/8')
+  return text
+}
+
+/** Returns CIDR notation, also for a single address. */
+function parseNetwork(key: string, text: string): string {
+  if (isIP(text) !== 0) return `${text}/${isIP(text) === 4 ? 32 : 128}`
+  if (!isNetwork(text)) throw wrong(key, text, 'an IP address such as 10.0.0.7, or a network such as 10.0.0.0/8')
   return text
 }
 

@@ -2,7 +2,9 @@
  * Tells a node who calls: from the certificate of a connection, from what a call shows, or from a log-in. Only where `auth.mode` is not off.
  */
 import { createHash } from 'node:crypto'
+import { BlockList, isIPv6 } from 'node:net'
 import type { PeerCertificate } from 'node:tls'
+import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Lazy } from '../../runtime/lazy.ts'
@@ -17,7 +19,7 @@ import { certificateUser } from './certificate-user.ts'
 import { forwardedAccess } from './forwarded-caller.ts'
 import type { IdentityProvider } from './identity-provider.ts'
 import { Logins } from './logins.ts'
-import type { NodeSecret } from './node-secret.ts'
+import { NodeSecret } from './node-secret.ts'
 import { readSecretFile } from './secret-file.ts'
 
 /** Callers whose rights are remembered. */
@@ -32,7 +34,7 @@ export interface GuardParts {
   readonly runtime: Runtime
   readonly view: MetadataView
   readonly time: ClusterTime
-  /** Undefined: the node is alone. */
+  /** Undefined: no cluster secret is configured. The node then uses a random one until it stops. */
   readonly nodes: NodeSecret | undefined
   readonly audit: Audit
   /** Whether clients can show one at all. */
@@ -42,7 +44,7 @@ export interface GuardParts {
 export class Guard {
   readonly control: AccessControl
   readonly logins: Logins
-  readonly #nodes: NodeSecret | undefined
+  readonly #nodes: NodeSecret
   readonly #settings: AuthSettings
   readonly #audit: Audit
   readonly #view: MetadataView
@@ -53,12 +55,13 @@ export class Guard {
   readonly #now: () => number
   /** Connections with TLS, by their other end. */
   readonly #secured = new Set<string>()
+  readonly #tlsProxies = new BlockList()
   /** Users whose certificate a connection has shown, by its other end. */
   readonly #certificates = new Map<string, Login>()
   /** By the digest of address and what was shown: a client sends the same with every call. */
   readonly #callers = new Map<string, { readonly login: Login | undefined; readonly access: Access }>()
 
-  private constructor({ settings, runtime, view, time, nodes, audit, asksForCertificates }: GuardParts, logins: Logins) {
+  private constructor({ settings, runtime, view, time, audit, asksForCertificates }: GuardParts, nodes: NodeSecret, logins: Logins) {
     this.#asksForCertificates = asksForCertificates
     this.#settings = settings
     this.#nodes = nodes
@@ -67,15 +70,22 @@ export class Guard {
     this.#timers = runtime.timers
     this.#now = () => time.atLeast() ?? runtime.clock.now()
     this.logins = logins
+    for (const [address = '', bits] of settings.tlsProxies.map((network) => network.split('/')))
+      this.#tlsProxies.addSubnet(address, Number(bits), familyOf(address))
     const { oidc } = settings
-    this.#provider = oidc && new Lazy(async () => new (await import('./identity-provider.ts')).IdentityProvider(oidc, this.#now))
+    this.#provider = oidc && new Lazy(async () => new (await import('./identity-provider.ts')).IdentityProvider(oidc, this.#now, runtime))
     this.control = new AccessControl({
       settings,
       now: this.#now,
       image: () => view.image,
       decided: (decision) => audit.decided(decision),
     })
-    view.subscribe((_, { changedAccess }) => {
+    let hadSessionKey = allNodesSupport(view.image, 'session-key')
+    view.subscribe((image, { changedAccess }) => {
+      const hasSessionKey = allNodesSupport(image, 'session-key')
+      // Cached callers may have presented session tokens without a cluster signature.
+      if (hasSessionKey && !hadSessionKey) this.#callers.clear()
+      hadSessionKey = hasSessionKey
       if (changedAccess.length === 0) return
       logins.apply(changedAccess)
       this.control.apply(changedAccess)
@@ -90,7 +100,18 @@ export class Guard {
     const builtin = password === '' ? undefined : { user: admins[0] as string, password }
     const now = (): number => time.atLeast() ?? runtime.clock.now()
     const refused = (host: string, user: string | undefined, reason: string): void => audit.logInRefused(user, host, reason)
-    return new Guard(parts, await Logins.open({ image: () => view.image, runtime, now, builtin, refused }))
+    const nodes = parts.nodes ?? new NodeSecret(Buffer.from(runtime.random.bytes(32)).toString('base64'))
+    const logins = await Logins.open({
+      image: () => view.image,
+      runtime,
+      now,
+      builtin,
+      refused,
+      sessionKeys: nodes.sessionKeys,
+      // In optional mode the nodes need not share a secret, and a session grants nothing that an anonymous client lacks.
+      requiresClusterSignature: () => settings.mode === 'required' && allNodesSupport(view.image, 'session-key'),
+    })
+    return new Guard(parts, nodes, logins)
   }
 
   /** A connection has TLS. */
@@ -100,15 +121,25 @@ export class Guard {
 
   /** Whether nobody between the two ends can read what is said. */
   isPrivate(peer: string): boolean {
-    return this.#secured.has(peer) || isLoopback(hostOf(peer))
+    const host = hostOf(peer)
+    return this.#secured.has(peer) || isLoopback(host) || this.#tlsProxies.check(host, familyOf(host))
   }
 
-  /** A connection has shown a certificate that the node believes. */
+  /** Throws `TLS_REQUIRED` if `authorization` holds a password and the connection is not private. */
+  #checkPrivacy(peer: string, authorization: string | undefined): void {
+    if (!isBasic(authorization) || this.isPrivate(peer)) return
+    const message = `Basic authentication from ${hostOf(peer)} requires TLS: connect with TLS, use a token, or list your TLS proxy in auth.tls_proxies`
+    throw new TidemarkError('TLS_REQUIRED', message, { outcome: 'failed' })
+  }
+
+  /**
+   * A connection has presented a trusted certificate. It is audited only when a client request uses it, because other nodes present one
+   * with every connection.
+   */
   certified(peer: string, certificate: PeerCertificate): void {
     const user = certificateUser(certificate, this.#settings.certificateUser)
     if (user === undefined) return
     this.#certificates.set(peer, { user, credential: undefined, expiresMs: Date.parse(certificate.valid_to) })
-    this.#audit.loggedIn(user, hostOf(peer))
   }
 
   connectionClosed(peer: string): void {
@@ -116,13 +147,13 @@ export class Guard {
     this.#certificates.delete(peer)
   }
 
-  /** What this node shows to others. Undefined: it is alone. */
-  get nodeProof(): string | undefined {
-    return this.#nodes?.proof
+  /** What this node shows to others. */
+  get nodeProof(): string {
+    return this.#nodes.proof
   }
 
   isNode(proof: string | undefined): boolean {
-    return proof !== undefined && this.#nodes?.isProvenBy(proof) === true
+    return proof !== undefined && this.#nodes.isProvenBy(proof)
   }
 
   /** Who a connection is by the certificate that it has shown. */
@@ -132,12 +163,12 @@ export class Guard {
 
   /** The rights of a connection by itself. */
   accessOf(peer: string): Access {
-    return this.accessFor(this.certificateLogin(peer), peer)
+    return this.control.accessOf(this.certificateLogin(peer), hostOf(peer))
   }
 
   /** The rights of who has logged in on a connection. */
   accessFor(login: Login | undefined, peer: string): Access {
-    if (login !== undefined && login !== this.#certificates.get(peer)) this.#audit.loggedIn(login.user, hostOf(peer))
+    if (login !== undefined) this.#audit.loggedIn(login.user, hostOf(peer))
     return this.control.accessOf(login, hostOf(peer))
   }
 
@@ -173,8 +204,8 @@ export class Guard {
    * The rights of a call or a stream that shows `authorization`. Rejects with `UNAUTHENTICATED` also when it shows nothing, unless something
    * is allowed to those who have not logged in.
    */
-  async admit(peer: string, authorization: string | undefined): Promise<Access> {
-    const access = await this.identify(peer, authorization)
+  async admit(peer: string, authorization: string | undefined, relay?: string): Promise<Access> {
+    const access = await this.identify(peer, authorization, relay)
     if (access.principal === ANONYMOUS && !this.control.admitsStrangers) {
       const unasked = this.#asksForCertificates ? '' : ', and the node asks for no certificates (tls.client_auth)'
       throw new TidemarkError('UNAUTHENTICATED', `nobody has logged in${unasked}`, { outcome: 'failed' })
@@ -184,10 +215,13 @@ export class Guard {
 
   /**
    * The rights of a call that shows `authorization`, as HTTP has it: `Bearer TOKEN` or `Basic …`. Undefined: it shows nothing. Rejects with
-   * `UNAUTHENTICATED`.
+   * `UNAUTHENTICATED` or `TLS_REQUIRED`.
+   *
+   * `relay`: the connection of the node that relays the request. `peer` is then not a connection of this node.
    */
-  async identify(peer: string, authorization: string | undefined): Promise<Access> {
-    const certified = this.#certificates.get(peer)
+  async identify(peer: string, authorization: string | undefined, relay?: string): Promise<Access> {
+    this.#checkPrivacy(relay ?? peer, authorization)
+    const certified = relay === undefined ? this.#certificates.get(peer) : undefined
     const shown = `${hostOf(peer)} ${certified?.user ?? ''} ${authorization ?? ''}`
     const key = createHash('sha256').update(shown).digest('base64')
     const known = this.#callers.get(key)
@@ -225,6 +259,14 @@ export class Guard {
     if (provider === undefined) throw new TidemarkError('UNAUTHENTICATED', 'what the call shows is no token of this cluster')
     return provider.check(token)
   }
+}
+
+export function isBasic(authorization: string | undefined): boolean {
+  return /^basic /i.test(authorization ?? '')
+}
+
+function familyOf(address: string): 'ipv4' | 'ipv6' {
+  return isIPv6(address) ? 'ipv6' : 'ipv4'
 }
 
 /** User and password, if that is what a call shows. */

@@ -1,8 +1,8 @@
 /**
  * How users come in: by SCRAM, by a password that the node checks, or by a token.
  *
- * Whoever has logged in with a password gets a short-lived token that every node of the cluster knows: it is signed with a key which follows
- * from the password, so it ends with it, and nothing has to be stored.
+ * Whoever has logged in with a password gets a short-lived token that every node of the cluster knows: it is signed (`session-token.ts`), so
+ * nothing has to be stored.
  *
  * Wrong passwords are bounded by address, and checking them, which costs milliseconds, happens one at a time: those who are logged in do not
  * notice. A password that was right before is known by its digest and costs nothing.
@@ -12,16 +12,17 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { type AccessChange, type AccessEntry, accessKey } from '../../controller/metadata/access.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AccessToken } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { isScramMechanism, ITERATIONS_MIN, SALT_BYTES, saltPassword, SCRAM_MECHANISMS, type ScramMechanism } from '../../protocol/scram.ts'
+import { ITERATIONS_MIN, SALT_BYTES, saltPassword, SCRAM_MECHANISMS, type ScramMechanism } from '../../protocol/scram.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { Login } from './access-control.ts'
+import { isOutdatedToken, outdatedToken } from './outdated-token.ts'
 import { fitsPassword, isWrongPassword, ScramExchange, type Secrets, secretsOf, wrongPassword } from './scram-exchange.ts'
+import { parseSession, SESSION_PREFIX, type SessionKeys, signSession } from './session-token.ts'
 
 /** What a log-in with a password lasts for a client that shows its token from then on. */
 export const SESSION_MS = 3_600_000
 
-const SESSION_PREFIX = 'tms_'
 export const TOKEN_PREFIX = 'tmk_'
 
 const NONCE_BYTES = 18
@@ -47,6 +48,9 @@ export interface LoginsParts {
   readonly now: () => number
   /** A user of the node's own settings: the first administrator. */
   readonly builtin: { readonly user: string; readonly password: string } | undefined
+  readonly sessionKeys: SessionKeys
+  /** False while other nodes may issue session tokens without a cluster signature that this node can verify. */
+  readonly requiresClusterSignature: () => boolean
   /** Somebody was refused; `user`: if there is one of that name. `reason` is for the operator: the caller does not learn who exists. */
   readonly refused: (host: string, user: string | undefined, reason: string) => void
 }
@@ -123,7 +127,7 @@ export class Logins {
   /** A token of the cluster, or of a log-in before. Undefined: it is neither. Throws `UNAUTHENTICATED`. */
   checkToken(token: string): Login | undefined {
     if (token.length > TOKEN_LENGTH_MAX) return undefined
-    if (token.startsWith(SESSION_PREFIX)) return this.#checkSession(token.slice(SESSION_PREFIX.length))
+    if (token.startsWith(SESSION_PREFIX)) return this.#checkSession(token)
     return token.startsWith(TOKEN_PREFIX) ? this.#checkStored(token) : undefined
   }
 
@@ -134,8 +138,7 @@ export class Logins {
     const secrets = this.#secretsOf(user, mechanism)
     if (secrets === undefined) return undefined
     const expiresMs = this.#parts.now() + SESSION_MS
-    const said = Buffer.from(JSON.stringify([user, mechanism, expiresMs])).toString('base64url')
-    return { token: `${SESSION_PREFIX}${said}.${sign(secrets, said)}`, expiresMs }
+    return { token: signSession({ user, mechanism, expiresMs }, secrets.serverKey, this.#parts.sessionKeys), expiresMs }
   }
 
   /** Throws `BUSY` while an address has failed too often. */
@@ -151,6 +154,7 @@ export class Logins {
     const isUser = user !== undefined && SCRAM_MECHANISMS.some((mechanism) => this.#secretsOf(user, mechanism) !== undefined)
     if (user && isWrongPassword(why)) this.#parts.refused(host, isUser ? user : undefined, isUser ? 'wrong password' : 'no such user')
     else this.#parts.refused(host, isUser ? user : undefined, why.message)
+    if (isOutdatedToken(why)) return
     const nowMs = this.#parts.runtime.clock.monotonic()
     if (this.#failures.size >= ADDRESSES_MAX) this.#failures.clear()
     this.#failures.set(host, Math.max(nowMs, this.#failures.get(host) ?? 0) + FORGIVEN_EVERY_MS)
@@ -170,12 +174,19 @@ export class Logins {
   }
 
   #checkSession(token: string): Login {
-    const [said = '', signature = ''] = token.split('.')
-    const [user, mechanism, expiresMs] = readSession(said)
+    const session = parseSession(token)
+    const { user, mechanism } = session
     const secrets = this.#secretsOf(user, mechanism)
-    const isOurs = secrets !== undefined && isSameText(signature, sign(secrets, said))
-    if (!isOurs) throw new TidemarkError('UNAUTHENTICATED', 'the log-in is not known: the password was changed, or another cluster gave it')
-    if (expiresMs <= this.#parts.now()) throw new TidemarkError('UNAUTHENTICATED', 'the log-in is over: log in again')
+    if (secrets === undefined || !session.hasPasswordSignature(secrets.serverKey))
+      throw new TidemarkError('UNAUTHENTICATED', 'the log-in is not known: the password was changed, or another cluster gave it')
+    const nowMs = this.#parts.now()
+    if (session.expiresMs <= nowMs) throw outdatedToken('the log-in is over: log in again')
+    if (this.#parts.requiresClusterSignature() && !session.hasClusterSignature(this.#parts.sessionKeys))
+      throw outdatedToken(
+        'the session token is not signed with the current key (after an upgrade, restart or secret rotation): log in again',
+      )
+    // Bounds streams that were opened while the cluster signature was not required.
+    const expiresMs = Math.min(session.expiresMs, nowMs + SESSION_MS)
     return { user, credential: this.#credentialOf(user, mechanism), expiresMs }
   }
 
@@ -216,25 +227,6 @@ export function digestOfToken(token: string): Buffer {
 function scramKey(user: string, mechanism: ScramMechanism): string {
   const nothing = Buffer.alloc(0)
   return accessKey({ $case: 'scram', value: { user, mechanism, iterations: 0, salt: nothing, storedKey: nothing, serverKey: nothing } })
-}
-
-function readSession(said: string): [string, ScramMechanism, number] {
-  try {
-    const [user, mechanism, expiresMs] = JSON.parse(Buffer.from(said, 'base64url').toString('utf8')) as [string, ScramMechanism, number]
-    if (typeof user === 'string' && isScramMechanism(mechanism) && typeof expiresMs === 'number') return [user, mechanism, expiresMs]
-  } catch {
-    // Said below.
-  }
-  throw new TidemarkError('UNAUTHENTICATED', 'the token is damaged')
-}
-
-function sign({ serverKey }: Secrets, said: string): string {
-  return createHmac('sha256', serverKey).update(`tidemark session ${said}`).digest('base64url')
-}
-
-function isSameText(a: string, b: string): boolean {
-  const [left, right] = [Buffer.from(a), Buffer.from(b)]
-  return left.length === right.length && timingSafeEqual(left, right)
 }
 
 function isSameSecret(known: Secrets | undefined, secrets: Secrets): boolean {

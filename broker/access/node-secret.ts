@@ -1,11 +1,17 @@
-/** The secret by which the nodes of a cluster know each other. Calls between nodes carry a proof of it. */
+/**
+ * The cluster secret. Calls between nodes carry a proof derived from it, and session tokens are signed with a second key derived from it.
+ *
+ * During a rotation a node also has a secondary secret, which it accepts but never presents or signs with.
+ */
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { NODE_PROOF_HEADER } from '../../protocol/forwarding.ts'
 import type { Dial } from '../../protocol/grpc-dial.ts'
 import type { Files } from '../../runtime/runtime.ts'
+import type { AuthSettings } from '../config.ts'
 import { readSecretFile } from './secret-file.ts'
+import type { SessionKeys } from './session-token.ts'
 
 const { InterceptingCall, status } = grpc
 
@@ -14,25 +20,27 @@ const LENGTH_MIN = 16
 export class NodeSecret {
   /** What a node shows to others. */
   readonly proof: string
+  readonly sessionKeys: SessionKeys
+  /** Digests of the accepted proofs. */
+  readonly #accepted: readonly Buffer[]
 
-  constructor(secret: string) {
-    this.proof = createHmac('sha256', secret).update('tidemark node').digest('base64url')
+  constructor(secret: string, secondary?: string) {
+    const others = secondary === undefined ? [] : [secondary]
+    this.proof = proofOf(secret)
+    this.sessionKeys = [sessionKeyOf(secret), ...others.map(sessionKeyOf)]
+    this.#accepted = [secret, ...others].map((one) => digestOf(proofOf(one)))
   }
 
   /** Rejects with `INVALID_CONFIG`. */
-  static async read(path: string, files: Files): Promise<NodeSecret> {
-    const secret = await readSecretFile('auth.cluster_secret_file', path, files)
-    if (secret.length < LENGTH_MIN)
-      throw new TidemarkError(
-        'INVALID_CONFIG',
-        `the secret in ${path} has ${secret.length} characters, and needs ${LENGTH_MIN}: others could guess it`,
-      )
-    return new NodeSecret(secret)
+  static async read({ clusterSecretFile, secondaryClusterSecretFile }: AuthSettings, files: Files): Promise<NodeSecret> {
+    const secret = await readSecret('auth.cluster_secret_file', clusterSecretFile, files)
+    if (secondaryClusterSecretFile === '') return new NodeSecret(secret)
+    return new NodeSecret(secret, await readSecret('auth.secondary_cluster_secret_file', secondaryClusterSecretFile, files))
   }
 
   isProvenBy(proof: string): boolean {
-    const digest = (text: string): Buffer => createHash('sha256').update(text).digest()
-    return timingSafeEqual(digest(proof), digest(this.proof))
+    const digest = digestOf(proof)
+    return this.#accepted.some((accepted) => timingSafeEqual(digest, accepted))
   }
 
   /** Dials as `dial` does, and shows the proof with every call. `refused` is told of nodes that do not take it. */
@@ -62,4 +70,27 @@ export class NodeSecret {
       },
     }
   }
+}
+
+async function readSecret(setting: string, path: string, files: Files): Promise<string> {
+  const secret = await readSecretFile(setting, path, files)
+  if (secret.length < LENGTH_MIN)
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `the secret in ${path} has ${secret.length} characters, and needs ${LENGTH_MIN}: others could guess it`,
+    )
+  return secret
+}
+
+function proofOf(secret: string): string {
+  return createHmac('sha256', secret).update('tidemark node').digest('base64url')
+}
+
+/** Independent of the proof, which crosses the network. */
+function sessionKeyOf(secret: string): Buffer {
+  return createHmac('sha256', secret).update('tidemark session key').digest()
+}
+
+function digestOf(text: string): Buffer {
+  return createHash('sha256').update(text).digest()
 }

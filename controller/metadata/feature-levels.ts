@@ -16,6 +16,7 @@ interface FeatureRow {
 }
 
 const FEATURES = {
+  'relayed-caller': { level: 2, title: 'caller identity in relayed HTTP requests' },
   'session-key': { level: 2, title: 'session tokens signed with a session key' },
   'schedule-owners': { level: 2, title: 'schedule owners' },
 } as const satisfies Record<string, FeatureRow>

@@ -59,7 +59,7 @@ async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Me
 }
 
 /** The rights of a client that calls `path` and shows `authorization`. */
-export async function admitClient(guard: Guard, path: string, peer: string, authorization: string | undefined): Promise<Access> {
+async function admitClient(guard: Guard, path: string, peer: string, authorization: string | undefined): Promise<Access> {
   if (FOR_STRANGERS.test(path)) return guard.accessOf(peer)
   if (guard.control.isEnforced && GRPC_RIGHTS[path.slice(PREFIX.length)] === undefined)
     throw new TidemarkError('CLUSTER_AUTHORIZATION_FAILED', `nothing says who may call ${path}`, { outcome: 'failed' })

@@ -11,16 +11,14 @@ import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
 import { type CallMessages, messagesOf } from '../../../protocol/json-messages.ts'
 import { PLAIN_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
-import { FULL_ACCESS } from '../../access/access.ts'
 import { GRPC_RIGHTS } from '../../access/call-rights.ts'
 import type { Broker } from '../../broker.ts'
 import { setAccessOfCall } from '../grpc/call-access.ts'
 import { ARRIVED_AT_HEADER } from '../grpc/calls.ts'
 import { grpcJs } from '../grpc/grpc-js.ts'
-import { admitClient } from '../grpc/identify-callers.ts'
 import { Undecodable } from '../grpc/requests.ts'
 import { addServices, type ServiceHost } from '../grpc/services.ts'
-import { type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
+import { accessOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
 import { parseJson } from './json.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
 import { connectStatusOf, errorBody } from './status.ts'
@@ -66,8 +64,8 @@ export class ContractCalls implements ServiceHost {
     const { request } = exchange
     const path = pathOf(request)
     const { served, messages } = this.#find(path)
-    const { guard, config, runtime } = this.#broker
-    const access = guard === undefined ? FULL_ACCESS : await admitClient(guard, path, exchange.peer, request.headers.authorization)
+    const { config, runtime } = this.#broker
+    const access = path === `${PREFIX}${LOG_IN}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
     const isJson = isJsonCall(request)
     const body = await readBody(request, bytesMaxOf(path, config.limits.requestBytesMax), runtime.timers)
     const bytes = isJson ? messages.encodeRequest(parseJson(body)) : body

@@ -1,7 +1,7 @@
 /** One request over HTTP with its answer, and who asks. */
 import type http from 'node:http'
 import type { TidemarkError } from '../../../protocol/errors.ts'
-import { FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
@@ -21,12 +21,28 @@ export interface Exchange {
   readonly place: number
   /** Whose rights count: the other end of the connection, or whoever another node passes the request on for. */
   readonly peer: string
+  /** The `WWW-Authenticate` header of a 401 response. */
+  readonly challenge: string
 }
 
 /** The `peer` of a request. */
-export function askerOf(guard: Guard | undefined, { socket, headers }: http.IncomingMessage): string {
+export function askerOf(guard: Guard | undefined, request: http.IncomingMessage): string {
+  return relayedFor(guard, request) ?? peerOf(request.socket)
+}
+
+/** The address of the client, if another node has relayed the request. */
+function relayedFor(guard: Guard | undefined, { headers }: http.IncomingMessage): string | undefined {
   const { [FORWARDED_FOR_HEADER]: forwardedFor, [NODE_PROOF_HEADER]: proof } = headers
-  return typeof forwardedFor === 'string' && guard?.isNode(String(proof)) === true ? forwardedFor : peerOf(socket)
+  return typeof forwardedFor === 'string' && guard?.isNode(String(proof)) === true ? forwardedFor : undefined
+}
+
+/**
+ * The `challenge` of a request. A browser answers Basic with a password dialog, so it is offered neither on a connection where the password
+ * would be refused, nor to scripts such as the console, which have their own form.
+ */
+export function challengeOf(guard: Guard | undefined, { socket, headers }: http.IncomingMessage): string {
+  const offersBasic = headers['x-requested-with'] === undefined && guard?.isPrivate(peerOf(socket)) !== false
+  return offersBasic ? 'Bearer realm="tidemark", Basic realm="tidemark"' : 'Bearer realm="tidemark"'
 }
 
 /** The path as it was asked for, without what follows the `?`. */
@@ -34,9 +50,12 @@ export function pathOf({ url = '/' }: http.IncomingMessage): string {
   return url.split('?')[0] ?? '/'
 }
 
-/** Who asks, by `Authorization` or by the certificate of the connection. Rejects with `UNAUTHENTICATED`. */
+/** Who asks, by `Authorization` by the certificate of the connection, or as a relaying node describes the caller. Rejects with `UNAUTHENTICATED`. */
 export async function accessOf({ guard }: Broker, { request, peer }: Exchange): Promise<Access> {
-  return guard === undefined ? FULL_ACCESS : guard.admit(peer, request.headers.authorization)
+  if (guard === undefined) return FULL_ACCESS
+  const { authorization, [CALLER_HEADER]: caller } = request.headers
+  if (relayedFor(guard, request) === undefined) return guard.admit(peer, authorization)
+  return typeof caller === 'string' ? guard.forwarded(caller) : guard.admit(peer, authorization, peerOf(request.socket))
 }
 
 export function contextOf({ response, place, peer }: Exchange, broker: Broker, access: Access): RequestContext {
@@ -98,8 +117,8 @@ export function replyError(exchange: Exchange, error: TidemarkError, more: Reado
 }
 
 /** What clients do about an error by themselves. */
-export function setErrorHeaders({ response }: Exchange, { code, retryAfterMs = 0 }: TidemarkError): void {
-  if (code === 'UNAUTHENTICATED') response.setHeader('www-authenticate', 'Bearer realm="tidemark", Basic realm="tidemark"')
+export function setErrorHeaders({ response, challenge }: Exchange, { code, retryAfterMs = 0 }: TidemarkError): void {
+  if (code === 'UNAUTHENTICATED') response.setHeader('www-authenticate', challenge)
   if (retryAfterMs > 0 || code === 'BUSY') response.setHeader('retry-after', Math.ceil(retryAfterMs / 1000))
 }
 

@@ -16,7 +16,7 @@ import type { Broker } from '../../broker.ts'
 import type { ServedConsole } from '../../node-network.ts'
 import { peerOf } from '../port.ts'
 import type { NodeTls } from '../tls/node-tls.ts'
-import { accessOf, askerOf, contextOf, type Exchange, pathOf, reply, setErrorHeaders } from './exchange.ts'
+import { accessOf, askerOf, challengeOf, contextOf, type Exchange, pathOf, reply, setErrorHeaders } from './exchange.ts'
 import { METRICS_CONTENT_TYPE, renderMetrics } from './metrics.ts'
 import { httpStatusOf } from './status.ts'
 
@@ -64,7 +64,9 @@ export function createHttpServer(node: HttpNode): HttpServer {
       connectionsCheckingInterval: CHECK_EVERY_MS,
     },
     (request, response) => {
-      const exchange = { request, response, timers, place: places.get(request.socket) ?? 0, peer: askerOf(broker()?.guard, request) }
+      const guard = broker()?.guard
+      const place = places.get(request.socket) ?? 0
+      const exchange = { request, response, timers, place, peer: askerOf(guard, request), challenge: challengeOf(guard, request) }
       // Nobody else hears when somebody is gone for whom another node has passed a request on.
       if (exchange.peer !== peerOf(request.socket)) response.once('close', () => broker()?.connectionClosed(exchange.peer))
       const answered = HEALTH_PAGES.has(pathOf(request)) ? answer(broker(), exchange) : api.load().then((loaded) => loaded.answer(exchange))

@@ -7,8 +7,11 @@
 import type http from 'node:http'
 import { createRequire } from 'node:module'
 import net from 'node:net'
+import { allNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
+import { encodeCaller } from '../../access/forwarded-caller.ts'
+import { isBasic } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
 import type { NodeTls } from '../tls/node-tls.ts'
 import type { Exchange } from './exchange.ts'
@@ -18,17 +21,8 @@ const { request: httpRequest } = createRequire(import.meta.url)('node:http') as 
 const CONNECT_MAX_MS = 5000
 
 /** What says something about the request, and not about the way it came. */
-const PASSED_ON = [
-  'accept',
-  'authorization',
-  'connect-timeout-ms',
-  'content-length',
-  'content-type',
-  'if-match',
-  'last-event-id',
-  'user-agent',
-]
-const PASSED_BACK = ['cache-control', 'content-length', 'content-type', 'retry-after', 'www-authenticate']
+const PASSED_ON = ['accept', 'connect-timeout-ms', 'content-length', 'content-type', 'if-match', 'last-event-id', 'user-agent']
+const PASSED_BACK = ['cache-control', 'content-length', 'content-type', 'retry-after']
 
 export class NodeGateway {
   readonly #broker: Broker
@@ -40,16 +34,15 @@ export class NodeGateway {
   }
 
   /** Throws `UNAVAILABLE` when the node cannot be reached. */
-  async passOn({ request, response, peer }: Exchange, nodeId: number, path: string): Promise<void> {
+  async passOn({ request, response, peer, challenge }: Exchange, nodeId: number, path: string): Promise<void> {
     const node = this.#broker.view.image.nodes.get(nodeId)
     if (node === undefined) throw new TidemarkError('UNSUPPORTED', `there is no node ${nodeId}`)
     const { host, port } = node
-    const proof = this.#broker.guard?.nodeProof
     const headers = {
       ...chosen(request.headers, PASSED_ON),
       host: `${host}:${port}`,
       connection: 'close',
-      ...(proof !== undefined && { [NODE_PROOF_HEADER]: proof, [FORWARDED_FOR_HEADER]: peer }),
+      ...(await this.#identityHeaders(peer, request.headers.authorization)),
     }
     const socket = await this.#connect(nodeId, host, port)
     const { method } = request
@@ -60,9 +53,27 @@ export class NodeGateway {
     const answer = await answered.catch((error: unknown) => {
       throw unreachable(nodeId, error)
     })
+    if (answer.statusCode === 401) response.setHeader('www-authenticate', challenge)
     response.writeHead(answer.statusCode ?? 502, chosen(answer.headers, PASSED_BACK))
     answer.once('error', () => response.destroy())
     answer.pipe(response)
+  }
+
+  /**
+   * Tokens are passed on. A client certificate or a password is verified here, because only this node sees the client's connection, and the
+   * other node gets the resulting identity.
+   */
+  async #identityHeaders(peer: string, authorization: string | undefined): Promise<http.OutgoingHttpHeaders> {
+    const { guard, view, config } = this.#broker
+    const credentials = authorization === undefined ? {} : { authorization }
+    if (guard === undefined) return credentials
+    const relayed = { [NODE_PROOF_HEADER]: guard.nodeProof, [FORWARDED_FOR_HEADER]: peer }
+    const isVerifiedHere = authorization === undefined ? guard.certificateLogin(peer) !== undefined : isBasic(authorization)
+    if (!isVerifiedHere) return { ...relayed, ...credentials }
+    const caller = encodeCaller(await guard.identify(peer, authorization), undefined, view.image.version)
+    // Older nodes, and nodes that do not share a secret with this one, ignore the identity and still need the password.
+    const isTrusted = config.auth.clusterSecretFile !== '' && allNodesSupport(view.image, 'relayed-caller')
+    return { ...relayed, [CALLER_HEADER]: caller, ...(!isTrusted && credentials) }
   }
 
   async #connect(nodeId: number, host: string, port: number): Promise<net.Socket> {

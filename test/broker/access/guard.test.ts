@@ -27,6 +27,7 @@ it('who shows nothing is let in only when something is allowed to strangers', as
 it('a password counts as it is shown, colons and all, and anything else is refused', async () => {
   const metadata = new GuardedMetadata()
   const guard = await metadata.guard()
+  guard.secured(PEER)
   metadata.change(await passwordOf('app', 'a:b ü'))
   expect(await guard.admit(PEER, basic('app', 'a:b ü'))).toMatchObject({ principal: 'User:app' })
   for (const shown of [basic('app', 'a'), 'Basic', 'Basic %', 'Bearer tmk_nothing', 'Bearer', 'Digest x', ''])

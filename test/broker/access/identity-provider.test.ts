@@ -4,6 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { exportJWK, generateKeyPair, SignJWT } from 'jose'
 import { afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { IdentityProvider } from '../../../broker/access/identity-provider.ts'
+import { nodeRuntime } from '../../../runtime/node.ts'
 
 const NOW_MS = Date.parse('2026-01-01T12:00:00Z')
 const NOW_S = NOW_MS / 1000
@@ -43,7 +44,7 @@ async function providerWith(faults: Faults = {}): Promise<{ issuer: string; prov
   servers.push(server)
   await new Promise<void>((resolve) => void server.listen(0, '127.0.0.1', resolve))
   issuer = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
-  return { issuer, provider: new IdentityProvider({ issuer, audience: 'tidemark', userClaim: 'sub' }, () => NOW_MS) }
+  return { issuer, provider: new IdentityProvider({ issuer, audience: 'tidemark', userClaim: 'sub' }, () => NOW_MS, nodeRuntime()) }
 }
 
 function token(issuer: string, claims: Record<string, unknown> = {}, key = keys.privateKey): Promise<string> {

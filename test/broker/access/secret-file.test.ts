@@ -14,7 +14,7 @@ afterAll(() => rmSync(directory, { recursive: true }))
 
 const utf16le = (text: string): Buffer => Buffer.from(text, 'utf16le')
 const utf16be = (text: string): Buffer => utf16le(text).swap16()
-const utf32le = (text: string): Buffer => Buffer.from(Uint32Array.from([...text], (letter) => letter.codePointAt(0) ?? 0).buffer)
+const utf32le = (text: string): Buffer => Buffer.from(Uint32Array.from(text, (letter) => letter.codePointAt(0) ?? 0).buffer)
 
 describe.each<[string, () => Promise<unknown>]>([
   ['auth.cluster_secret_file', () => readSecretFile('auth.cluster_secret_file', path, nodeRuntime().files)],

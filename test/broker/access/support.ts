@@ -1,11 +1,13 @@
 /** A guard on metadata that the test changes, with time that passes when it is told to. */
 import { Audit } from '../../../broker/audit/audit.ts'
 import { Guard } from '../../../broker/access/guard.ts'
+import type { NodeSecret } from '../../../broker/access/node-secret.ts'
 import { secretsOf } from '../../../broker/access/scram-exchange.ts'
 import { ClusterTime } from '../../../broker/cluster-time.ts'
 import { type AuthSettings, defaultNodeConfig } from '../../../broker/config.ts'
 import type { AccessEntry } from '../../../controller/metadata/access.ts'
 import { MetadataView } from '../../../controller/metadata-view.ts'
+import { RegisterNodeRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { saltPassword, type ScramMechanism } from '../../../protocol/scram.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
@@ -18,7 +20,7 @@ export class GuardedMetadata {
   readonly files = new MemoryFiles()
   readonly view = new MetadataView(this.time)
 
-  async guard(settings: Partial<AuthSettings> = {}): Promise<Guard> {
+  async guard(settings: Partial<AuthSettings> = {}, nodes?: NodeSecret): Promise<Guard> {
     const runtime = { ...nodeRuntime(), clock: this.time, timers: this.time, files: this.files }
     const time = new ClusterTime(runtime)
     const audit = new Audit(runtime, 1, undefined)
@@ -27,10 +29,15 @@ export class GuardedMetadata {
       runtime,
       view: this.view,
       time,
-      nodes: undefined,
+      nodes,
       audit,
       asksForCertificates: false,
     })
+  }
+
+  register(nodeId: number, version: string): void {
+    const value = RegisterNodeRecord.fromPartial({ nodeId, version, nodeEpoch: this.view.image.version + 1 })
+    this.view.apply(this.view.image.version, { records: [{ record: { $case: 'registerNode', value } }] })
   }
 
   change(entry: AccessEntry, removed = false): void {

@@ -14,14 +14,20 @@ import { writeFile } from '../tls-support.ts'
 export const SECRET = 'only the nodes of this cluster know it'
 export const ADMIN = { user: 'admin', password: 'the first password' }
 
+export const GUARDED_AUTH: AuthSettings = {
+  ...defaultNodeConfig().auth,
+  mode: 'required',
+  adminPasswordFile: '/secrets/admin',
+  clusterSecretFile: '/secrets/cluster',
+}
+
 /** Nodes of one cluster, not started. Who has no right may do nothing. */
 export async function guardedNodes(
   count: number,
   auth: Partial<AuthSettings> = {},
   settings: Partial<NodeConfig> = {},
 ): Promise<TestNode[]> {
-  const files = { adminPasswordFile: '/secrets/admin', clusterSecretFile: '/secrets/cluster' }
-  const nodes = await clusterOf(count, { auth: { ...defaultNodeConfig().auth, mode: 'required', ...files, ...auth }, ...settings })
+  const nodes = await clusterOf(count, { auth: { ...GUARDED_AUTH, ...auth }, ...settings })
   for (const node of nodes) {
     await node.files.makeDirectory('/secrets')
     await writeFile(node.files, '/secrets/admin', `${ADMIN.password}\n`)
@@ -111,4 +117,12 @@ export function rule(user: string, rights: Partial<Acl>): AccessRecord {
     ...rights,
   }
   return { entry: { $case: 'acl', value }, removed: false }
+}
+
+/** Exchanges a password for a session token, as the console does. */
+export async function sessionAt({ address }: TestNode, password: typeof ADMIN): Promise<string> {
+  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ password }) }
+  const response = await fetch(`http://${address}/tidemark.v1.Access/Authenticate`, request)
+  if (!response.ok) throw new Error(await response.text())
+  return ((await response.json()) as { token: string }).token
 }
