@@ -28,11 +28,11 @@ export function decodeText(bytes: Buffer, name: string): string {
 }
 
 /**
- * Returns the password, token or secret in a one-line file, without trailing line breaks. Errors start with `name` and never quote the
- * content. Throws `INVALID_CONFIG` for a wrong encoding and `code` for other problems.
+ * Returns the password, token or secret in a one-line file, without trailing blank lines. Spaces on its line are part of it. Errors start
+ * with `name` and never quote the content. Throws `INVALID_CONFIG` for a wrong encoding and `code` for other problems.
  */
 export function decodeSecret(bytes: Buffer, name: string, code: ErrorCode): string {
-  const secret = decodeText(bytes, name).replace(/\n+$/, '')
+  const secret = decodeText(bytes, name).replace(/\n[ \t\n]*$/, '')
   if (secret === '') throw new TidemarkError(code, `${name} is empty`)
   // UTF-32, and non-Latin UTF-16 without a byte order mark, can decode without an error but yield control characters.
   if (/[^\P{Cc}\t\n]/u.test(secret))

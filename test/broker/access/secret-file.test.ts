@@ -25,7 +25,7 @@ describe.each<[string, () => Promise<unknown>]>([
     ['no line break', SECRET],
     ['CRLF', `${SECRET}\r\n`],
     ['CR', `${SECRET}\r`],
-    ['blank lines at the end', `${SECRET}\r\n\r\n`],
+    ['blank lines at the end', `${SECRET}\r\n\r\n  \r\n`],
     ['a UTF-8 byte order mark', `\uFEFF${SECRET}\n`],
     ['UTF-16LE and a byte order mark', utf16le(`\uFEFF${SECRET}\r\n`)],
     ['UTF-16BE and a byte order mark', utf16be(`\uFEFF${SECRET}\r\n`)],
