@@ -131,7 +131,7 @@ export async function ask(path: string, init: RequestInit = {}, expected: readon
   headers.set('x-requested-with', 'tidemark-console')
   let response: Response
   try {
-    // With `omit` the browser would not present a client certificate.
+    // The Fetch standard counts client certificates as credentials, so `omit` may withhold them.
     response = await fetch(path, { ...init, headers, credentials: 'same-origin' })
   } catch (error) {
     if (init.signal?.aborted) throw error
