@@ -41,7 +41,7 @@ function status(options: GlobalOptions): Promise<void> {
       await printOne({ ...cluster }, options.output)
       return
     }
-    note(`cluster ${cluster.clusterId}`)
+    note(`cluster ${cluster.clusterId}${cluster.featureLevel === undefined ? '' : `, feature level ${cluster.featureLevel}`}`)
     noteIfUnled(cluster)
     await printRows(
       cluster.nodes.map(({ nodeId, host, port, rack, version, roles, ...node }) => ({
@@ -52,6 +52,7 @@ function status(options: GlobalOptions): Promise<void> {
         roles: roles.join(','),
         rack,
         version,
+        level: node.featureLevel ?? '',
       })),
       'table',
     )

@@ -130,6 +130,8 @@ export interface NodeInfo {
   readonly diskMissingBytes?: number | undefined
   /** The version of tidemark that the node runs. */
   readonly version: string
+  /** The highest feature level that the node supports. Undefined if the responding node is too old to report it. */
+  readonly featureLevel?: number | undefined
   /**
    * `broker`, `controller` or both.
    */
@@ -142,6 +144,8 @@ export interface ClusterDescription {
   /** The id of the node with the active controller. -1: there is none at the moment. */
   readonly controllerId: number
   readonly nodes: readonly NodeInfo[]
+  /** The feature level that a node must support to join the cluster. Undefined if the responding node is too old to report it. */
+  readonly featureLevel?: number | undefined
 }
 
 /**
@@ -291,8 +295,8 @@ export class Admin {
 
   /** Lists the nodes of the cluster. `timeoutMs`: how long the call may take. Default: the `requestTimeout` of the connection. */
   async describeCluster(options: AdminCall & { readonly timeoutMs?: number } = {}): Promise<ClusterDescription> {
-    const { clusterId, controllerId, nodes } = await this.#client.describeCluster(options)
-    return { clusterId, controllerId, nodes }
+    const { clusterId, controllerId, nodes, featureLevel } = await this.#client.describeCluster(options)
+    return { clusterId, controllerId, nodes, featureLevel }
   }
 
   async #configs(scope: ConfigScope, name: string, options: AdminCall): Promise<ConfigEntry[]> {

@@ -10,6 +10,7 @@ import { encodeUuid } from '../protocol/ids.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import { RequestBatcher } from './request-batcher.ts'
 import { Balancer } from './balancer.ts'
+import { FirstReleaseNodes } from './first-release-nodes.ts'
 import { alterAccess } from './metadata/access.ts'
 import { alterNodes } from './metadata/alter-nodes.ts'
 import { alterPartitions } from './metadata/alter-partitions.ts'
@@ -18,6 +19,7 @@ import { alterConfigs } from './metadata/configs.ts'
 import type { Decision } from './metadata/decision.ts'
 import { distrustReplicas } from './metadata/distrust-replicas.ts'
 import { electLeaders } from './metadata/elections.ts'
+import { raiseFeatureLevel } from './metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
 import { allocateProducerIds, heartbeat, isOfRun, nameCluster, registerNode } from './metadata/nodes.ts'
 import { alterPush } from './metadata/push.ts'
@@ -56,6 +58,7 @@ export class Controller implements requests.ControllerCalls {
   #formerLeaderId = -1
   readonly #sessions: NodeSessions
   readonly #clocks: NodeClocks
+  readonly #firstReleaseNodes = new FirstReleaseNodes()
   readonly #balancer: Balancer
   readonly #watch: Timer
   /** For each node that is shutting down, the metadata version in which it began to. */
@@ -143,6 +146,10 @@ export class Controller implements requests.ControllerCalls {
     return this.#decideOfClient((image) => alterPush(image, request), signal)
   }
 
+  raiseFeatureLevel({ level }: { readonly level: number }, signal?: AbortSignal): Promise<requests.Empty> {
+    return this.#decideOfClient((image) => raiseFeatureLevel(image, level), signal)
+  }
+
   registerNode(request: requests.RegisterNodeRequest): Promise<requests.RegisterNodeResponse> {
     return this.#decide((image) => {
       const decision = registerNode(image, request, (nodeId) => this.#sessions.isAlive(nodeId))
@@ -157,6 +164,7 @@ export class Controller implements requests.ControllerCalls {
     if (this.leadership.isActive && isOfRun(this.image, request)) {
       this.#sessions.heard(nodeId, nodeEpoch, metadataVersion)
       this.#clocks.heard(nodeId, request.clockMs)
+      this.#firstReleaseNodes.observe(request)
     }
     // Answered in its turn all the same: the answer tells the node that it is up to date, which it is not while a decision about it is
     // under way.
@@ -267,7 +275,11 @@ export class Controller implements requests.ControllerCalls {
   async #decideOfClient<Response>(decide: (image: MetadataImage) => Decision<Response>, signal?: AbortSignal): Promise<Response> {
     this.#checkActive()
     this.#queue.checkRoom('clients')
-    const answer = this.#batcher.add(decide, signal)
+    const answer = this.#batcher.add((image) => {
+      const decision = decide(image)
+      this.#firstReleaseNodes.checkReadable(image, decision.records)
+      return decision
+    }, signal)
     return this.#queue.take('clients', answer)
   }
 

@@ -88,6 +88,7 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
     encodeResponse: () => ({ error: undefined }),
     decodeResponse: unlessRefused,
   },
+  raiseFeatureLevel: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: () => ({}) },
   readMetadataVersion: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same },
 
   createTopics: {

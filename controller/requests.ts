@@ -25,6 +25,8 @@ export interface ControllerCalls {
   alterAccess(request: AlterAccessRequest, signal?: AbortSignal): Promise<Empty>
   /** Makes, changes or removes a push subscription. */
   alterPush(request: AlterPushRequest, signal?: AbortSignal): Promise<Empty>
+  /** Raises the feature level of the cluster, if every registered node supports the level. */
+  raiseFeatureLevel(request: { readonly level: number }, signal?: AbortSignal): Promise<Empty>
   createTopics(request: CreateTopicsRequest, signal?: AbortSignal): Promise<CreateTopicsResponse>
   deleteTopics(request: DeleteTopicsRequest, signal?: AbortSignal): Promise<TopicResults>
   growTopics(request: GrowTopicsRequest, signal?: AbortSignal): Promise<TopicResults>

@@ -86,6 +86,10 @@ class ImageDraft {
         this.#clusterId = record.value.clusterId
         this.#featureLevel = record.value.featureLevel
         return
+      case 'featureLevel':
+        invariant(record.value.level > this.#featureLevel, 'the feature level of a cluster only increases')
+        this.#featureLevel = record.value.level
+        return
       case 'registerNode':
         return this.#registerNode(record.value, version)
       case 'nodeState':

@@ -1,11 +1,15 @@
 /**
  * Feature levels: which features each node supports, and whether all nodes support one. Pure.
  *
+ * A feature that older nodes can ignore checks `allNodesSupport`. A feature that stores data they cannot read calls `enableFeature`
+ * first, which raises the cluster's level and so excludes them for good.
+ *
  * A node states its level as build metadata of the version in its registration (`0.1.0+level.2`). A field of its own would not survive a
  * rolling upgrade: older controllers drop unknown fields when they encode a registration or a snapshot, but they keep the version.
  */
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Decision } from './decision.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
 
 interface FeatureRow {
@@ -31,6 +35,11 @@ export const FEATURE_LEVEL: number = Math.max(...Object.values(FEATURES).map(({ 
 
 const STATED_LEVEL = /\+level\.([1-9]\d{0,8})$/
 
+/** The lowest level that supports the feature. */
+export function levelOf(feature: Feature): number {
+  return FEATURES[feature].level
+}
+
 /** The version that a node of this release registers with. */
 export function versionWithLevel(release: string): string {
   return `${release}+level.${FEATURE_LEVEL}`
@@ -51,14 +60,39 @@ export function releaseOf({ version }: Pick<NodeMetadata, 'version'>): string {
  * no nodes. It becomes false again when an older node registers, which is possible until the cluster's level is raised.
  */
 export function allNodesSupport(image: Pick<MetadataImage, 'nodes'>, feature: Feature): boolean {
-  return image.nodes.size > 0 && nodesWithout(image, feature).length === 0
+  return image.nodes.size > 0 && nodesBelow(image, levelOf(feature)).length === 0
 }
 
 /** Throws `UPGRADE_REQUIRED`, naming the nodes to upgrade, if a registered node does not support the feature. */
 export function checkAllNodesSupport(image: Pick<MetadataImage, 'nodes'>, feature: Feature): void {
-  const outdated = nodesWithout(image, feature)
   const { level, title } = FEATURES[feature]
+  const outdated = nodesBelow(image, level)
   if (outdated.length > 0) throw upgradeRequired(`${title} (feature level ${level})`, outdated)
+}
+
+/** Raises the cluster's level to at least `level`. Throws `UPGRADE_REQUIRED` if a registered node or this controller does not support it. */
+export function raiseFeatureLevel(image: MetadataImage, level: number): Decision<Record<string, never>> {
+  if (level <= image.featureLevel) return { records: [], response: {} }
+  const outdated = nodesBelow(image, level)
+  if (outdated.length > 0) throw upgradeRequired(`feature level ${level}`, outdated)
+  // A controller that was downgraded can become active before it has registered again.
+  if (level > FEATURE_LEVEL)
+    throw new TidemarkError(
+      'UPGRADE_REQUIRED',
+      `cannot use feature level ${level}: the active controller supports level ${FEATURE_LEVEL}`,
+      { outcome: 'failed' },
+    )
+  return { records: [{ record: { $case: 'featureLevel', value: { level } } }], response: {} }
+}
+
+/** Throws `DATA_DIR_INVALID` if a registering node does not support the cluster's level. Nodes of every version know that code and exit. */
+export function checkNodeLevel(image: MetadataImage, node: Pick<NodeMetadata, 'nodeId' | 'version'>): void {
+  const level = featureLevelOf(node)
+  if (level >= image.featureLevel) return
+  throw new TidemarkError(
+    'DATA_DIR_INVALID',
+    `node ${node.nodeId} cannot join: the cluster uses feature level ${image.featureLevel} and the node supports level ${level}; upgrade the node`,
+  )
 }
 
 /** Throws `DATA_DIR_INVALID` when the cluster's level is higher than this version supports. */
@@ -70,11 +104,12 @@ export function checkFeatureLevel(image: MetadataImage): void {
   )
 }
 
-function nodesWithout({ nodes }: Pick<MetadataImage, 'nodes'>, feature: Feature): NodeMetadata[] {
-  return [...nodes.values()].filter((node) => featureLevelOf(node) < FEATURES[feature].level)
+function nodesBelow({ nodes }: Pick<MetadataImage, 'nodes'>, level: number): NodeMetadata[] {
+  return [...nodes.values()].filter((node) => featureLevelOf(node) < level)
 }
 
-function upgradeRequired(title: string, outdated: readonly NodeMetadata[]): TidemarkError {
+/** The refusal of a feature, with the nodes that do not support it. */
+export function upgradeRequired(title: string, outdated: readonly NodeMetadata[]): TidemarkError {
   const names = outdated
     .toSorted((a, b) => a.nodeId - b.nodeId)
     .map(({ nodeId, host, port }) => `node ${nodeId} (${formatAddress(host, port)})`)

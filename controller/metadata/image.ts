@@ -87,6 +87,7 @@ export interface MetadataImage {
   readonly version: number
   /** Empty before the first record. */
   readonly clusterId: string
+  /** The feature level that a node must support to join the cluster. */
   readonly featureLevel: number
   readonly nodes: ReadonlyMap<number, NodeMetadata>
   /** By name, in no order that means anything. */

@@ -3,7 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { isUuid } from '../../protocol/ids.ts'
 import type { HeartbeatRequest, NodeRun, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests.ts'
 import type { Decision } from './decision.ts'
-import { BASE_FEATURE_LEVEL } from './feature-levels.ts'
+import { BASE_FEATURE_LEVEL, checkNodeLevel } from './feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
 import { heartbeatRecords, replaceRun } from './node-states.ts'
 
@@ -35,7 +35,7 @@ export function nameCluster(image: MetadataImage, clusterId: string): Decision<v
  * - A run that registers again, after a lost answer, keeps its epoch and changes nothing.
  *
  * Throws `DUPLICATE_NODE` while the process with the former disk may be alive, `DATA_DIR_INVALID` when records would be lost with that
- * disk, and `DATA_DIR_OUTDATED` when the directory is an older image of itself.
+ * disk or the node does not support the cluster's feature level, and `DATA_DIR_OUTDATED` when the directory is an older image of itself.
  */
 export function registerNode(
   image: MetadataImage,
@@ -45,6 +45,7 @@ export function registerNode(
   const { clusterId, cleanShutdownEpoch: _epoch, imageOf: _image, ...registration } = request
   checkRegistration(request)
   checkCluster(image, clusterId)
+  checkNodeLevel(image, registration)
   const before = image.nodes.get(registration.nodeId)
   // The answer was lost, or the request arrives late. A new epoch would end the run that asks.
   if (before?.incarnationId === registration.incarnationId)

@@ -4,13 +4,14 @@ import {
   checkAllNodesSupport,
   FEATURE_LEVEL,
   featureLevelOf,
+  raiseFeatureLevel,
   releaseOf,
   versionWithLevel,
 } from '../../controller/metadata/feature-levels.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../controller/metadata/image.ts'
 import { fenceNodes } from '../../controller/metadata/node-states.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
-import { applyRecords, clusterOf, enter } from './fixtures.ts'
+import { applyRecords, clusterOf, commit, enter } from './fixtures.ts'
 
 const OLD = '0.1.0'
 const CURRENT = versionWithLevel(OLD)
@@ -56,6 +57,32 @@ describe('allNodesSupport', () => {
         message:
           'cannot use schedule owners (feature level 2) until every node is upgraded; upgrade or remove node 2 (node2:7002), node 3 (node3:7003)',
       }),
+    )
+  })
+})
+
+describe('raiseFeatureLevel', () => {
+  it('is refused while a node is older, then raises the level once, and older nodes can no longer register', () => {
+    const mixed = clusterWith(CURRENT, OLD)
+    expect(() => raiseFeatureLevel(mixed, 2)).toThrow(
+      expect.objectContaining({ code: 'UPGRADE_REQUIRED', message: expect.stringMatching(/upgrade or remove node 2 \(node2:7002\)$/) }),
+    )
+    const upgraded = enter(mixed, 2, { version: CURRENT })
+    expect(upgraded.featureLevel).toBe(1)
+    const raised = imageFromSnapshot(imageToSnapshot(commit(upgraded, raiseFeatureLevel(upgraded, 2))))
+    expect(raised.featureLevel).toBe(2)
+    for (const level of [1, 2]) expect(raiseFeatureLevel(raised, level).records).toEqual([])
+    for (const nodeId of [2, 3])
+      expect(() => enter(raised, nodeId, { version: OLD })).toThrow(
+        `node ${nodeId} cannot join: the cluster uses feature level 2 and the node supports level 1; upgrade the node`,
+      )
+    expect(enter(raised, 3, { version: CURRENT }).nodes.size).toBe(3)
+  })
+
+  it('is refused by a controller that was downgraded and has not registered again', () => {
+    const next = FEATURE_LEVEL + 1
+    expect(() => raiseFeatureLevel(clusterWith(`0.2.0+level.${next}`), next)).toThrow(
+      `the active controller supports level ${FEATURE_LEVEL}`,
     )
   })
 })

@@ -1,8 +1,10 @@
-/** The version that comes after this one: the same sources, but for the feature level of the metadata they write and understand. */
+/** The version that comes after this one: the same sources with one more row in the table of features. */
 import { cp, mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect } from 'vitest'
 import { FEATURE_LEVEL } from '../../controller/metadata/feature-levels.ts'
+import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
+import { PlainClient } from '../integration/auth/auth-support.ts'
 import { ROOT } from './support.ts'
 
 /** What a node is made of. */
@@ -18,10 +20,18 @@ export async function makeNextVersion(directory: string): Promise<string> {
   await symlink(join(ROOT, 'node_modules'), join(sources, 'node_modules'), 'junction')
   const path = join(sources, 'controller/metadata/feature-levels.ts')
   const text = await readFile(path, 'utf8')
-  const patched = text
-    .replace('const FEATURES = {', `$&\n  next: { level: ${NEXT_LEVEL}, title: 'the next feature' },`)
-    .replace('BASE_FEATURE_LEVEL = 1', `BASE_FEATURE_LEVEL = ${NEXT_LEVEL}`)
+  const patched = text.replace('const FEATURES = {', `$&\n  next: { level: ${NEXT_LEVEL}, title: 'the next feature' },`)
   expect(patched).not.toBe(text)
   await writeFile(path, patched)
   return sources
+}
+
+/** Sends the active controller the request that the first use of the next feature sends. */
+export async function raiseLevel(address: string): Promise<void> {
+  const client = new PlainClient(address)
+  try {
+    await client.call(ControllerService.raiseFeatureLevel, { level: NEXT_LEVEL }, {})
+  } finally {
+    client.close()
+  }
 }

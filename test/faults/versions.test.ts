@@ -7,7 +7,7 @@ import type { Entry } from '../../controller/raft/messages.ts'
 import { readBatchSize } from '../../protocol/batch-header.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
 import type { NodeProcess } from '../../scripts/node-process.ts'
-import { makeNextVersion, NEXT_LEVEL } from './next-version.ts'
+import { makeNextVersion, NEXT_LEVEL, raiseLevel } from './next-version.ts'
 import { digestsOf, healthOf, refusal, usePlace, valuesIn } from './support.ts'
 
 const place = usePlace()
@@ -19,12 +19,13 @@ interface Stopped {
   readonly dataDir: string
 }
 
-/** A node that has served three records of `hurt` and three of `well`, stopped in order. `sources`: by another version. */
+/** A node that has served three records of `hurt` and three of `well`, stopped in order. `sources`: by the next version, at its feature level. */
 async function servedAndStopped(sources?: string, signal: NodeJS.Signals = 'SIGTERM'): Promise<Stopped> {
   const dataDir = join(await place.directory(), 'data')
   const node = await place.node(dataDir)
   if (sources !== undefined) node.sources = sources
   await node.start()
+  if (sources !== undefined) await raiseLevel(node.address)
   const tm = await place.connect(node.address)
   for (const topic of ['hurt', 'well']) {
     await tm.admin.createTopic(topic, { partitions: 1 })

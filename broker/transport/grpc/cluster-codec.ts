@@ -1,7 +1,7 @@
 /**
  * Encodes what a broker itself answers about the cluster. `controller/request-codec.ts` has the calls that the active controller answers.
  */
-import { releaseOf } from '../../../controller/metadata/feature-levels.ts'
+import { featureLevelOf, releaseOf } from '../../../controller/metadata/feature-levels.ts'
 import type { NodeMetadata, PartitionMetadata } from '../../../controller/metadata/image.ts'
 import { decodeResource } from '../../../controller/request-codec.ts'
 import type { ConfigResource } from '../../../controller/requests.ts'
@@ -18,8 +18,8 @@ import type {
 import type { ConfigDescription } from '../../operations/configs.ts'
 import type { ClusterDescription, DescribedTopic, TopicDescriptions } from '../../operations/topics.ts'
 
-export function encodeCluster({ nodes, ...cluster }: ClusterDescription): DescribeClusterResponse {
-  return { ...cluster, nodes: nodes.map(encodeNode) }
+export function encodeCluster({ nodes, ...cluster }: ClusterDescription, featureLevel: number): DescribeClusterResponse {
+  return { ...cluster, featureLevel, nodes: nodes.map(encodeNode) }
 }
 
 export function encodeTopics({ metadataVersion, topics, nodes }: TopicDescriptions): DescribeTopicsResponse {
@@ -62,6 +62,7 @@ function encodeNode(node: NodeMetadata): NodeDescription {
     rack: node.rack,
     alive: !node.fenced,
     version: releaseOf(node),
+    featureLevel: featureLevelOf(node),
     roles: [...node.roles],
     shuttingDown: node.shuttingDown,
     draining: node.draining,

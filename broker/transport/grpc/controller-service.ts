@@ -27,6 +27,10 @@ export function createControllerService(node: () => ControllerNode | undefined):
       served('alterPush', async (request) => existing().controller.alterPush(request)),
       () => existing().controller.image.version,
     ),
+    raiseFeatureLevel: unary(
+      served('raiseFeatureLevel', async (request) => existing().controller.raiseFeatureLevel(request)),
+      () => existing().controller.image.version,
+    ),
     readMetadataVersion: unary(served('readMetadataVersion', async (request) => existing().controller.readMetadataVersion(request))),
     fetchMetadata: unary(async (request, call) => {
       const { log, controller } = existing()

@@ -92,6 +92,8 @@ export interface DescribeClusterResponse {
   nodes: NodeDescription[];
   /** Grows with every change of the metadata. */
   metadataVersion: number;
+  /** The feature level that a node must support to join the cluster. Unset in responses of older nodes. */
+  featureLevel?: number | undefined;
 }
 
 /** One node that has registered. */
@@ -116,7 +118,11 @@ export interface NodeDescription {
   /** Of this run of its process. */
   nodeEpoch: number;
   /** About what its full disk lacks for the node to take records again. Unset: there is room. */
-  diskMissingBytes?: number | undefined;
+  diskMissingBytes?:
+    | number
+    | undefined;
+  /** The highest feature level that the node supports. Unset in responses of older nodes. */
+  featureLevel?: number | undefined;
 }
 
 /** Which topics, and whether to wait for a change. */
@@ -566,7 +572,7 @@ export const DescribeClusterRequest: MessageFns<DescribeClusterRequest> = {
 };
 
 function createBaseDescribeClusterResponse(): DescribeClusterResponse {
-  return { clusterId: "", controllerId: 0, nodes: [], metadataVersion: 0 };
+  return { clusterId: "", controllerId: 0, nodes: [], metadataVersion: 0, featureLevel: undefined };
 }
 
 export const DescribeClusterResponse: MessageFns<DescribeClusterResponse> = {
@@ -582,6 +588,9 @@ export const DescribeClusterResponse: MessageFns<DescribeClusterResponse> = {
     }
     if (message.metadataVersion !== 0) {
       writer.uint32(32).uint64(message.metadataVersion);
+    }
+    if (message.featureLevel !== undefined) {
+      writer.uint32(40).uint32(message.featureLevel);
     }
     return writer;
   },
@@ -631,6 +640,14 @@ export const DescribeClusterResponse: MessageFns<DescribeClusterResponse> = {
             message.metadataVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.featureLevel = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -652,6 +669,7 @@ export const DescribeClusterResponse: MessageFns<DescribeClusterResponse> = {
     message.controllerId = object.controllerId ?? 0;
     message.nodes = object.nodes?.map((e) => NodeDescription.fromPartial(e)) || [];
     message.metadataVersion = object.metadataVersion ?? 0;
+    message.featureLevel = object.featureLevel ?? undefined;
     return message;
   },
 };
@@ -670,6 +688,7 @@ function createBaseNodeDescription(): NodeDescription {
     directoryId: "",
     nodeEpoch: 0,
     diskMissingBytes: undefined,
+    featureLevel: undefined,
   };
 }
 
@@ -710,6 +729,9 @@ export const NodeDescription: MessageFns<NodeDescription> = {
     }
     if (message.diskMissingBytes !== undefined) {
       writer.uint32(96).uint64(message.diskMissingBytes);
+    }
+    if (message.featureLevel !== undefined) {
+      writer.uint32(104).uint32(message.featureLevel);
     }
     return writer;
   },
@@ -823,6 +845,14 @@ export const NodeDescription: MessageFns<NodeDescription> = {
             message.diskMissingBytes = longToNumber(reader.uint64());
             continue;
           }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.featureLevel = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -852,6 +882,7 @@ export const NodeDescription: MessageFns<NodeDescription> = {
     message.directoryId = object.directoryId ?? "";
     message.nodeEpoch = object.nodeEpoch ?? 0;
     message.diskMissingBytes = object.diskMissingBytes ?? undefined;
+    message.featureLevel = object.featureLevel ?? undefined;
     return message;
   },
 };

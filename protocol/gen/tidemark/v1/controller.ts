@@ -11,6 +11,15 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/controller.proto";
 
+/** The level that the cluster needs. If it has this level or a higher one, nothing changes. */
+export interface RaiseFeatureLevelRequest {
+  level: number;
+}
+
+/** The cluster has the requested level or a higher one. */
+export interface RaiseFeatureLevelResponse {
+}
+
 /** Asks the active controller, which makes sure with a majority that it still is. */
 export interface ReadMetadataVersionRequest {
 }
@@ -32,6 +41,7 @@ export interface RegisterNodeRequest {
   host: string;
   port: number;
   rack: string;
+  /** The release, followed by the node's feature level as in `0.1.0+level.2`. A level below the cluster's: DATA_DIR_INVALID. */
   version: string;
   roles: string[];
   /**
@@ -264,6 +274,104 @@ export interface VoterDescription {
   host: string;
   port: number;
 }
+
+function createBaseRaiseFeatureLevelRequest(): RaiseFeatureLevelRequest {
+  return { level: 0 };
+}
+
+export const RaiseFeatureLevelRequest: MessageFns<RaiseFeatureLevelRequest> = {
+  encode(message: RaiseFeatureLevelRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.level !== 0) {
+      writer.uint32(8).uint32(message.level);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RaiseFeatureLevelRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRaiseFeatureLevelRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.level = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RaiseFeatureLevelRequest>, I>>(base?: I): RaiseFeatureLevelRequest {
+    return RaiseFeatureLevelRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RaiseFeatureLevelRequest>, I>>(object: I): RaiseFeatureLevelRequest {
+    const message = createBaseRaiseFeatureLevelRequest();
+    message.level = object.level ?? 0;
+    return message;
+  },
+};
+
+function createBaseRaiseFeatureLevelResponse(): RaiseFeatureLevelResponse {
+  return {};
+}
+
+export const RaiseFeatureLevelResponse: MessageFns<RaiseFeatureLevelResponse> = {
+  encode(_: RaiseFeatureLevelResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RaiseFeatureLevelResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRaiseFeatureLevelResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RaiseFeatureLevelResponse>, I>>(base?: I): RaiseFeatureLevelResponse {
+    return RaiseFeatureLevelResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RaiseFeatureLevelResponse>, I>>(_: I): RaiseFeatureLevelResponse {
+    const message = createBaseRaiseFeatureLevelResponse();
+    return message;
+  },
+};
 
 function createBaseReadMetadataVersionRequest(): ReadMetadataVersionRequest {
   return {};
@@ -2569,6 +2677,18 @@ export const ControllerService = {
     responseSerialize: (value: AlterPushResponse): Buffer => Buffer.from(AlterPushResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterPushResponse => AlterPushResponse.decode(value),
   },
+  /** Raises the feature level of the cluster. Fails with UPGRADE_REQUIRED unless every registered node supports the level. */
+  raiseFeatureLevel: {
+    path: "/tidemark.v1.Controller/RaiseFeatureLevel" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RaiseFeatureLevelRequest): Buffer =>
+      Buffer.from(RaiseFeatureLevelRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RaiseFeatureLevelRequest => RaiseFeatureLevelRequest.decode(value),
+    responseSerialize: (value: RaiseFeatureLevelResponse): Buffer =>
+      Buffer.from(RaiseFeatureLevelResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RaiseFeatureLevelResponse => RaiseFeatureLevelResponse.decode(value),
+  },
   /** The committed metadata log, from an offset on; a long poll at its end. */
   fetchMetadata: {
     path: "/tidemark.v1.Controller/FetchMetadata" as const,
@@ -2599,6 +2719,8 @@ export interface ControllerServer extends UntypedServiceImplementation {
   alterAccess: handleUnaryCall<AlterAccessRequest, AlterAccessResponse>;
   /** Makes, changes or removes a push subscription. */
   alterPush: handleUnaryCall<AlterPushRequest, AlterPushResponse>;
+  /** Raises the feature level of the cluster. Fails with UPGRADE_REQUIRED unless every registered node supports the level. */
+  raiseFeatureLevel: handleUnaryCall<RaiseFeatureLevelRequest, RaiseFeatureLevelResponse>;
   /** The committed metadata log, from an offset on; a long poll at its end. */
   fetchMetadata: handleUnaryCall<FetchMetadataRequest, FetchMetadataResponse>;
 }

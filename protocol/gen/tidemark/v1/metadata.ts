@@ -26,6 +26,7 @@ export interface MetadataRecord {
     | { $case: "access"; value: AccessRecord }
     | { $case: "groupConfig"; value: GroupConfigRecord }
     | { $case: "push"; value: PushRecord }
+    | { $case: "featureLevel"; value: FeatureLevelRecord }
     | undefined;
 }
 
@@ -63,6 +64,11 @@ export interface ClusterRecord {
   featureLevel: number;
 }
 
+/** Raises the feature level of the cluster. A node that supports only a lower level stops here. */
+export interface FeatureLevelRecord {
+  level: number;
+}
+
 /** A process of a node came up. */
 export interface RegisterNodeRecord {
   nodeId: number;
@@ -73,6 +79,7 @@ export interface RegisterNodeRecord {
   host: string;
   port: number;
   rack: string;
+  /** The release, followed by the node's feature level as in `0.1.0+level.2`. Without that suffix the level is 1. */
   version: string;
   roles: string[];
   /** Stands for this run of the process; larger than that of every earlier registration: the version of the metadata with it. */
@@ -321,6 +328,9 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       case "push":
         PushRecord.encode(message.record.value, writer.uint32(98).fork()).join();
         break;
+      case "featureLevel":
+        FeatureLevelRecord.encode(message.record.value, writer.uint32(106).fork()).join();
+        break;
     }
     return writer;
   },
@@ -434,6 +444,14 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
             message.record = { $case: "push", value: PushRecord.decode(reader, reader.uint32()) };
             continue;
           }
+          case 13: {
+            if (tag !== 106) {
+              break;
+            }
+
+            message.record = { $case: "featureLevel", value: FeatureLevelRecord.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -521,6 +539,12 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       case "push": {
         if (object.record?.value !== undefined && object.record?.value !== null) {
           message.record = { $case: "push", value: PushRecord.fromPartial(object.record.value) };
+        }
+        break;
+      }
+      case "featureLevel": {
+        if (object.record?.value !== undefined && object.record?.value !== null) {
+          message.record = { $case: "featureLevel", value: FeatureLevelRecord.fromPartial(object.record.value) };
         }
         break;
       }
@@ -862,6 +886,61 @@ export const ClusterRecord: MessageFns<ClusterRecord> = {
     const message = createBaseClusterRecord();
     message.clusterId = object.clusterId ?? "";
     message.featureLevel = object.featureLevel ?? 0;
+    return message;
+  },
+};
+
+function createBaseFeatureLevelRecord(): FeatureLevelRecord {
+  return { level: 0 };
+}
+
+export const FeatureLevelRecord: MessageFns<FeatureLevelRecord> = {
+  encode(message: FeatureLevelRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.level !== 0) {
+      writer.uint32(8).uint32(message.level);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): FeatureLevelRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseFeatureLevelRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.level = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<FeatureLevelRecord>, I>>(base?: I): FeatureLevelRecord {
+    return FeatureLevelRecord.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<FeatureLevelRecord>, I>>(object: I): FeatureLevelRecord {
+    const message = createBaseFeatureLevelRecord();
+    message.level = object.level ?? 0;
     return message;
   },
 };

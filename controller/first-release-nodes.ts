@@ -1,0 +1,42 @@
+/**
+ * Protects nodes of the first release, 0.1.0, from metadata records that would stop them.
+ *
+ * Users, ACLs, quotas, group settings and webhooks were added before feature levels, so level 1 has nodes with and without them, and their
+ * registrations look the same. Their heartbeats differ: the first release sends no clock. This knowledge is kept in memory, so it covers
+ * only nodes that have sent a heartbeat to this controller.
+ */
+import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
+import { upgradeRequired } from './metadata/feature-levels.ts'
+import type { MetadataImage } from './metadata/image.ts'
+import type { HeartbeatRequest } from './requests.ts'
+
+type RecordKind = NonNullable<MetadataRecord['record']>['$case']
+
+/** The kinds of records that the first release cannot apply, with the features that write them. */
+const UNREADABLE: Readonly<Partial<Record<RecordKind, string>>> = {
+  access: 'users, tokens, ACLs and quotas',
+  groupConfig: 'group settings and paused groups',
+  push: 'webhooks',
+}
+
+export class FirstReleaseNodes {
+  /** Node epochs by node id. An upgraded node registers with a new epoch, so its entry no longer matches. */
+  readonly #epochs = new Map<number, number>()
+
+  observe({ nodeId, nodeEpoch, clockMs }: HeartbeatRequest): void {
+    if (clockMs === undefined) this.#epochs.set(nodeId, nodeEpoch)
+    else this.#epochs.delete(nodeId)
+  }
+
+  /** Throws `UPGRADE_REQUIRED` if one of the records would stop a node of the first release. */
+  checkReadable(image: MetadataImage, records: readonly MetadataRecord[]): void {
+    // If the metadata has such records, the node has already stopped. A refusal would only block changes such as revoking a token.
+    if (image.access.size > 0 || image.groupConfigs.size > 0 || image.pushes.size > 0) return
+    const outdated = [...image.nodes.values()].filter(({ nodeId, nodeEpoch }) => this.#epochs.get(nodeId) === nodeEpoch)
+    if (outdated.length === 0) return
+    for (const { record } of records) {
+      const title = record && UNREADABLE[record.$case]
+      if (title !== undefined) throw upgradeRequired(title, outdated)
+    }
+  }
+}
