@@ -8,10 +8,11 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
-import type { connect as Connect, Tidemark } from '../../client/index.ts'
+import type { AuthOptions, connect as Connect, Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../../scripts/cluster-process.ts'
 import { NodeProcess, freePort } from '../../scripts/node-process.ts'
 import { type Contents, readContents } from './contents.ts'
+import { fillFeatures, type FeatureContents, writeSecrets, ADMIN } from './features.ts'
 import { surfaceOf } from './surface.ts'
 
 const [checkout, target] = process.argv.slice(2).map((path) => resolve(path))
@@ -82,7 +83,7 @@ async function commitOffsets(tm: Tidemark): Promise<void> {
 }
 
 /** The data directories, and beside them what the release read from them. */
-function keep(name: string, directory: string, contents: Contents): void {
+function keep(name: string, directory: string, contents: Contents | FeatureContents): void {
   writeFileSync(join(directory, 'contents.json'), JSON.stringify({ storedAtMs: Date.now(), contents }))
   execFileSync('tar', ['--owner=0', '--group=0', '--sort=name', '-czf', join(target as string, `${name}.tar.gz`), '-C', directory, '.'])
 }
@@ -100,11 +101,40 @@ async function keepSurface(): Promise<void> {
   ])
 }
 
+/** Stores the state of the features in `features.ts`. A single node is killed, and a cluster is stopped cleanly. */
+async function keepFeatures(name: string, nodeCount: number): Promise<void> {
+  const { adminPasswordFile, clusterSecretFile } = await writeSecrets(work)
+  const cluster = await ClusterProcess.prepare(join(work, name), Array(nodeCount).fill('127.0.0.1'), {
+    TIDEMARK_AUTH_MODE: 'required',
+    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: adminPasswordFile,
+    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: clusterSecretFile,
+    TIDEMARK_PUSH_ALLOW: '127.0.0.1',
+  })
+  const clients: Tidemark[] = []
+  const connectAs = async (auth: AuthOptions): Promise<Tidemark> => {
+    const tm = await connect(cluster.addresses, { auth })
+    clients.push(tm)
+    return tm
+  }
+  try {
+    for (const node of cluster.nodes) node.sources = checkout as string
+    await Promise.all(cluster.nodes.map((node) => node.start()))
+    const contents = await fillFeatures(await connectAs(ADMIN), connectAs, cluster.addresses[0] as string)
+    await Promise.all(clients.map((tm) => tm.close()))
+    await cluster.stop(nodeCount === 1 ? 'SIGKILL' : 'SIGTERM')
+    keep(name, join(work, name), contents)
+  } finally {
+    await cluster.stop('SIGKILL')
+  }
+}
+
 const work = mkdtempSync(join(tmpdir(), 'tidemark-fixture-'))
 mkdirSync(target, { recursive: true })
 const settings = { TIDEMARK_COMPACTION_CHECK: '1s' }
 try {
   await keepSurface()
+  await keepFeatures('features-one-node', 1)
+  await keepFeatures('features-three-nodes', 3)
   const one = new NodeProcess(await freePort(), join(work, 'one/node-1'), [], settings)
   one.sources = checkout
   await one.start()

@@ -71,7 +71,7 @@ describe.each(versions)('what was written against %s', (version) => {
     expect({ code, said }).toEqual({ code: 0, said: '' })
   })
 
-  it('finds every export, option, setting and error code', async () => {
+  it('finds every export, option, setting, error code and HTTP route', async () => {
     const then: Surface = JSON.parse(await readFile(join(released, 'surface.json'), 'utf8'))
     const now = await surfaceOf(root)
     const gone = (before: readonly string[], after: readonly string[] = []): string[] => before.filter((name) => !after.includes(name))
@@ -82,6 +82,10 @@ describe.each(versions)('what was written against %s', (version) => {
     }
     expect(gone(then.nodeSettings, now.nodeSettings)).toEqual([])
     expect(gone(then.topicSettings, now.topicSettings)).toEqual([])
+    for (const [route, parameters] of Object.entries(then.routes ?? {})) {
+      expect(Object.keys(now.routes ?? {})).toContain(route)
+      expect(gone(parameters, now.routes?.[route]), route).toEqual([])
+    }
     expect(now.errors).toMatchObject(then.errors)
   })
 

@@ -1,74 +1,16 @@
 /** What a released version stored opens whole: every record, setting and offset, on the disks of one node that was killed and of three that were stopped. */
-import { execFile, execFileSync } from 'node:child_process'
-import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { execFile } from 'node:child_process'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { afterEach, describe, expect, it, vi } from 'vitest'
-import { type ConfigOverrides, defaultNodeConfig } from '../../broker/config.ts'
-import { type RunningNode, startNode } from '../../broker/server.ts'
-import { connect, type Tidemark } from '../../client/index.ts'
-import { nodeRuntime } from '../../runtime/node.ts'
-import type { Log, Runtime } from '../../runtime/runtime.ts'
+import { describe, expect, it } from 'vitest'
+import type { Tidemark } from '../../client/index.ts'
 import { freePort } from '../../scripts/node-process.ts'
 import { type Contents, readContents, type StoredTopic } from './contents.ts'
+import { client, outOfSync, start, unpack } from './stored-nodes.ts'
 
 const BUF = join(import.meta.dirname, '../../node_modules/.bin/buf')
 const versions = (await readdir(import.meta.dirname)).filter((name) => name.startsWith('version-'))
-
-/** What compaction would take meanwhile could not be told from what is lost. */
-const NEVER_MS = 86_400_000
-
-const nodes: RunningNode[] = []
-const clients: Tidemark[] = []
-const directories: string[] = []
-afterEach(async () => {
-  await Promise.all(clients.splice(0).map((tm) => tm.close()))
-  // Together: the last of three would wait for others to hand over to.
-  await Promise.all(nodes.splice(0).map((node) => node.close()))
-  vi.useRealTimers()
-  await Promise.all(directories.splice(0).map((directory) => rm(directory, { recursive: true, force: true })))
-}, 120_000)
-
-interface Stored {
-  readonly directory: string
-  readonly contents: Contents
-  readonly runtime: Runtime
-  /** What nodes logged as wrong. */
-  readonly complaints: string[]
-}
-
-/** Unpacks a fixture and goes back to a minute after it was stored: today retention and expiry would rightly take what it holds. */
-async function unpack(version: string, name: string): Promise<Stored> {
-  const directory = await mkdtemp(join(tmpdir(), 'tidemark-stored-'))
-  directories.push(directory)
-  execFileSync('tar', ['-xzf', join(import.meta.dirname, version, `${name}.tar.gz`), '-C', directory])
-  const { storedAtMs, contents } = JSON.parse(await readFile(join(directory, 'contents.json'), 'utf8'))
-  vi.useFakeTimers({ toFake: ['Date'], now: storedAtMs + 60_000, shouldAdvanceTime: true })
-  const complaints: string[] = []
-  const complain = (event: string, fields?: object): void => void complaints.push(`${event} ${JSON.stringify(fields)}`)
-  const log: Log = { debug() {}, info() {}, warn: complain, error: complain }
-  return { directory, contents, runtime: nodeRuntime(log), complaints }
-}
-
-async function start({ directory, runtime }: Stored, nodeId: number, settings: ConfigOverrides): Promise<RunningNode> {
-  const config = defaultNodeConfig({
-    ...settings,
-    nodeId,
-    dataDir: join(directory, `node-${nodeId}`),
-    limits: { diskMinFreeBytes: 0 },
-    compactionCheckMs: NEVER_MS,
-  })
-  const node = await startNode(config, runtime)
-  nodes.push(node)
-  return node
-}
-
-async function client(...addresses: readonly string[]): Promise<Tidemark> {
-  const tm = await connect(addresses)
-  clients.push(tm)
-  return tm
-}
 
 /** Later versions may know more settings; what was set stays as it was. */
 function expectSame(now: Contents, stored: Contents): void {
@@ -82,7 +24,7 @@ const topicOf = ({ topics }: Contents, name: string): StoredTopic => topics.find
 
 describe.each(versions)('data of %s', { timeout: 300_000 }, (version) => {
   it('is whole on a node that was killed, and work goes on where it was', async () => {
-    const stored = await unpack(version, 'one-node')
+    const stored = await unpack<Contents>(version, 'one-node')
     const listen = { host: '127.0.0.1', port: await freePort() }
     await start(stored, 1, { listen: [listen] })
     const tm = await client(`127.0.0.1:${listen.port}`)
@@ -93,11 +35,11 @@ describe.each(versions)('data of %s', { timeout: 300_000 }, (version) => {
   })
 
   it('is whole on the replicas of three nodes, which take one another for what they were', async () => {
-    const stored = await unpack(version, 'three-nodes')
+    const stored = await unpack<Contents>(version, 'three-nodes')
     const ports = await Promise.all([freePort(), freePort(), freePort()])
     const voters = ports.map((port, at) => ({ nodeId: at + 1, host: '127.0.0.1', port }))
     await Promise.all(voters.map(({ nodeId, host, port }) => start(stored, nodeId, { voters, listen: [{ host, port }] })))
-    const tm = await client(...voters.map(({ host, port }) => `${host}:${port}`))
+    const tm = await client(voters.map(({ host, port }) => `${host}:${port}`))
     await expect.poll(() => outOfSync(tm), { timeout: 120_000 }).toEqual([])
     expectSame(await readContents(tm), stored.contents)
     await expectKeysStay(tm, stored.contents)
@@ -105,13 +47,6 @@ describe.each(versions)('data of %s', { timeout: 300_000 }, (version) => {
     expect(stored.complaints.filter((event) => /^(replica|partition|log)\./.test(event))).toEqual([])
   })
 })
-
-async function outOfSync(tm: Tidemark): Promise<string[]> {
-  const topics = await tm.admin.listTopics()
-  return topics.flatMap(({ name, partitions }) =>
-    partitions.filter(({ isr, replicas }) => isr.length < replicas.length).map(({ partition }) => `${name}-${partition}`),
-  )
-}
 
 /** A key goes where its earlier records are. */
 async function expectKeysStay(tm: Tidemark, contents: Contents): Promise<void> {

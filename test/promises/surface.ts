@@ -1,6 +1,7 @@
 /** What programs, scripts and dashboards name: exports, commands with their options, settings, error codes. */
 import { join } from 'node:path'
 import type { Command } from 'commander'
+import type * as Testing from '../../testing/index.ts'
 
 export interface Surface {
   readonly exports: Readonly<Record<string, readonly string[]>>
@@ -10,6 +11,8 @@ export interface Surface {
   readonly topicSettings: readonly string[]
   /** The number of each code. */
   readonly errors: Readonly<Record<string, number>>
+  /** The HTTP routes, such as `GET /topics/{topic}/records`, with the names of their parameters. Absent in version-1. */
+  readonly routes?: Readonly<Record<string, readonly string[]>>
 }
 
 /** Of the sources below `root`, of whatever version. */
@@ -29,7 +32,24 @@ export async function surfaceOf(root: string): Promise<Surface> {
     nodeSettings: Object.keys(NODE_SETTINGS).sort(),
     topicSettings: Object.keys(TOPIC_SETTINGS).sort(),
     errors: Object.fromEntries(errors),
+    routes: await routesOf(await load('testing/index.ts')),
   }
+}
+
+interface OpenApi {
+  readonly paths: Record<string, Record<string, { readonly parameters?: readonly { readonly name: string }[] }>>
+}
+
+async function routesOf({ startTidemark }: typeof Testing): Promise<Record<string, string[]>> {
+  await using node = await startTidemark()
+  const { paths } = (await (await fetch(`http://${node.address}/openapi.json`)).json()) as OpenApi
+  const routes = Object.entries(paths).flatMap(([path, methods]) =>
+    Object.entries(methods).map(([method, { parameters = [] }]) => [
+      `${method.toUpperCase()} ${path}`,
+      parameters.map(({ name }) => name).sort(),
+    ]),
+  )
+  return Object.fromEntries(routes)
 }
 
 function commandsOf(command: Command, above: readonly string[]): [string, readonly string[]][] {
