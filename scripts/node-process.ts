@@ -18,6 +18,8 @@ export class NodeProcess extends StartedProcess {
   environment: Readonly<Record<string, string>>
   /** The words of a command that starts the node, such as `prlimit --nofile=120`. Changes count from the next start. */
   wrapper: readonly string[] = []
+  /** `https` for a node that requires TLS. This process has to trust the node's certificate. */
+  scheme: 'http' | 'https' = 'http'
 
   /** Does not start the node yet. `environment` has settings, by the names of their variables. */
   constructor(
@@ -74,7 +76,7 @@ export class NodeProcess extends StartedProcess {
 
   /** A number from its `/metrics`. The metric must have no labels. */
   async metric(name: string): Promise<number> {
-    const text = await (await fetch(`http://${this.address}/metrics`)).text()
+    const text = await (await fetch(`${this.scheme}://${this.address}/metrics`)).text()
     return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])
   }
 
@@ -83,7 +85,7 @@ export class NodeProcess extends StartedProcess {
     const deadlineMs = performance.now() + timeoutMs
     while (performance.now() < deadlineMs) {
       if (!this.isRunning) throw new Error(`the node ended before it was ready (${(await this.ended()) ?? 'by a signal'}): ${this.stderr}`)
-      const isReady = await fetch(`http://${this.address}/readyz`).then(
+      const isReady = await fetch(`${this.scheme}://${this.address}/readyz`).then(
         (response) => response.ok,
         () => false,
       )

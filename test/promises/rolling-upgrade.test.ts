@@ -1,0 +1,182 @@
+/** A rolling upgrade of three secured nodes from the previous version, under load. The nodes are real processes. */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { getCACertificates, setDefaultCACertificates } from 'node:tls'
+import { expect, it } from 'vitest'
+import { type AuthOptions, connect, type Tidemark } from '../../client/index.ts'
+import { FEATURE_LEVEL } from '../../controller/metadata/feature-levels.ts'
+import { ClusterProcess } from '../../scripts/cluster-process.ts'
+import { ROOT, usePlace, valuesIn } from '../faults/support.ts'
+import { authority, certificate } from '../integration/tls-support.ts'
+import { ADMIN, APP, writeSecrets } from './features.ts'
+import { extractVersion } from './history.ts'
+import { outOfSync } from './stored-nodes.ts'
+import { TOPIC, UpgradeLoad } from './upgrade-load.ts'
+import { startReceiver, type WebhookReceiver } from './webhook-receiver.ts'
+
+// Lets `fetch` verify the nodes.
+setDefaultCACertificates([...getCACertificates('default'), authority.cert])
+
+const place = usePlace()
+
+type Connect = (auth: AuthOptions) => Promise<Tidemark>
+
+interface Upgrade {
+  readonly cluster: ClusterProcess
+  readonly root: Tidemark
+  /** The client libraries of both versions. */
+  readonly libraries: { readonly old: Connect; readonly new: Connect }
+  readonly receiver: WebhookReceiver
+  readonly load: UpgradeLoad
+}
+
+async function startCluster(directory: string, sources: string): Promise<ClusterProcess> {
+  const { adminPasswordFile, clusterSecretFile } = await writeSecrets(directory)
+  const { cert, key } = certificate()
+  for (const [name, text] of Object.entries({ 'node.pem': cert, 'node.key': key, 'ca.pem': authority.cert }))
+    await writeFile(join(directory, name), text, { mode: 0o600 })
+  const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
+    TIDEMARK_TLS_CERT: join(directory, 'node.pem'),
+    TIDEMARK_TLS_KEY: join(directory, 'node.key'),
+    TIDEMARK_TLS_CA: join(directory, 'ca.pem'),
+    TIDEMARK_AUTH_MODE: 'required',
+    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: adminPasswordFile,
+    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: clusterSecretFile,
+    TIDEMARK_PUSH_ALLOW: '127.0.0.1',
+    TIDEMARK_GROUPS_OFFSETS_PARTITIONS: '3',
+    TIDEMARK_QUEUES_STATE_PARTITIONS: '3',
+  })
+  place.after(() => cluster.stop('SIGKILL'))
+  for (const node of cluster.nodes) {
+    node.sources = sources
+    node.scheme = 'https'
+  }
+  await Promise.all(cluster.nodes.map((node) => node.start()))
+  return cluster
+}
+
+function connectWith(library: typeof connect, { addresses }: ClusterProcess): Connect {
+  return async (auth) => {
+    const tm = await library(addresses, { tls: { ca: authority.cert }, auth })
+    place.after(() => tm.close())
+    return tm
+  }
+}
+
+/** Creates a user with a password, a token and all permissions on topics and groups. Returns the token once every node accepts it. */
+async function createUser({ root: { admin }, cluster }: Upgrade, user: string): Promise<string> {
+  await admin.users.setPassword(user, APP.password)
+  await admin.rules.add([
+    { user, operation: 'all', topic: '*' },
+    { user, operation: 'all', group: '*' },
+  ])
+  const token = await admin.users.createToken(user, 'test')
+  await expect.poll(() => statusesFor(cluster, token)).toEqual([200, 200, 200])
+  return token
+}
+
+function statusesFor({ addresses }: ClusterProcess, token: string): Promise<number[]> {
+  const request = { method: 'POST', headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' }, body: '{}' }
+  return Promise.all(
+    addresses.map(async (address) => (await fetch(`https://${address}/tidemark.v1.Cluster/DescribeCluster`, request)).status),
+  )
+}
+
+async function startLoad(upgrade: Upgrade): Promise<void> {
+  const { cluster, root, libraries, receiver, load } = upgrade
+  await root.admin.createTopic(TOPIC, { partitions: 3, replicas: 3 })
+  const token = await createUser(upgrade, APP.user)
+  const [old, current, withToken] = await Promise.all([libraries.old(APP), libraries.new(APP), libraries.new({ token })])
+  await old.admin.push.create('webhook', { topic: TOPIC, url: receiver.url, start: 'earliest', backoff: '100ms' })
+  load.addProducer('old producer', old)
+  load.addProducer('new producer', current)
+  load.addProducer('delaying producer', withToken, { delay: '100ms' })
+  load.addConsumer('old-consumer', old)
+  load.addConsumer('new-consumer', withToken)
+  load.addWorker('old-worker', old)
+  load.addWorker('new-worker', current)
+  const basic = `Basic ${Buffer.from(`${APP.user}:${APP.password}`).toString('base64')}`
+  for (const [index, address] of cluster.addresses.entries()) {
+    const target = { name: `node-${index + 1}`, address, authorization: `Bearer ${token}` }
+    load.addHttpWriter(target)
+    load.addHttpReader({ ...target, authorization: basic })
+    load.addHttpWorker(target)
+  }
+}
+
+/** Failed clients, and the readers that have not received all of `values`. */
+function lagging({ load, receiver }: Upgrade, values: readonly string[]): string[] {
+  const readers = [...load.received, ['webhook', receiver.requests.map(({ body }) => body)] as const]
+  const behind = readers.filter(([, received]) => !new Set(received).isSupersetOf(new Set(values)))
+  return [...load.failures, ...behind.map(([name]) => name)]
+}
+
+/** Waits until every writer has had more writes acknowledged, and every reader has received them. */
+async function expectProgress(upgrade: Upgrade, stage: string): Promise<void> {
+  const { written, failures } = upgrade.load
+  const targets = [...written].map(([name, values]) => ({ name, values, count: values.length + 5 }))
+  const stalled = (): string[] => [...failures, ...targets.filter(({ values, count }) => values.length < count).map(({ name }) => name)]
+  await expect.poll(stalled, { message: `writers with ${stage}` }).toEqual([])
+  const acknowledged = [...written.values()].flat()
+  await expect.poll(() => lagging(upgrade, acknowledged), { message: `readers with ${stage}` }).toEqual([])
+}
+
+/** A user can be created, can authenticate with both libraries and read from every leader, and can be deleted. */
+async function expectUserManagement(upgrade: Upgrade, user: string): Promise<void> {
+  const token = await createUser(upgrade, user)
+  for (const connectAs of Object.values(upgrade.libraries)) {
+    const tm = await connectAs({ user, password: APP.password })
+    expect(await tm.admin.offsets(TOPIC)).toHaveLength(3)
+    await tm.close()
+  }
+  await upgrade.root.admin.users.delete(user)
+  await expect.poll(() => statusesFor(upgrade.cluster, token)).toEqual([401, 401, 401])
+}
+
+/** The log has every acknowledged record and no duplicates, and every reader has received the whole log. */
+async function expectNothingLost(upgrade: Upgrade): Promise<void> {
+  const { load, root } = upgrade
+  await load.stopWriters()
+  const acknowledged = [...load.written.values()].flat()
+  await expect.poll(() => lagging(upgrade, acknowledged)).toEqual([])
+  const stored = await valuesIn(root, TOPIC)
+  const distinct = new Set(stored)
+  expect(acknowledged.filter((value) => !distinct.has(value))).toEqual([])
+  expect(stored).toHaveLength(distinct.size)
+  await expect.poll(() => lagging(upgrade, stored)).toEqual([])
+  for (const [name, values] of load.received) if (name.startsWith('HTTP reader')) expect(values.toSorted(), name).toEqual(stored.toSorted())
+}
+
+it('upgrades three secured nodes from version-2 under load and loses nothing', { timeout: 600_000 }, async (context) => {
+  const directory = await place.directory()
+  const previous = extractVersion(context, 'version-2', directory)
+  const oldLibrary: { connect: typeof connect } = await import(join(previous, 'client/index.ts'))
+  const cluster = await startCluster(directory, previous)
+  const libraries = { old: connectWith(oldLibrary.connect, cluster), new: connectWith(connect, cluster) }
+  using receiver = await startReceiver()
+  const root = await libraries.new(ADMIN)
+  const upgrade = { cluster, root, libraries, receiver, load: new UpgradeLoad() }
+  try {
+    await startLoad(upgrade)
+    await expectProgress(upgrade, 'no upgraded node')
+
+    // The active controller goes last, so the other nodes register with a controller of the old version.
+    const { controllerId } = await root.admin.describeCluster()
+    const order = [...cluster.nodes.slice(controllerId), ...cluster.nodes.slice(0, controllerId)]
+    for (const [index, node] of order.entries()) {
+      await node.stop()
+      await root.admin.quotas.set({ user: `user-${index}` }, { produce: '100MiB' })
+      node.sources = ROOT
+      await node.start()
+      await expect.poll(() => outOfSync(root)).toEqual([])
+      await root.admin.cluster.electLeaders([])
+      await expectUserManagement(upgrade, `user-${index}`)
+      await expectProgress(upgrade, `${index + 1} upgraded nodes`)
+    }
+    await expectNothingLost(upgrade)
+  } finally {
+    await upgrade.load.stop()
+  }
+  const { featureLevel, nodes } = await root.admin.describeCluster()
+  expect([featureLevel, ...nodes.map((node) => node.featureLevel)]).toEqual([1, FEATURE_LEVEL, FEATURE_LEVEL, FEATURE_LEVEL])
+})

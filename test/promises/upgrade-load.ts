@@ -1,0 +1,122 @@
+/** The clients of the rolling upgrade test. All write to or read from one topic, and keep running while nodes restart. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Tidemark } from '../../client/index.ts'
+
+export const TOPIC = 'orders'
+
+/** The interval between two requests of one client. */
+const INTERVAL_MS = 50
+
+/** One node's HTTP API, with the credentials to use there. */
+export interface HttpTarget {
+  readonly name: string
+  readonly address: string
+  readonly authorization: string
+}
+
+export class UpgradeLoad {
+  /** By writer, the values whose writes were acknowledged. */
+  readonly written = new Map<string, string[]>()
+  /** By reader, the values received, including duplicates. */
+  readonly received = new Map<string, string[]>()
+  /** Errors that a restart does not explain. */
+  readonly failures: string[] = []
+  readonly #writing = new AbortController()
+  readonly #reading = new AbortController()
+  readonly #writers: Promise<void>[] = []
+  readonly #readers: Promise<void>[] = []
+
+  addProducer(name: string, tm: Tidemark, options: { readonly delay?: '100ms' } = {}): void {
+    const producer = tm.producer()
+    this.#write(name, (value) => producer.send(TOPIC, { key: value, value, ...options }))
+  }
+
+  addHttpWriter(target: HttpTarget): void {
+    this.#write(`HTTP writer at ${target.name}`, (value) => request(target, `/topics/${TOPIC}/records`, { key: value, value }))
+  }
+
+  addConsumer(name: string, tm: Tidemark): void {
+    const { signal } = this.#reading
+    this.#read(name, (values) =>
+      tm.consumer(TOPIC, { group: name, start: 'earliest' }).run(({ value }) => void values.push(String(value)), { signal }),
+    )
+  }
+
+  addWorker(name: string, tm: Tidemark): void {
+    const options = { concurrency: 8, lease: '3s', retry: { attempts: 100 }, signal: this.#reading.signal } as const
+    this.#read(name, (values) => tm.queue(TOPIC, { group: name }).work(({ value }) => void values.push(String(value)), options))
+  }
+
+  addHttpReader(target: HttpTarget): void {
+    let next = `/topics/${TOPIC}/records?limit=1000`
+    this.#poll(`HTTP reader at ${target.name}`, async (values) => {
+      const page = await request<{ records: { value: string }[]; next: string }>(target, next)
+      values.push(...(page?.records ?? []).map(({ value }) => value))
+      next = page?.next ?? next
+    })
+  }
+
+  addHttpWorker(target: HttpTarget): void {
+    const receive = { group: `http-${target.name}`, max: 200, lease: '3s', attempts: 100 }
+    this.#poll(`HTTP worker at ${target.name}`, async (values) => {
+      const { jobs = [] } =
+        (await request<{ jobs: { value: string; receipt: string }[] }>(target, `/queues/${TOPIC}/receive`, receive)) ?? {}
+      values.push(...jobs.map(({ value }) => value))
+      if (jobs.length > 0) await request(target, `/queues/${TOPIC}/ack`, { receipts: jobs.map(({ receipt }) => receipt) })
+    })
+  }
+
+  async stopWriters(): Promise<void> {
+    this.#writing.abort()
+    await Promise.all(this.#writers)
+  }
+
+  async stop(): Promise<void> {
+    this.#reading.abort()
+    await Promise.all([this.stopWriters(), ...this.#readers])
+  }
+
+  /** `send` resolves with undefined if the write was not acknowledged. A value is never sent twice. */
+  #write(name: string, send: (value: string) => Promise<unknown>): void {
+    const values: string[] = []
+    this.written.set(name, values)
+    let count = 0
+    const writing = repeat(this.#writing.signal, async () => {
+      const value = `${name} ${count++}`
+      if ((await send(value)) !== undefined) values.push(value)
+    })
+    this.#writers.push(this.#watch(name, writing))
+  }
+
+  #read(name: string, read: (values: string[]) => Promise<void>): void {
+    const values: string[] = []
+    this.received.set(name, values)
+    this.#readers.push(this.#watch(name, read(values)))
+  }
+
+  #poll(name: string, step: (values: string[]) => Promise<void>): void {
+    this.#read(name, (values) => repeat(this.#reading.signal, () => step(values)))
+  }
+
+  #watch(name: string, running: Promise<void>): Promise<void> {
+    return running.catch((error: unknown) => void this.failures.push(`${name}: ${String(error)}`))
+  }
+}
+
+async function repeat(signal: AbortSignal, step: () => Promise<void>): Promise<void> {
+  while (!signal.aborted) {
+    await step()
+    await sleep(INTERVAL_MS)
+  }
+}
+
+/** Undefined after what a restart can cause: a broken connection, a 5xx status, or an expired lease. Throws after any other error. */
+async function request<Body>({ address, authorization }: HttpTarget, path: string, body?: object): Promise<Body | undefined> {
+  const headers = { authorization, 'content-type': 'application/json' }
+  const result = await fetch(`https://${address}${path}`, { headers, ...(body && { method: 'POST', body: JSON.stringify(body) }) })
+    .then(async (response) => ({ status: response.status, text: await response.text() }))
+    .catch(() => undefined)
+  if (result === undefined || result.status >= 500 || result.text.includes('INVALID_RECORD_STATE')) return undefined
+  if (result.status >= 400) throw new Error(`${path} returned ${result.status}: ${result.text}`)
+  return JSON.parse(result.text) as Body
+}
