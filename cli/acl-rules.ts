@@ -86,7 +86,7 @@ function kindOf(resource: RuleResource): Kind {
 
 /** As in `app may read topic orders.*`. */
 export function sentenceOf(rule: Rule): string {
-  const who = rule.user === '*' ? 'everybody' : rule.user
+  const who = rule.user !== '*' ? rule.user : rule.denied ? 'everybody' : 'every authenticated user'
   const where = rule.host === undefined || rule.host === '*' ? '' : ` from ${rule.host}`
   return `${who} ${rule.denied ? 'may not' : 'may'} ${rule.operation === 'all' ? 'do everything with' : rule.operation} ${nameOf(rule)}${where}`
 }

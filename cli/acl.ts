@@ -14,7 +14,7 @@ const UNLISTED = ['*', 'ANONYMOUS']
 
 export function addAcl(program: Command): void {
   const acl = program.command('acl').description('rights: who may do what')
-  withRuleOptions(acl.command('grant <user>').description('let a user do something; `*`: everybody')).action(
+  withRuleOptions(acl.command('grant <user>').description('let a user do something; `*`: every authenticated user')).action(
     (user: string, flags: RuleFlags, command: Command) => grant(user, flags, command.optsWithGlobals()),
   )
   withRuleOptions(acl.command('revoke <user>').description('take that back; without options, all that the user may do')).action(
@@ -107,11 +107,13 @@ async function check(user: string, operationText: string, flags: RuleFlags, opti
       allowed,
       rule,
       admin: isAdmin,
+      explanation,
     } = await admin.rules.check(user, operation, resource, flags.host === undefined ? {} : { host: flags.host })
-    if (options.output !== 'table') await printOne({ allowed, rule: rule ?? null, admin: isAdmin }, options.output)
+    if (options.output !== 'table')
+      await printOne({ allowed, rule: rule ?? null, admin: isAdmin, ...(explanation && { explanation }) }, options.output)
     else {
       const why = rule === undefined ? (isAdmin ? `${user} is among auth.admins` : 'no rule allows it') : sentenceOf(rule)
-      await printOne({ allowed, because: why }, 'table')
+      await printOne({ allowed, because: explanation === undefined ? why : `${why}: ${explanation}` }, 'table')
     }
     if (!allowed) process.exitCode = EXIT.refused
   })

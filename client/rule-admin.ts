@@ -61,6 +61,8 @@ export interface Verdict {
   readonly rule: Rule | undefined
   /** The settings of the node name the user among those who may do everything. */
   readonly admin: boolean
+  /** Why access is denied, where `rule` alone does not show it: for example, the rule is inherited by a dead-letter topic. */
+  readonly explanation?: string
 }
 
 /** Administration of rights: `tidemark.admin.rules`. */
@@ -111,8 +113,8 @@ export class RuleAdmin {
       added: [],
       removed: [],
     }
-    const { allowed, rule, admin } = await this.#client.call('checkAccess', question, options)
-    return { allowed, rule: rule && ruleOf(rule), admin }
+    const { allowed, rule, admin, explanation } = await this.#client.call('checkAccess', question, options)
+    return { allowed, rule: rule && ruleOf(rule), admin, ...(explanation !== undefined && { explanation }) }
   }
 }
 

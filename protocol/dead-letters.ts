@@ -39,6 +39,21 @@ export function deadLetterTopic(topic: string, group: string): string {
   return `${clean.slice(0, TOPIC_NAME_MAX_LENGTH - SUFFIX.length - hash.length - 1)}-${hash}${SUFFIX}`
 }
 
+/**
+ * The topics whose dead-letter topic `name` can be. Topic names and group ids may both contain dots, so `a.b.c.dead` belongs to topic `a`
+ * (group `b.c`) as well as to topic `a.b` (group `c`). Empty if `name` is not the name of a dead-letter topic.
+ */
+export function deadLetterSources(name: string): string[] {
+  if (!name.endsWith(SUFFIX) || name.length > TOPIC_NAME_MAX_LENGTH) return []
+  const stem = name.slice(0, -SUFFIX.length)
+  return [...stem.matchAll(/(?<=.)\.(?=.)/g)].map(({ index }) => stem.slice(0, index))
+}
+
+/** If `deadLetterTopic` may have truncated `name`, the part that it kept: any topic whose name starts with it can be the source. */
+export function truncatedDeadLetterSource(name: string): string | undefined {
+  return name.length === TOPIC_NAME_MAX_LENGTH ? /^(.+)-[0-9a-f]{8}\.dead$/.exec(name)?.[1] : undefined
+}
+
 export interface Death {
   readonly topic: string
   readonly partition: number

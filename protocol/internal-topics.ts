@@ -1,6 +1,7 @@
 /**
- * Topics that tidemark keeps for itself. Anyone may read them. Anyone may also create them before they are needed, to choose the number of
- * partitions and replicas. Their settings are fixed, and only nodes write to them.
+ * Topics that tidemark keeps for itself. They contain names and records of other topics, so reading one requires an ACL with its exact name.
+ * They can be created before they are needed, to choose the number of partitions and replicas. Their settings are fixed, and only nodes
+ * write to them.
  */
 
 /** The committed offsets and the members of consumer groups. */

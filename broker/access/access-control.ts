@@ -68,7 +68,7 @@ export class AccessControl {
 
   /** Whether anybody may do anything without having logged in. */
   get admitsStrangers(): boolean {
-    return !this.isEnforced || this.#index.hasRulesFor(ANONYMOUS)
+    return !this.isEnforced || this.#index.allowsAnonymous
   }
 
   apply(changes: readonly AccessChange[]): void {

@@ -1,11 +1,17 @@
 /**
  * The rules of who may do what, arranged so that a question costs as much as the name it asks about is long, however many rules there are.
  *
- * A rule that denies wins over every one that allows. Where no rule fits, nothing is allowed.
+ * A rule that denies wins over every one that allows. Where no rule fits, nothing is allowed. Three additions to Kafka's semantics:
+ *
+ * - An allow rule for `User:*` applies to authenticated users only. A deny rule for `User:*` also applies to `User:ANONYMOUS`.
+ * - Reading an internal topic requires an allow rule with its exact name, because it contains data of other topics.
+ * - A deny rule on a topic also applies to its dead-letter topics. This is decided by name alone, so it outlives the topic.
  */
 import type { AccessChange } from '../../controller/metadata/access.ts'
+import { deadLetterSources, truncatedDeadLetterSource } from '../../protocol/dead-letters.ts'
 import type { Acl } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import type { AclOperation, ResourceType } from './access.ts'
+import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { type AclOperation, ANONYMOUS, type ResourceType } from './access.ts'
 
 const EVERYBODY = 'User:*'
 const ANY = '*'
@@ -35,6 +41,8 @@ export interface Verdict {
   readonly isAllowed: boolean
   /** What decided; undefined: no rule fits. */
   readonly rule: Acl | undefined
+  /** Why access is denied, where `rule` alone does not show it. */
+  readonly explanation?: string
 }
 
 export class AclIndex {
@@ -47,14 +55,19 @@ export class AclIndex {
 
   decide(question: Question): Verdict {
     let allowing: Acl | undefined
+    let explanation: string | undefined
     for (const rule of this.#fitting(question)) {
-      const { operation, host, denied } = rule
-      if (host !== ANY && host !== question.host) continue
-      const isSame = operation === question.operation || operation === 'all'
-      if (denied && isSame) return { isAllowed: false, rule }
-      if (!denied && (isSame || IMPLIED_BY[question.operation]?.includes(operation))) allowing ??= rule
+      if (!covers(rule, question)) continue
+      if (rule.denied) return { isAllowed: false, rule }
+      const exclusion = exclusionFrom(rule, question)
+      if (exclusion === undefined) allowing ??= rule
+      else explanation ??= exclusion
     }
-    return { isAllowed: allowing !== undefined, rule: allowing }
+    const inherited = question.type === 'topic' ? this.#sourceDeny(question) : undefined
+    if (inherited !== undefined)
+      return { isAllowed: false, rule: inherited, explanation: 'a deny rule on a topic also applies to its dead-letter topics' }
+    if (allowing !== undefined) return { isAllowed: true, rule: allowing }
+    return { isAllowed: false, rule: undefined, ...(explanation !== undefined && { explanation }) }
   }
 
   /** Whether a rule allows it for any resource of the type. */
@@ -64,13 +77,31 @@ export class AclIndex {
       rule.resourceType === type &&
       (rule.operation === operation || rule.operation === 'all') &&
       (rule.host === ANY || rule.host === host)
-    return this.#rulesOf(principal).some(({ exact, prefixed }) =>
-      [exact, prefixed].some((rules) => rules.values().some((same) => same.some(fits))),
-    )
+    return this.#allOf(principal).some((rule) => fits(rule) && (principal !== ANONYMOUS || rule.principal === ANONYMOUS))
   }
 
-  hasRulesFor(principal: string): boolean {
-    return this.#rulesOf(principal).length > 0
+  /** Whether an allow rule names `User:ANONYMOUS`. */
+  get allowsAnonymous(): boolean {
+    return allIn(this.#rules.get(ANONYMOUS)).some(({ denied }) => !denied)
+  }
+
+  /** A deny rule on a topic whose dead letters the topic in question can hold. */
+  #sourceDeny(question: Question): Acl | undefined {
+    const { principal, name } = question
+    const denies = (rule: Acl): boolean => rule.denied && covers(rule, question)
+    // A prefix rule that matches the source also matches the dead-letter topic itself, unless that name was truncated.
+    for (const source of deadLetterSources(name))
+      for (const { exact } of this.#rulesOf(principal)) {
+        const rule = exact.get(keyOf('topic', source))?.find(denies)
+        if (rule !== undefined) return rule
+      }
+    const kept = truncatedDeadLetterSource(name)
+    if (kept === undefined) return undefined
+    return this.#allOf(principal).find((rule) => rule.resourceType === 'topic' && rule.resourceName.startsWith(kept) && denies(rule))
+  }
+
+  *#allOf(principal: string): Generator<Acl> {
+    for (const rules of this.#rulesOf(principal)) yield* allIn(rules)
   }
 
   *#fitting({ principal, type, name }: Question): Generator<Acl> {
@@ -104,6 +135,27 @@ export class AclIndex {
     else named.delete(key)
     if (rules.exact.size + rules.prefixed.size === 0) this.#rules.delete(rule.principal)
   }
+}
+
+function* allIn(rules: Rules | undefined): Generator<Acl> {
+  if (rules === undefined) return
+  for (const named of [rules.exact, rules.prefixed]) for (const same of named.values()) yield* same
+}
+
+/** Whether the host and the operation of the rule match. Only allow rules imply other operations. */
+function covers({ host, operation, denied }: Acl, question: Question): boolean {
+  if (host !== ANY && host !== question.host) return false
+  if (operation === question.operation || operation === 'all') return true
+  return !denied && IMPLIED_BY[question.operation]?.includes(operation) === true
+}
+
+/** Why a matching allow rule does not apply; undefined if it does. */
+function exclusionFrom(rule: Acl, { principal, operation, type, name }: Question): string | undefined {
+  if (principal === ANONYMOUS && rule.principal === EVERYBODY)
+    return 'an allow rule for * applies to authenticated users only; clients without credentials need a rule for ANONYMOUS'
+  if (type === 'topic' && operation === 'read' && isInternalTopic(name) && (rule.prefixed || rule.resourceName === ANY))
+    return 'reading an internal topic requires a rule with its exact name; wildcard and prefix rules do not apply'
+  return undefined
 }
 
 /** Of rules with the same principal, resource and kind of name. */

@@ -185,7 +185,8 @@ function Meaning({ rule, isRemoved = false }: { readonly rule: Rule; readonly is
       {now.allowed === then.allowed
         ? `This is ${word(now.allowed)} now, and stays so: `
         : `Now it is ${word(now.allowed)}, then ${word(then.allowed)}: `}
-      {why}.
+      {why}
+      {then.explanation ? ` (${then.explanation})` : ''}.
     </p>
   )
 }

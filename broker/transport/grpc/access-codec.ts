@@ -90,8 +90,8 @@ export function decodeQuestion({ operation, resourceType, ...rest }: CheckAccess
   return { ...rest, operation: operation as AclOperation, resourceType: resourceType as ResourceType }
 }
 
-export function encodeVerdict({ isAllowed, rule, isAdmin }: Verdict & { readonly isAdmin: boolean }): CheckAccessResponse {
-  return { allowed: isAllowed, rule, admin: isAdmin }
+export function encodeVerdict({ isAllowed, rule, isAdmin, explanation }: Verdict & { readonly isAdmin: boolean }): CheckAccessResponse {
+  return { allowed: isAllowed, rule, admin: isAdmin, explanation }
 }
 
 function unknown(what: string, name: string): TidemarkError {

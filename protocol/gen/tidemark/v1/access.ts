@@ -276,6 +276,8 @@ export interface CheckAccessResponse {
     | undefined;
   /** The settings of the node name the principal among those who may do everything. */
   admin: boolean;
+  /** Why access is denied, where `rule` alone does not show it: for example, the rule is inherited by a dead-letter topic. */
+  explanation?: string | undefined;
 }
 
 function createBaseAuthenticateRequest(): AuthenticateRequest {
@@ -2604,7 +2606,7 @@ export const CheckAccessRequest: MessageFns<CheckAccessRequest> = {
 };
 
 function createBaseCheckAccessResponse(): CheckAccessResponse {
-  return { allowed: false, rule: undefined, admin: false };
+  return { allowed: false, rule: undefined, admin: false, explanation: undefined };
 }
 
 export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
@@ -2617,6 +2619,9 @@ export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
     }
     if (message.admin !== false) {
       writer.uint32(24).bool(message.admin);
+    }
+    if (message.explanation !== undefined) {
+      writer.uint32(34).string(message.explanation);
     }
     return writer;
   },
@@ -2658,6 +2663,14 @@ export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
             message.admin = reader.bool();
             continue;
           }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.explanation = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2680,6 +2693,7 @@ export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
       ? AccessRule.fromPartial(object.rule)
       : undefined;
     message.admin = object.admin ?? false;
+    message.explanation = object.explanation ?? undefined;
     return message;
   },
 };
