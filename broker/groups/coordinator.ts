@@ -10,6 +10,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Clock, Runtime, Timer } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
+import type { AccessControl } from '../access/access-control.ts'
 import type { NodeConfig } from '../config.ts'
 import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Decision, Shard } from '../coordinator/shard.ts'
@@ -45,6 +46,8 @@ export interface CoordinatorParts {
   readonly time: SharedTime
   readonly view: MetadataView
   readonly partitions: PartitionRegistry
+  /** Undefined on a node without authentication. */
+  readonly acls?: AccessControl | undefined
   readonly topic: InternalTopic
   readonly offsetsRetentionMs: number
   readonly joinDelayMs: number
@@ -59,7 +62,7 @@ export function createCoordinator({
   config,
   cluster,
   ...parts
-}: Pick<CoordinatorParts, 'runtime' | 'time' | 'partitions'> & {
+}: Pick<CoordinatorParts, 'runtime' | 'time' | 'partitions' | 'acls'> & {
   readonly config: NodeConfig
   readonly cluster: NodeLifecycle
 }): GroupCoordinator {
@@ -98,6 +101,8 @@ export class GroupCoordinator {
   #followed: MetadataImage
   /** Topics that may have changed since. */
   readonly #touched = new Set<string>()
+  /** Whether ACLs have changed since. */
+  #haveAclsChanged = false
   #isFollowing = false
   #isExpiring = false
   #isClosed = false
@@ -116,10 +121,11 @@ export class GroupCoordinator {
       activated: (shard) => this.#followAll(shard, () => true),
       tick: (shard) => this.#onTick(shard),
     })
-    this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics, changedGroups }) => {
+    this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics, changedGroups, changedAccess }) => {
       for (const group of changedGroups) for (const shard of this.shards()) shard.entities.get(group)?.parked.wakeAll()
       for (const { name } of [...changedTopics, ...removedTopics]) this.#touched.add(name)
-      if (this.#touched.size > 0) this.#followSoon()
+      this.#haveAclsChanged ||= changedAccess.some(({ before, after }) => (before ?? after)?.$case === 'acl')
+      if (this.#touched.size > 0 || this.#haveAclsChanged) this.#followSoon()
     })
     this.lags = new RecentAnswers(runtime.clock, LAG_FRESH_MS)
     const expiryPeriodMs = Math.min(EXPIRY_PERIOD_MAX_MS, offsetsRetentionMs * EXPIRY_PERIOD_PART)
@@ -127,7 +133,7 @@ export class GroupCoordinator {
   }
 
   get topics(): TopicView {
-    return new ImageTopics(this.#parts.view.image, this.patterns)
+    return new ImageTopics(this.#parts.view.image, this.patterns, this.#parts.acls)
   }
 
   /** Shards that can be worked on. */
@@ -215,20 +221,25 @@ export class GroupCoordinator {
     const hasRemoved = [...changed].some((name) => before.topics.get(name)?.topicId !== image.topics.get(name)?.topicId)
     this.#touched.clear()
     this.#followed = image
-    if (changed.size === 0) return
-    for (const shard of this.shards()) this.#followAll(shard, (group) => isConcerned(group, changed))
+    const haveAclsChanged = this.#haveAclsChanged
+    this.#haveAclsChanged = false
+    if (changed.size === 0 && !haveAclsChanged) return
+    const mayBeNew = haveAclsChanged ? (topic: string): boolean => changed.has(topic) : undefined
+    for (const shard of this.shards()) this.#followAll(shard, (group) => isConcerned(group, changed), mayBeNew)
     if (hasRemoved) void this.#expireOffsets()
   }
 
-  #followAll(shard: GroupShard, isConcerned: (group: LiveGroup) => boolean): void {
-    for (const group of shard.entities.values()) if (isConcerned(group)) this.#followTopics(shard, group)
+  #followAll(shard: GroupShard, isConcerned: (group: LiveGroup) => boolean, mayBeNew?: (topic: string) => boolean): void {
+    // A group that is behind has missed earlier changes, so any of its topics may be new.
+    for (const group of shard.entities.values())
+      if (isConcerned(group)) this.#followTopics(shard, group, group.isBehind ? undefined : mayBeNew)
   }
 
-  #followTopics(shard: GroupShard, group: LiveGroup): void {
+  #followTopics(shard: GroupShard, group: LiveGroup, mayBeNew?: (topic: string) => boolean): void {
     const { state } = group
     group.isBehind = false
     if (state.members.size === 0) return
-    this.#write(shard, group, () => ({ records: followTopics(state, this.#context()), answer: () => undefined })).catch(() => {
+    this.#write(shard, group, () => ({ records: followTopics(state, this.#context(), mayBeNew), answer: () => undefined })).catch(() => {
       group.isBehind = true
     })
   }

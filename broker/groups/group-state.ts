@@ -19,7 +19,14 @@ export interface Held {
 /** As `assigned`: the member cannot commit to the partition any more, because the offset was reset while it was letting go. */
 export const NEVER: number = Number.MAX_SAFE_INTEGER
 
-export interface Member {
+/** Whose ACLs limit the topics that a pattern matches. Undefined for a member without a pattern, and on a node without authentication. */
+export interface MemberIdentity {
+  readonly principal?: string | undefined
+  /** The client's address, without the port. */
+  readonly host?: string | undefined
+}
+
+export interface Member extends MemberIdentity {
   readonly memberId: string
   /** Empty: not a static member. */
   readonly instanceId: string

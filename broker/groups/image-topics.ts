@@ -1,14 +1,20 @@
 /** The topics of a metadata image, as groups see them. */
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { AccessControl } from '../access/access-control.ts'
+import type { MemberIdentity } from './group-state.ts'
 import type { TopicPatterns } from './topic-patterns.ts'
 import type { KnownTopic, TopicView } from './topic-view.ts'
 
 export class ImageTopics implements TopicView {
   readonly #image: MetadataImage
   readonly #patterns: TopicPatterns
+  readonly #acls: AccessControl | undefined
+  /** By pattern and identity. The members of a group usually share both, so their ACLs are evaluated once. */
+  readonly #matches = new Map<string, readonly KnownTopic[]>()
 
-  constructor(image: MetadataImage, patterns: TopicPatterns) {
+  constructor(image: MetadataImage, patterns: TopicPatterns, acls?: AccessControl) {
+    this.#acls = acls
     this.#image = image
     this.#patterns = patterns
   }
@@ -27,8 +33,22 @@ export class ImageTopics implements TopicView {
     return name === undefined ? undefined : this.byName(name)
   }
 
+  matching(pattern: string, member: MemberIdentity = {}): readonly KnownTopic[] {
+    const key = JSON.stringify([pattern, member.principal, member.host])
+    const topics = this.#matches.get(key) ?? this.#allMatching(pattern).filter(({ name }) => this.#mayConsume(member, name))
+    this.#matches.set(key, topics)
+    return topics
+  }
+
+  /** `describe` alone is not enough: nobody would consume the partitions assigned to such a member. */
+  #mayConsume({ principal, host = '' }: MemberIdentity, topic: string): boolean {
+    const acls = this.#acls
+    if (principal === undefined || acls?.isEnforced !== true) return true
+    return (['describe', 'read'] as const).every((operation) => acls.decide(principal, host, operation, 'topic', topic).isAllowed)
+  }
+
   /** An expression that cannot be used matches nothing. It was checked when its member joined. */
-  matching(pattern: string): KnownTopic[] {
+  #allMatching(pattern: string): KnownTopic[] {
     try {
       const topics = [...this.#image.topics.values()].filter(({ name, internal }) => !internal && this.#patterns.matches(pattern, name))
       return topics.map(knownTopicOf)

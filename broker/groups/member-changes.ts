@@ -12,7 +12,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AssignorName } from './assignor.ts'
-import type { GroupRecord, GroupState, Held, Member } from './group-state.ts'
+import type { GroupRecord, GroupState, Held, Member, MemberIdentity } from './group-state.ts'
 import { MembersDraft } from './members-draft.ts'
 import { beginnings } from './new-partitions.ts'
 import type { PartitionKey } from './partition-keys.ts'
@@ -22,7 +22,7 @@ import type { TopicView } from './topic-view.ts'
 /** After how long a process asks again for the place of a static member that is still alive. */
 const KNOCK_AGAIN_MS = 1000
 
-export interface Heartbeat {
+export interface Heartbeat extends MemberIdentity {
   readonly memberId: string
   /** 0: it joins. */
   readonly memberEpoch: number
@@ -83,9 +83,13 @@ export function sendAway(state: GroupState, member: Member, { nowMs }: Pick<Memb
   return draft.records(nowMs)
 }
 
-/** For topics that may have been created, deleted or grown. */
-export function followTopics(state: GroupState, context: TopicsAndTime): GroupRecord[] {
-  return dividedAnew(state, new MembersDraft(state), context)
+/**
+ * For topics that may have been created, deleted or grown, and for changed ACLs. `mayBeNew` rejects topics that have not changed: if a
+ * grant adds one to the subscription, its log may no longer start at offset 0.
+ */
+export function followTopics(state: GroupState, context: TopicsAndTime, mayBeNew: (topic: string) => boolean = () => true): GroupRecord[] {
+  const records = dividedAnew(state, new MembersDraft(state), context)
+  return records.filter((record) => record.kind !== 'offset' || record.value === null || mayBeNew(record.value.topic))
 }
 
 type TopicsAndTime = Pick<MemberContext, 'nowMs' | 'topics'>
@@ -181,8 +185,8 @@ function checkOwnsNothing({ memberId, owned }: Heartbeat): void {
 }
 
 function subscriptionOf(beat: Heartbeat) {
-  const { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId } = beat
-  return { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId }
+  const { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId, principal, host } = beat
+  return { clientId, topics, topicPattern, assignor, sessionTimeoutMs, rebalanceTimeoutMs, kafka, rackId, principal, host }
 }
 
 function isSameSubscription(member: Member, beat: Heartbeat): boolean {

@@ -1,5 +1,5 @@
 /** The topics of the cluster as groups see them, at one version of the metadata. */
-import type { Member } from './group-state.ts'
+import type { Member, MemberIdentity } from './group-state.ts'
 
 export interface KnownTopic {
   readonly name: string
@@ -12,17 +12,29 @@ export interface TopicView {
   readonly version: number
   byName(name: string): KnownTopic | undefined
   byId(topicId: string): KnownTopic | undefined
-  /** Topics whose whole name matches, without internal ones. */
-  matching(pattern: string): readonly KnownTopic[]
+  /** Topics whose whole name matches, without internal ones and those that the member is not authorized for. */
+  matching(pattern: string, member: MemberIdentity): readonly KnownTopic[]
+}
+
+/** The view without the topics that `isIncluded` rejects. */
+export function filteredTopics(view: TopicView, isIncluded: (topic: string) => boolean): TopicView {
+  const included = (topic: KnownTopic | undefined): KnownTopic | undefined => (topic && isIncluded(topic.name) ? topic : undefined)
+  return {
+    version: view.version,
+    byName: (name) => included(view.byName(name)),
+    byId: (topicId) => included(view.byId(topicId)),
+    matching: (pattern, member) => view.matching(pattern, member).filter(included),
+  }
 }
 
 /** The existing topics to which the member subscribes, each once. */
-export function subscribedTopics({ topics, topicPattern }: Pick<Member, 'topics' | 'topicPattern'>, view: TopicView): KnownTopic[] {
+export function subscribedTopics(member: Pick<Member, 'topics' | 'topicPattern'> & MemberIdentity, view: TopicView): KnownTopic[] {
+  const { topics, topicPattern } = member
   const found = new Map<string, KnownTopic>()
   for (const name of topics) {
     const topic = view.byName(name)
     if (topic !== undefined) found.set(name, topic)
   }
-  if (topicPattern !== '') for (const topic of view.matching(topicPattern)) found.set(topic.name, topic)
+  if (topicPattern !== '') for (const topic of view.matching(topicPattern, member)) found.set(topic.name, topic)
   return [...found.values()]
 }

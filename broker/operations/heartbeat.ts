@@ -3,6 +3,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { TOPIC_NAME_MAX_LENGTH, validateGroupId } from '../../protocol/names.ts'
+import { hostOf } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
 import { ASSIGNOR_NAMES, type AssignorName } from '../groups/assignor.ts'
 import type { Decision } from '../coordinator/shard.ts'
@@ -92,7 +93,7 @@ export async function heartbeat(context: RequestContext, broker: Broker, request
   }))
 }
 
-/** A member needs rights to its group, and to the topics it names. Those that a pattern finds are checked when it reads them. */
+/** A member needs rights to its group, and to the topics it names. A pattern matches only topics that it may consume. */
 export function checkMember(
   { access }: RequestContext,
   { group, topics = [] }: { readonly group: string; readonly topics?: readonly string[] | undefined },
@@ -119,7 +120,9 @@ export async function shardFor(
 
 export function decide(context: RequestContext, broker: Broker, group: LiveGroup, beat: Heartbeat): Decision<GroupRecord, HeartbeatResult> {
   const { groups, runtime, time, config } = broker
-  const { records, answer } = group.beat(beat, {
+  const hasIdentity = beat.topicPattern !== '' && broker.guard !== undefined
+  const identified = hasIdentity ? { ...beat, principal: context.access.principal, host: hostOf(context.peer) } : beat
+  const { records, answer } = group.beat(identified, {
     nowMs: time.atMost(),
     monotonicMs: runtime.clock.monotonic(),
     topics: groups.topics,

@@ -57,6 +57,8 @@ export async function kafkaHeartbeat(
   return shard.change(group, (live) => {
     checkKind(live, said)
     const beat = completed(live.state, said, broker.config.groups.sessionTimeoutMs)
+    // Most heartbeats omit the subscription. A member that has lost access to one of its topics must not keep its partitions.
+    if (intent === 'stay') checkMember(context, { group, topics: beat.topics })
     const { records, answer } = decide(context, broker, live, beat)
     return {
       records,

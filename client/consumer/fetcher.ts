@@ -27,6 +27,8 @@ export interface FetcherEvents {
   arrived(): void
   /** The log does not have the position of this partition any more. */
   outOfRange(partition: PartitionFetch, error: TidemarkError): void
+  /** Whether to retry the partition after this error. */
+  isRetriable(error: TidemarkError): boolean
   /** This partition cannot be read. */
   failed(partition: PartitionFetch, error: TidemarkError): void
 }
@@ -284,7 +286,7 @@ export class Fetcher {
     partition.asked = undefined
     if (error.code === 'OFFSET_OUT_OF_RANGE') this.#events.outOfRange(partition, error)
     else if (error.code === 'UNKNOWN_TOPIC_ID' || error.code === 'UNKNOWN_PARTITION') this.#checkTopic(asked, error)
-    else if (error.retriable) this.#retryLater(partition, error)
+    else if (this.#events.isRetriable(error)) this.#retryLater(partition, error)
     else this.#fail(partition, error)
   }
 
@@ -332,7 +334,7 @@ export class Fetcher {
   #notTold(partition: PartitionFetch, error: TidemarkError): void {
     partition.isWaiting = false
     if (this.#isClosed) return
-    if (error.retriable) this.#retryLater(partition, error)
+    if (this.#events.isRetriable(error)) this.#retryLater(partition, error)
     else this.#fail(partition, error)
   }
 }

@@ -36,6 +36,8 @@ export interface ReaderOptions<K, V> {
   readonly signal: AbortSignal | undefined
   /** Called for a partition that cannot be read. Without it, such a partition fails the reader. */
   readonly failed?: (partition: PartitionFetch, error: TidemarkError) => void
+  /** Accepts errors after which a fetch is retried although their code is not retriable. */
+  readonly isTransient?: (error: TidemarkError) => boolean
   /** The position of a partition was deleted. It is read from `offset` once this resolves. */
   readonly jumping?: (partition: PartitionFetch, offset: number) => Promise<void>
 }
@@ -67,6 +69,7 @@ export class Reader<K, V> {
     this.#options = options
     this.#fetcher = new Fetcher(client, options.settings, {
       arrived: () => this.wake(),
+      isRetriable: (error) => error.retriable || options.isTransient?.(error) === true,
       outOfRange: (partition, error) => void this.#outOfRange(partition, error),
       failed: (partition, error) => {
         if (options.failed !== undefined) options.failed(partition, error)

@@ -71,6 +71,10 @@ export interface AssignmentParts<K, V> {
   readonly leaving: AbortSignal
   /** Whether the partition was added to its topic while the member ran. */
   readonly isNew: (assigned: Assigned) => boolean
+  /** Whether the member could not see the topic when it started: the topic was created, or access was granted, later. */
+  readonly isNewTopic: (assigned: Assigned) => boolean
+  /** Accepts errors after which starting a partition is retried although their code is not retriable. */
+  readonly isTransient: (error: TidemarkError) => boolean
   readonly isPaused: () => boolean
   /** Commits the finished work of a partition that is about to be released. Never rejects. */
   readonly lastCommit: (assigned: Assigned) => Promise<void>
@@ -217,7 +221,7 @@ export class Assignment<K, V> {
         if (leaving.aborted) return
         // Either this member or the node that was asked is behind. If it is the node, another one coordinates the group.
         if (isFencing(error)) calls.forget()
-        else if (!error.retriable && !GONE.has(error.code)) {
+        else if (!error.retriable && !GONE.has(error.code) && !this.#parts.isTransient(error)) {
           failed(caught)
           return
         }

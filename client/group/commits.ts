@@ -43,6 +43,8 @@ export interface CommitsParts {
   readonly instanceId: string
   /** A commit was refused because the coordinator has news for the member. */
   readonly fenced: () => void
+  /** Accepts errors that mean that the coordinator revokes the partition. They are reported as `STALE_MEMBER_EPOCH`. */
+  readonly isRevocation: (error: TidemarkError) => boolean
 }
 
 export class Commits {
@@ -173,8 +175,11 @@ export class Commits {
       return
     }
     this.#refused(assigned)
-    if (FENCED.has(error.code)) this.#parts.fenced()
-    done.reject(error)
+    const reported = this.#parts.isRevocation(error)
+      ? new TidemarkError('STALE_MEMBER_EPOCH', error.message, { outcome: 'failed', cause: error })
+      : error
+    if (FENCED.has(reported.code)) this.#parts.fenced()
+    done.reject(reported)
   }
 
   /** A commit that was asked for since then is still to be sent, and stands. */

@@ -21,7 +21,7 @@ import { Commits, isFencing } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
 import { Heartbeats } from './heartbeats.ts'
 import type { CommitSetting, GroupSettings } from './settings.ts'
-import type { Subscription } from './subscription.ts'
+import { isAclChange, type Subscription } from './subscription.ts'
 import type { GroupBatch, GroupMessage } from './types.ts'
 import { findStuck, findUncommitted } from './watchdog.ts'
 
@@ -67,6 +67,7 @@ export class GroupSession<K, V> {
       refOf: subscription.refOf,
       settings,
       signal: undefined,
+      isTransient: (error) => isAclChange(subscription, error),
       failed: (partition, error) => this.#assignment.unreadable(partition, error),
       jumping: (partition, offset) => this.#assignment.jump(partition, offset),
     })
@@ -90,6 +91,7 @@ export class GroupSession<K, V> {
       memberId: this.memberId,
       instanceId: settings.instanceId,
       fenced: () => this.#heartbeats.kick(),
+      isRevocation: (error) => isAclChange(subscription, error),
     })
     this.#assignment = new Assignment({
       client,
@@ -101,6 +103,8 @@ export class GroupSession<K, V> {
       memberId: this.memberId,
       leaving: this.#leaving.signal,
       isNew: ({ topicId, partition }) => partition >= (this.#partitionCounts.get(topicId.toString('base64url')) ?? 0),
+      isNewTopic: ({ topicId }) => subscription.pattern !== '' && !this.#partitionCounts.has(topicId.toString('base64url')),
+      isTransient: (error) => isAclChange(subscription, error),
       isPaused: () => this.#isPaused,
       lastCommit: (assigned) => this.#lastCommit(assigned),
       released: (assigned) => this.#heartbeats.release(assigned),

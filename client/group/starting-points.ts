@@ -25,6 +25,8 @@ export interface StartingPointParts {
   readonly signal: AbortSignal
   /** Whether the partition was added to its topic while this member ran. Nobody can have read it. */
   readonly isNew: (assigned: Assigned) => boolean
+  /** Whether the topic was created, or access to it was granted, while this member ran. Its log may start after offset 0. */
+  readonly isNewTopic: (assigned: Assigned) => boolean
 }
 
 /** In the order of `partitions`. */
@@ -65,8 +67,11 @@ async function committedOffsets(
 }
 
 async function newOffsets(partitions: readonly Assigned[], parts: StartingPointParts): Promise<Map<Assigned, number>> {
-  const { client, settings, signal, isNew } = parts
+  const { client, settings, signal, isNew, isNewTopic } = parts
   const offsets = new Map(partitions.filter(isNew).map((assigned) => [assigned, 0]))
+  const ofNewTopics = partitions.filter(isNewTopic)
+  const earliest = ofNewTopics.length === 0 ? [] : await startOffsets(client, ofNewTopics, 'earliest', signal)
+  for (const [index, assigned] of ofNewTopics.entries()) offsets.set(assigned, earliest[index] as number)
   const others = partitions.filter((assigned) => !offsets.has(assigned))
   const [first] = others
   if (first === undefined) return offsets

@@ -18,6 +18,14 @@ export function subscriptionTo<K, V>(topics: ReadTopic<K, V> | readonly ReadTopi
 }
 
 /**
+ * Whether the error only means that the coordinator is about to revoke a partition, or that a node has not seen a new grant yet. The
+ * topics of a pattern subscription follow the ACLs, so losing access to one of them does not end the consumer.
+ */
+export function isAclChange({ pattern }: Pick<Subscription<unknown, unknown>, 'pattern'>, error: TidemarkError): boolean {
+  return pattern !== '' && error.code === 'TOPIC_AUTHORIZATION_FAILED'
+}
+
+/**
  * The node matches whole names, in RE2 syntax: without look-around and back references. A regular expression of JavaScript matches a part
  * of the name unless it has anchors.
  */

@@ -16,7 +16,14 @@ function reading(partition: number): Assigned {
 it('a partition that is lost before its commit is sent is settled, whatever is under way of others', async () => {
   const answer = createDeferred<{ partitions: object[] }>()
   const calls = { group: 'billing', call: () => answer.promise } as unknown as GroupCalls
-  const commits = new Commits({ calls, runtime: fastRuntime(1), memberId: 'm', instanceId: '', fenced: () => {} })
+  const commits = new Commits({
+    calls,
+    runtime: fastRuntime(1),
+    memberId: 'm',
+    instanceId: '',
+    fenced: () => {},
+    isRevocation: () => false,
+  })
   const [lost, kept] = [reading(0), reading(1)]
   const wish = { offset: 5, leaderEpoch: -1, metadata: '', mayGoBack: false }
   const refused = codeOf(commits.request(lost, wish))
@@ -41,7 +48,14 @@ it('an offset that the application goes back to while an earlier commit fails st
     return answers[count++]?.promise
   }
   const calls = { group: 'billing', call } as unknown as GroupCalls
-  const commits = new Commits({ calls, runtime: fastRuntime(1), memberId: 'm', instanceId: '', fenced: () => {} })
+  const commits = new Commits({
+    calls,
+    runtime: fastRuntime(1),
+    memberId: 'm',
+    instanceId: '',
+    fenced: () => {},
+    isRevocation: () => false,
+  })
   const assigned = reading(0)
   assigned.startAt(0)
   assigned.watermark.finish(assigned.plan(11, 1))

@@ -91,6 +91,12 @@ export interface MemberRecordValue {
   kafka: boolean;
   /** Where such a member runs, as it says; empty: it does not say. */
   rackId: string;
+  /** The principal whose ACLs limit the topics that `topic_pattern` matches. Absent: no pattern, or no authentication. */
+  principal?:
+    | string
+    | undefined;
+  /** The address from which that principal connects. */
+  host?: string | undefined;
 }
 
 /** Partitions of one topic that were given at the same moment. */
@@ -631,6 +637,8 @@ function createBaseMemberRecordValue(): MemberRecordValue {
     away: false,
     kafka: false,
     rackId: "",
+    principal: undefined,
+    host: undefined,
   };
 }
 
@@ -674,6 +682,12 @@ export const MemberRecordValue: MessageFns<MemberRecordValue> = {
     }
     if (message.rackId !== "") {
       writer.uint32(106).string(message.rackId);
+    }
+    if (message.principal !== undefined) {
+      writer.uint32(114).string(message.principal);
+    }
+    if (message.host !== undefined) {
+      writer.uint32(122).string(message.host);
     }
     return writer;
   },
@@ -795,6 +809,22 @@ export const MemberRecordValue: MessageFns<MemberRecordValue> = {
             message.rackId = reader.string();
             continue;
           }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.principal = reader.string();
+            continue;
+          }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.host = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -825,6 +855,8 @@ export const MemberRecordValue: MessageFns<MemberRecordValue> = {
     message.away = object.away ?? false;
     message.kafka = object.kafka ?? false;
     message.rackId = object.rackId ?? "";
+    message.principal = object.principal ?? undefined;
+    message.host = object.host ?? undefined;
     return message;
   },
 };
