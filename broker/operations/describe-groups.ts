@@ -1,6 +1,7 @@
 /** Groups with everything there is to know of them. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { validateGroupId } from '../../protocol/names.ts'
+import { type TopicFilter, visibleTo } from '../access/topic-visibility.ts'
 import type { Broker } from '../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type Member, nameOf, pendingOf, type StoredOffset } from '../groups/group-state.ts'
@@ -11,7 +12,7 @@ import type { LiveGroup } from '../groups/live-group.ts'
 import { partitionKey, partitionOf, topicIdOf } from '../groups/partition-keys.ts'
 import { holdersOf } from '../groups/readers.ts'
 import { groupAssignor } from '../groups/reconcile.ts'
-import type { TopicView } from '../groups/topic-view.ts'
+import { subscribedTopics, type TopicView } from '../groups/topic-view.ts'
 import { partitionsOf, recentLags } from './group-lag.ts'
 import { checkKnown, GROUPS_PER_REQUEST_MAX, type GroupStateName, stateNameOf } from './groups.ts'
 import { type AssignedPartitions, assignmentOf, bundlesOf } from './heartbeat.ts'
@@ -86,7 +87,10 @@ export interface GroupDescription {
   readonly isPaused: boolean
 }
 
-/** One description per group, in order. `withoutLag`: other nodes are not asked how far the group is behind. */
+/**
+ * One description per group, in order, without the topics that the caller may not describe. `withoutLag`: other nodes are not asked how far
+ * the group is behind.
+ */
 export async function describeGroups(
   context: RequestContext,
   broker: Broker,
@@ -116,7 +120,7 @@ async function describeGroup({ access }: RequestContext, broker: Broker, group: 
     const shard = broker.groups.presentShardOf(group)
     return await shard.change(group, (live) => {
       checkKnown(live, group)
-      return { records: [], answer: () => ({ live, description: descriptionOf(broker, live) }) }
+      return { records: [], answer: () => ({ live, description: redacted(descriptionOf(broker, live), live, broker, visibleTo(access)) }) }
     })
   } catch (error) {
     return { live: undefined, description: failedDescription(group, TidemarkError.from(error), broker.config.nodeId) }
@@ -158,6 +162,28 @@ function descriptionOf(broker: Broker, live: LiveGroup): GroupDescription {
     coordinatorId: broker.config.nodeId,
     isPaused: groupConfigOf(broker.view.image, state.group).paused,
   }
+}
+
+function redacted(description: GroupDescription, { state }: LiveGroup, { groups }: Broker, isVisible: TopicFilter): GroupDescription {
+  const { topics } = groups
+  const isShown = ({ topic }: { readonly topic: string | undefined }): boolean => topic === undefined || isVisible(topic)
+  const isAllVisible = description.partitions.every(isShown) && description.members.every((member) => member.topics.every(isVisible))
+  const members = description.members.map(({ classic, ...member }): MemberDescription => {
+    const stored = state.members.get(member.memberId)
+    const isPatternShown = stored === undefined || subscribedTopics({ ...stored, topics: [] }, topics).every(({ name }) => isVisible(name))
+    return {
+      ...member,
+      topics: member.topics.filter(isVisible),
+      // A pattern can spell out the name of a topic that it matches.
+      topicPattern: isPatternShown ? member.topicPattern : undefined,
+      assignment: member.assignment.filter(isShown),
+      target: member.target.filter(isShown),
+      revoking: member.revoking.filter(isShown),
+      // The opaque user data of a classic member can name any topic of the group.
+      ...(classic !== undefined && isAllVisible && { classic }),
+    }
+  })
+  return { ...description, members, partitions: description.partitions.filter(isShown) }
 }
 
 function byName(a: Named, b: Named): number {

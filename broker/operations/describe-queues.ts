@@ -1,6 +1,7 @@
 /** Looking at queues, and emptying them. Whichever node is asked finds those that know: who keeps their state, and who has the records. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { visibleTo } from '../access/topic-visibility.ts'
 import type { Broker } from '../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import type { KeptJob, QueueSummary } from '../queues/coordinator.ts'
@@ -42,6 +43,7 @@ export async function describeQueues(
 ): Promise<QueueDescription[]> {
   broker.checkServing()
   if (group !== '') access.check('describe', 'group', group)
+  if (topic !== '') access.check('describe', 'topic', topic)
   const topicId = topic === '' ? undefined : broker.view.image.topics.get(topic)?.topicId
   if (topic !== '' && topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const { router, queues } = broker
@@ -56,10 +58,9 @@ export async function describeQueues(
       })
     }),
   )
-  return describe(
-    broker,
-    found.flat().filter((queue) => access.allows('describe', 'group', queue.group)),
-  )
+  const allowed = found.flat().filter((queue) => access.allows('describe', 'group', queue.group))
+  const isVisible = visibleTo(access)
+  return (await describe(broker, allowed)).filter((queue) => isVisible(queue.topic))
 }
 
 /** With what the leaders of the partitions know. Queues of topics that are gone are left out. */

@@ -3,8 +3,9 @@ import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../protocol/names.ts'
-import type { Access } from '../access/access.ts'
+import type { Access, AclOperation } from '../access/access.ts'
 import { onlyAllowed } from '../access/only-allowed.ts'
+import { indirectRefusal, type TopicFilter, visibleTo } from '../access/topic-visibility.ts'
 import type { Broker } from '../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type GroupState, type Member, pendingOf, type StoredOffset } from '../groups/group-state.ts'
@@ -178,15 +179,23 @@ export async function commitOffsets(
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
   return onlyAllowed(
     partitions,
-    (commit) => access.refusal('read', 'topic', topicNamed(commit, broker.groups.topics)),
+    (commit) => topicRefusal(access, 'read', commit, broker.groups.topics),
     (allowed) => commitAllowed(broker, { ...request, partitions: allowed }),
     ({ topic, partition }, error) => ({ topic, partition, error, offset: 0 }),
   )
 }
 
-/** The topic that is meant: an id counts, whatever name stands beside it. */
-function topicNamed({ topic, topicId }: Pick<NamedPartition, 'topic' | 'topicId'>, topics: TopicView): string {
-  return (topicId === undefined ? undefined : topics.byId(topicId)?.name) ?? topic
+/** Authorizes the topic of a partition. Its id takes precedence over the name in the request. */
+function topicRefusal(
+  access: Access,
+  operation: AclOperation,
+  { topic, topicId }: NamedPartition,
+  topics: TopicView,
+): TidemarkError | undefined {
+  const name = (topicId === undefined ? undefined : topics.byId(topicId)?.name) ?? topic
+  return name === topic
+    ? access.refusal(operation, 'topic', name)
+    : indirectRefusal(access, operation, name, `the topic with id ${topicId}`)
 }
 
 async function commitAllowed(
@@ -263,9 +272,10 @@ export async function fetchOffsets(
 export async function listGroups({ access }: RequestContext, broker: Broker, states: readonly string[]): Promise<GroupList> {
   broker.checkServing()
   const { topics } = broker.groups
+  const isVisible = visibleTo(access)
   const groups = broker.groups
     .shards()
-    .flatMap((shard) => [...shard.entities.values()].map((live) => summaryOf(live, topics, broker.view.image)))
+    .flatMap((shard) => [...shard.entities.values()].map((live) => summaryOf(live, topics, broker.view.image, isVisible)))
     .filter(({ state, group }) => (states.length === 0 || states.includes(state)) && access.allows('describe', 'group', group))
     .sort((a, b) => (a.group < b.group ? -1 : 1))
   return { groups, loadingPartitions: broker.groups.loadingPartitions() }
@@ -385,7 +395,8 @@ function wantedOffset(
   access: Access,
 ): FetchOffsetsResult {
   try {
-    access.check('describe', 'topic', topicNamed(wanted, topics))
+    const refusal = topicRefusal(access, 'describe', wanted, topics)
+    if (refusal !== undefined) throw refusal
     const { topic, key, stored } = fetchOffset(state, wanted, member, topics)
     return offsetResult(topic, key, stored)
   } catch (error) {
@@ -412,22 +423,22 @@ function checkEpoch(member: Member | undefined, memberEpoch: number): void {
   throw new TidemarkError('STALE_MEMBER_EPOCH', `member ${member.memberId} is at epoch ${member.epoch}, not ${memberEpoch}`)
 }
 
-function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage): GroupSummary {
+function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage, isVisible: TopicFilter): GroupSummary {
   const { state, classic } = live
   const readers = readersOf(state, topics)
   const read = readers.flatMap((reader) => (reader.topics ?? []).map(({ name }) => name))
-  const committed = [...state.offsets].map(([key, stored]) => topics.byId(topicIdOf(key))?.name ?? stored.topic)
+  const committed = [...state.offsets].map(([key, stored]) => topics.byId(topicIdOf(key))?.name ?? stored.topic).filter(isVisible)
   return {
     group: state.group,
     state: stateNameOf(live),
     protocolType: classic.members.size === 0 ? undefined : classic.state.protocolType,
     memberCount: state.members.size + classic.members.size,
-    offsetCount: state.offsets.size,
+    offsetCount: committed.length,
     idleMemberCount:
       state.classic === undefined
         ? [...state.members.values()].filter(({ target }) => target.size === 0).length
         : readers.filter((reader) => reader.topics !== undefined && reader.held.length === 0).length,
-    topics: [...new Set([...read, ...committed])].sort(),
+    topics: [...new Set([...read.filter(isVisible), ...committed])].sort(),
     isPaused: groupConfigOf(image, state.group).paused,
   }
 }

@@ -4,6 +4,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import { hostOf } from '../access/access.ts'
+import { checkIndirect } from '../access/topic-visibility.ts'
 import type { Broker } from '../broker.ts'
 import { groupConfigOf, setPaused } from '../group-config.ts'
 import type { PushProgress } from '../push/delivery.ts'
@@ -181,8 +182,11 @@ export async function listSubscriptions(context: RequestContext, broker: Broker,
   if (name !== '') access.check('describe', 'group', name)
   if (!isForwarded) await broker.catchUp.present()
   const { image } = broker.view
+  const named = image.pushes.get(name)
+  if (named !== undefined) checkIndirect(access, 'describe', named.topic, topicAlias(name))
   const wanted = [...image.pushes.values()].filter(
-    (one) => (name === '' || one.name === name) && access.allows('describe', 'group', one.name),
+    (one) =>
+      (name === '' || one.name === name) && access.allows('describe', 'group', one.name) && access.allows('describe', 'topic', one.topic),
   )
   if (wanted.length === 0) {
     if (name !== '') throw unknown(name)
@@ -241,12 +245,14 @@ async function change(
 /** The subscription, for who may change it. */
 async function allowed(context: RequestContext, broker: Broker, name: string): Promise<StoredSubscription> {
   const present = await presentOf(broker, name)
-  if (present === undefined) {
-    context.access.check('read', 'group', name)
-    throw unknown(name)
-  }
-  checkRights(context, present)
+  context.access.check('read', 'group', name)
+  if (present === undefined) throw unknown(name)
+  checkIndirect(context.access, 'read', present.topic, topicAlias(name))
   return present
+}
+
+function topicAlias(subscription: string): string {
+  return `the topic of subscription ${JSON.stringify(subscription)}`
 }
 
 function updated(broker: Broker, before: StoredSubscription, request: UpdatePush): StoredSubscription {

@@ -4,6 +4,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { validateGroupId } from '../../protocol/names.ts'
+import { checkIndirect } from '../access/topic-visibility.ts'
 import type { Broker } from '../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import type { DecidedAnswer } from '../queues/coordinator.ts'
@@ -154,7 +155,7 @@ class ShareFetch implements PendingShareFetch {
     const { topic, topicId, partition } = partitions[at] as SharePartition
     try {
       if (topic === '') throw new TidemarkError('UNKNOWN_TOPIC_ID', `no topic has the id ${topicId}`)
-      this.#context.access.check('read', 'topic', topic)
+      this.#authorize(at)
       const found = this.#broker.partitions.find(topic, partition, topicId)
       found.checkLeadership(undefined)
       return this.#broker.queues.at(group, found)
@@ -164,9 +165,14 @@ class ShareFetch implements PendingShareFetch {
     }
   }
 
+  #authorize(at: number): void {
+    const { topic, topicId } = this.#request.partitions[at] as SharePartition
+    checkIndirect(this.#context.access, 'read', topic, `the topic with id ${topicId}`)
+  }
+
   #ask(queue: PartitionQueue, at: number, part: Part, answered: () => void): { cancel(): void } {
     const { group, memberId, takesRest, partitions } = this.#request
-    const { topic, settlements } = partitions[at] as SharePartition
+    const { settlements } = partitions[at] as SharePartition
     const isWaiting = part.deadlineMs > 0
     const { shareLeaseMs: leaseMs, shareAttemptsMax: attemptsMax, shareOffsetReset } = groupConfigOf(this.#broker.view.image, group)
     return queue.ask(
@@ -180,7 +186,7 @@ class ShareFetch implements PendingShareFetch {
         fromEnd: shareOffsetReset === 'latest',
         takesBatches: true,
         takesRest,
-        check: () => this.#context.access.check('read', 'topic', topic),
+        check: () => this.#authorize(at),
       },
       (answer) => {
         const lost = this.#results[at]?.lost ?? []

@@ -1,6 +1,7 @@
 /** Members of share groups, whose consumers take records as jobs of a queue: their heartbeats, and the groups as tools see them. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { validateGroupId } from '../../protocol/names.ts'
+import { type TopicFilter, visibleTo } from '../access/topic-visibility.ts'
 import type { Broker } from '../broker.ts'
 import { describeQueues } from './describe-queues.ts'
 import type { ShareGroup, ShareMember } from '../shares/share-groups.ts'
@@ -50,6 +51,9 @@ export async function shareHeartbeat(
   const shard = await broker.groups.shardOf(group)
   // A new coordinator reads its log first. What members are told is not in it.
   await shard.change(group, () => ({ records: [], answer: () => undefined }))
+  // Most heartbeats omit the subscription, which has to be authorized all the same.
+  if (!isLeaving && topics === undefined)
+    checkMember(context, { group, topics: broker.shares.find(group, shard)?.members.get(memberId)?.topics })
   const said = { memberId, memberEpoch, isLeaving, rackId, topics: topics && topicsOf(topics) }
   const caller = { clientId: (context.clientId ?? '').slice(0, CLIENT_ID_LENGTH_MAX), peer: context.peer }
   const member = broker.shares.beat(group, shard, { ...said, ...caller }, broker.groups.topics)
@@ -81,6 +85,7 @@ export async function describeShareGroups(
 ): Promise<ShareGroupDescription[]> {
   broker.checkServing()
   checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
+  const isVisible = visibleTo(context.access)
   return Promise.all(
     groups.map(async (group) => {
       try {
@@ -90,9 +95,9 @@ export async function describeShareGroups(
         shard.checkActive()
         const found = broker.shares.find(group, shard)
         if (found === undefined) await checkWorkedOn(context, broker, group)
-        return { group, error: undefined, ...membersOf(broker, found) }
+        return { group, error: undefined, ...membersOf(broker, found, isVisible) }
       } catch (error) {
-        return { group, error: TidemarkError.from(error), ...membersOf(broker, undefined) }
+        return { group, error: TidemarkError.from(error), ...membersOf(broker, undefined, isVisible) }
       }
     }),
   )
@@ -104,10 +109,15 @@ async function checkWorkedOn(context: RequestContext, broker: Broker, group: str
   throw new TidemarkError('GROUP_ID_NOT_FOUND', `no share group named ${JSON.stringify(group)}`)
 }
 
-function membersOf(broker: Broker, found: ShareGroup | undefined): Pick<ShareGroupDescription, 'groupEpoch' | 'members'> {
+function membersOf(
+  broker: Broker,
+  found: ShareGroup | undefined,
+  isVisible: TopicFilter,
+): Pick<ShareGroupDescription, 'groupEpoch' | 'members'> {
   const members = [...(found?.members.values() ?? [])].map((member) => {
     const { memberId, clientId, peer, rackId, topics, epoch } = member
-    return { memberId, clientId, peer, rackId, topics, memberEpoch: epoch, assignment: assignmentOf(broker, member) }
+    const assignment = assignmentOf(broker, member).filter(({ topic }) => isVisible(topic))
+    return { memberId, clientId, peer, rackId, topics: topics.filter(isVisible), memberEpoch: epoch, assignment }
   })
   return { groupEpoch: found?.epoch ?? 0, members }
 }

@@ -14,6 +14,7 @@ import type {
 import { splitAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import { topicCollisionKey } from '../../protocol/names.ts'
 import { type Access, CLUSTER_NAME } from '../access/access.ts'
 import { onlyAllowed } from '../access/only-allowed.ts'
 import type { Broker } from '../broker.ts'
@@ -111,7 +112,17 @@ export async function createTopics(context: RequestContext, broker: Broker, requ
     async (allowed) => (await createAndOpen(broker, { ...request, topics: allowed }, context)).topics,
     ({ name }, error): CreateTopicResult => ({ name, error }),
   )
-  return { topics }
+  return { topics: topics.map((result) => withoutHiddenCollision(result, context.access, broker.view.image)) }
+}
+
+/** The controller's error for a name collision names the existing topic, which the caller may not be allowed to describe. */
+function withoutHiddenCollision(result: CreateTopicResult, access: Access, image: MetadataImage): CreateTopicResult {
+  const { name, error } = result
+  if (error?.code !== 'INVALID_TOPIC_NAME') return result
+  const key = topicCollisionKey(name)
+  const other = image.topics.keys().find((existing) => topicCollisionKey(existing) === key)
+  if (other === undefined || access.allows('describe', 'topic', other)) return result
+  return { ...result, error: new TidemarkError(error.code, `topic name ${name} differs from an existing one only in dots and underscores`) }
 }
 
 export async function deleteTopics(context: RequestContext, broker: Broker, request: DeleteTopicsRequest): Promise<TopicResults> {

@@ -113,6 +113,7 @@ export class Console {
     if (groups.length === 0 || groups.length !== topics.length || groups.length > CURVES_MAX)
       throw badRequest(`${groups.length} groups and ${topics.length} topics, expected 1 to ${CURVES_MAX} of both`)
     for (const group of groups) access.check('describe', 'group', group)
+    for (const topic of topics) if (topic !== '') access.check('describe', 'topic', topic)
     const lags = this.#served.lags()
     const curves = groups.map((group, at) => lags?.curveOf(group, topics[at]) ?? { times: [], records: [], ms: [] })
     // The clock of who looks may be another one.

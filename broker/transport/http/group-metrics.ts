@@ -1,4 +1,5 @@
 /** The part of `/metrics` about consumer groups. Clients choose the labels, so `limits.group_metrics` bounds how many there are. */
+import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { type GroupMetric, groupMetrics } from '../../operations/group-lag.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
@@ -23,7 +24,7 @@ const FAMILIES: readonly Family<GroupMetric>[] = [
   { name: 'tidemark_group_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ isPaused }) => Number(isPaused) },
 ]
 
-export async function renderGroupMetrics(context: RequestContext, broker: Broker): Promise<string> {
+export async function renderGroupMetrics(context: RequestContext, broker: Broker, isShown: TopicFilter): Promise<string> {
   const { metrics, groupCount, memberCount, unnamedCount } = await groupMetrics(context, broker)
   const lines = [
     ...gauge('tidemark_groups', 'Consumer groups this node coordinates', groupCount),
@@ -33,7 +34,11 @@ export async function renderGroupMetrics(context: RequestContext, broker: Broker
       'Partitions of groups left out below, because they are more than limits.group_metrics',
       unnamedCount,
     ),
-    ...familyLines(FAMILIES, metrics, groupLabels),
+    ...familyLines(
+      FAMILIES,
+      metrics.filter(({ topic }) => isShown(topic)),
+      groupLabels,
+    ),
   ]
   return `${lines.join('\n')}\n`
 }

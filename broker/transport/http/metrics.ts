@@ -5,6 +5,8 @@
  * Nothing that a client sends becomes a label, save the names of groups, whose number is bounded (`group-metrics.ts`). `tidemark offsets`
  * has the other numbers of single partitions.
  */
+import { hostOf } from '../../access/access.ts'
+import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { nodeHealth, underReplicated } from '../../operations/health.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
@@ -265,12 +267,20 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     ...histogramLines(PRODUCE_LATENCY, broker.counters.produceLatency),
     '',
   ].join('\n')
+  const isShown = notDeniedTo(context, broker)
   const groups =
-    broker.lazyGroups.present === undefined ? '' : await (await import('./group-metrics.ts')).renderGroupMetrics(context, broker)
-  const queues = broker.lazyQueues.present === undefined ? '' : await (await import('./queue-metrics.ts')).renderQueueMetrics(broker)
-  const pushes = broker.lazyPushes.present === undefined ? '' : (await import('./push-metrics.ts')).renderPushMetrics(broker)
+    broker.lazyGroups.present === undefined ? '' : await (await import('./group-metrics.ts')).renderGroupMetrics(context, broker, isShown)
+  const queues =
+    broker.lazyQueues.present === undefined ? '' : await (await import('./queue-metrics.ts')).renderQueueMetrics(broker, isShown)
+  const pushes = broker.lazyPushes.present === undefined ? '' : (await import('./push-metrics.ts')).renderPushMetrics(broker, isShown)
   const process = await processRegistry.metrics()
   return `${own}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${pushes}${process}`
+}
+
+/** `describe` on the cluster is enough to monitor every topic, so only a deny rule removes the series of a topic. */
+function notDeniedTo({ access, peer }: RequestContext, { guard }: Broker): TopicFilter {
+  if (guard?.control.isEnforced !== true) return () => true
+  return (topic) => guard.control.decide(access.principal, hostOf(peer), 'describe', 'topic', topic).rule?.denied !== true
 }
 
 let processRegistry: import('prom-client').Registry | undefined

@@ -1,4 +1,5 @@
 /** The part of `/metrics` about push subscriptions: what this node sends. `limits.group_metrics` bounds how many are named. */
+import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import type { NamedProgress } from '../../push/pushes.ts'
 import { type Family, familyLines } from './metric-lines.ts'
@@ -23,8 +24,8 @@ const FAMILIES: readonly Family<NamedProgress>[] = [
   },
 ]
 
-export function renderPushMetrics({ lazyPushes, config }: Broker): string {
-  const present = (lazyPushes.present?.progress ?? []).slice(0, config.limits.groupMetricsMax)
+export function renderPushMetrics({ lazyPushes, config }: Broker, isShown: TopicFilter): string {
+  const present = (lazyPushes.present?.progress ?? []).filter(({ topic }) => isShown(topic)).slice(0, config.limits.groupMetricsMax)
   if (present.length === 0) return ''
   return `${familyLines(FAMILIES, present, ({ name, topic }) => ({ subscription: name, topic })).join('\n')}\n`
 }

@@ -1,4 +1,5 @@
 /** The part of `/metrics` about queues: what an autoscaler needs. `limits.group_metrics` bounds how many are named. */
+import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { describe, type QueueDescription } from '../../operations/describe-queues.ts'
 import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
@@ -17,10 +18,10 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
 ]
 
 /** The queues whose state this node keeps. Those whose partition has no leader that answers are left out. */
-export async function renderQueueMetrics(broker: Broker): Promise<string> {
+export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
   const queues = broker.queues.coordinator.list(undefined, undefined)
   const max = broker.config.limits.groupMetricsMax
-  const named = (await describe(broker, queues.slice(0, max))).filter(({ error }) => error === undefined)
+  const named = (await describe(broker, queues.slice(0, max))).filter(({ error, topic }) => error === undefined && isShown(topic))
   const lines = [
     ...gauge('tidemark_queues', 'Queues whose state this node keeps: a group at one partition is one', queues.length),
     ...gauge(

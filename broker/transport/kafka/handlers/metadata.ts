@@ -4,7 +4,7 @@
  * The answering node calls itself the controller: it passes on what only the controller can do.
  */
 import type { NodeMetadata, TopicMetadata } from '../../../../controller/metadata/image.ts'
-import { TidemarkError } from '../../../../protocol/errors.ts'
+import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { validateTopicName } from '../../../../protocol/names.ts'
 import { CLUSTER_NAME } from '../../../access/access.ts'
 import { type DescribedTopic, describeCluster, describeTopics } from '../../../operations/topics.ts'
@@ -23,12 +23,18 @@ type Topic = Response['topics'][number]
 const KNOWS_NULL = 1
 
 export async function handleMetadata(call: Call, request: Request): Promise<Response> {
-  const { broker, version } = call
+  const { broker, context, version } = call
   const isAll = request.topics === null || (request.topics.length === 0 && version < KNOWS_NULL)
   const { topicNamesById } = broker.view.image
+  const visibleName = (topicId: string): string | undefined => {
+    const name = topicNamesById.get(topicId)
+    return name !== undefined && context.access.refusal('describe', 'topic', name) === undefined ? name : undefined
+  }
+  const codeOfUnnamed = (topicId: string): number =>
+    topicNamesById.has(topicId) ? ERRORS.TOPIC_AUTHORIZATION_FAILED.number : KAFKA_CODE.unknownTopicId
   // An id counts, whatever name stands beside it.
   const asked = (request.topics ?? []).map(({ name, topicId }) => ({
-    name: topicId === NO_ID ? (name ?? undefined) : topicNamesById.get(topicId),
+    name: topicId === NO_ID ? (name ?? undefined) : visibleName(topicId),
     topicId,
   }))
   const names = [...new Set(asked.flatMap(({ name }) => name ?? []))]
@@ -52,7 +58,7 @@ export async function handleMetadata(call: Call, request: Request): Promise<Resp
             },
       ),
       ...asked.flatMap(({ name, topicId }) =>
-        name === undefined ? { ...NOTHING, errorCode: KAFKA_CODE.unknownTopicId, name: null, topicId } : [],
+        name === undefined ? { ...NOTHING, errorCode: codeOfUnnamed(topicId), name: null, topicId } : [],
       ),
     ],
   }

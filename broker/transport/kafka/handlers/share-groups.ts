@@ -92,23 +92,24 @@ export async function handleDescribeShareGroupOffsets(
 
 async function offsetsOf({ broker, context }: Call, { groupId, topics }: OffsetsRequest['groups'][number]): Promise<OffsetsOfGroup> {
   try {
-    const queues = (await describeQueues(context, broker, { group: groupId, topic: '' })).filter(({ topic }) =>
-      context.access.allows('describe', 'topic', topic),
-    )
+    const queues = await describeQueues(context, broker, { group: groupId, topic: '' })
     const known = Map.groupBy(queues, ({ topic }) => topic)
     const wanted =
       topics ?? [...known].map(([topicName, ofTopic]) => ({ topicName, partitions: ofTopic.map(({ partition }) => partition) }))
     return {
       groupId,
       ...outcomeOf(undefined),
-      topics: wanted.map(({ topicName, partitions }) => ({
-        topicName,
-        topicId: broker.view.image.topics.get(topicName)?.topicId ?? NO_ID,
-        partitions: partitions.map((partitionIndex) => {
-          const queue = known.get(topicName)?.find(({ partition }) => partition === partitionIndex)
-          return { partitionIndex, leaderEpoch: 0, ...outcomeOf(undefined), ...positionOf(queue) }
-        }),
-      })),
+      topics: wanted.map(({ topicName, partitions }) => {
+        const refusal = context.access.refusal('describe', 'topic', topicName)
+        return {
+          topicName,
+          topicId: (refusal === undefined ? broker.view.image.topics.get(topicName)?.topicId : undefined) ?? NO_ID,
+          partitions: partitions.map((partitionIndex) => {
+            const queue = known.get(topicName)?.find(({ partition }) => partition === partitionIndex)
+            return { partitionIndex, leaderEpoch: 0, ...outcomeOf(refusal), ...positionOf(queue) }
+          }),
+        }
+      }),
     }
   } catch (error) {
     return { groupId, topics: [], ...outcomeOf(TidemarkError.from(error), 'group') }

@@ -95,9 +95,10 @@ export async function handleDeleteTopics(
       const { name, topicId } = one
       if (!isNamedOnce(one)) return { name, topicId, ...outcomeOf(namedWrongly()) }
       const result = (name === null ? identified : named).next().value as (typeof byName)[number]
+      const isVisible = name !== null && context.access.allows('describe', 'topic', name)
       return {
         name: name ?? (result.name || null),
-        topicId: name === null ? topicId : (before.topics.get(name)?.topicId ?? NO_ID),
+        topicId: isVisible ? (before.topics.get(name)?.topicId ?? NO_ID) : topicId,
         ...outcomeOf(result.error),
         ...(result.error?.code === 'UNKNOWN_TOPIC_ID' && name === null && { errorCode: KAFKA_CODE.unknownTopicId }),
       }

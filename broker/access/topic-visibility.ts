@@ -1,0 +1,31 @@
+/** Keeps the names of topics that a caller may not describe out of listings and error messages. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Access, AclOperation } from './access.ts'
+
+export type TopicFilter = (topic: string) => boolean
+
+/** Accepts the topics that the caller may describe. Caches its decisions, so use one filter per response. */
+export function visibleTo(access: Access): TopicFilter {
+  const decisions = new Map<string, boolean>()
+  return (topic) => {
+    const isVisible = decisions.get(topic) ?? access.allows('describe', 'topic', topic)
+    decisions.set(topic, isVisible)
+    return isVisible
+  }
+}
+
+/**
+ * Like `Access.refusal`, for a topic that the request identifies indirectly: by its id, or through a subscription. If the caller may not
+ * describe the topic, the error refers to it by `alias`. The audit log still records the name.
+ */
+export function indirectRefusal(access: Access, operation: AclOperation, topic: string, alias: string): TidemarkError | undefined {
+  const refusal = access.refusal(operation, 'topic', topic)
+  if (refusal?.code !== 'TOPIC_AUTHORIZATION_FAILED' || access.allows('describe', 'topic', topic)) return refusal
+  return new TidemarkError(refusal.code, `${access.principal} may not ${operation} ${alias}`, { outcome: 'failed' })
+}
+
+/** Throws the `indirectRefusal`. */
+export function checkIndirect(access: Access, operation: AclOperation, topic: string, alias: string): void {
+  const refusal = indirectRefusal(access, operation, topic, alias)
+  if (refusal !== undefined) throw refusal
+}
