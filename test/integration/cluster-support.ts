@@ -4,9 +4,11 @@ import { defaultNodeConfig, type NodeConfig } from '../../broker/config.ts'
 import { memoryQuorum, type RaftStore, type RunningNode, startNode, type StartOptions } from '../../broker/server.ts'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
-import type { Log } from '../../runtime/runtime.ts'
+import type { Log, Timers } from '../../runtime/runtime.ts'
 import { freePort } from '../../scripts/node-process.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
+
+const DISCARD_TIMEOUT_MS = 50
 
 /** A node with what outlives its process. */
 export class TestNode {
@@ -20,6 +22,7 @@ export class TestNode {
   log: Log | undefined
   /** How far its clock is ahead: what happens by the clock can be made to happen soon. */
   aheadMs = 0
+  #timeoutMaxMs = Number.POSITIVE_INFINITY
 
   constructor(nodeId: number, port: number, settings: Partial<NodeConfig>) {
     this.nodeId = nodeId
@@ -46,12 +49,19 @@ export class TestNode {
     })
     const runtime = nodeRuntime(this.log)
     const clock = { now: () => runtime.clock.now() + this.aheadMs, monotonic: () => runtime.clock.monotonic() }
-    this.running = await startNode(config, { ...runtime, clock, files: this.files }, { ...options, quorumStore: this.quorum })
+    const timers: Timers = { ...runtime.timers, after: (ms, run) => runtime.timers.after(Math.min(ms, this.#timeoutMaxMs), run) }
+    this.running = await startNode(config, { ...runtime, clock, timers, files: this.files }, { ...options, quorumStore: this.quorum })
   }
 
   async stop(): Promise<void> {
     await this.running?.close()
     this.running = undefined
+  }
+
+  /** Stops the node for good, without its grace periods: when all nodes stop at once, they would wait seconds for each other. */
+  async discard(): Promise<void> {
+    this.#timeoutMaxMs = DISCARD_TIMEOUT_MS
+    await this.stop()
   }
 
   /** Its disk is empty when it comes back. */
@@ -66,7 +76,7 @@ export const clients: Tidemark[] = []
 
 afterEach(async () => {
   await Promise.all(clients.splice(0).map((client) => client.close()))
-  await Promise.all(nodes.splice(0).map((node) => node.stop()))
+  await Promise.all(nodes.splice(0).map((node) => node.discard()))
 })
 
 /** Nodes of one cluster, not started. */

@@ -10,15 +10,25 @@
  *     const cluster = await deploy()
  *     await cluster.fetch('/topics/orders/records')
  * ```
+ *
+ * A deployment is stopped after its test. Tests that use distinct topic and group names can share one:
+ *
+ * ```ts
+ *   let cluster: Deployment
+ *   beforeAll(async () => {
+ *     cluster = await deploy({ shared: true })
+ *     return () => cluster.close()
+ *   })
+ * ```
  */
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
-import { expect } from 'vitest'
+import { expect, vi } from 'vitest'
 import type { NodeConfig } from '../../broker/config.ts'
 import type { StartOptions } from '../../broker/server.ts'
 import { connect, type ConnectOptions, type CreateTopicOptions, type Rule, type Tidemark } from '../../client/index.ts'
 import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
 import { ADMIN, guardedNodes } from './auth/auth-support.ts'
-import { clients, clusterOf, type TestNode } from './cluster-support.ts'
+import { clients, clusterOf, nodes as nodesOfTest, type TestNode } from './cluster-support.ts'
 import { authority, giveCertificate } from './tls-support.ts'
 
 // Lets `fetch` and `EventSource` verify the nodes.
@@ -33,6 +43,8 @@ export interface DeployOptions {
    * the other two nodes hold all replicas. With `failover`, topics have three replicas, and only those from `createTopic` are led elsewhere.
    */
   readonly failover?: boolean
+  /** The deployment, with its `tm` and `admin`, runs until `close` instead of until the end of the test. */
+  readonly shared?: boolean
 }
 
 export interface User {
@@ -75,7 +87,7 @@ export class Deployment {
     const deployment = new Deployment(await clusterOf(1, options.settings), false, options)
     await deployment.#start()
     deployment.tm = deployment.admin = await deployment.connect()
-    return deployment
+    return deployment.#setLifetime()
   }
 
   static async secured(options: DeployOptions = {}): Promise<Deployment> {
@@ -88,7 +100,7 @@ export class Deployment {
     deployment.user = await deployment.createUser('app', APP_GRANTS)
     if (options.failover !== true) await deployment.#drainEntry()
     deployment.tm = await deployment.connect()
-    return deployment
+    return deployment.#setLifetime()
   }
 
   url(path: string, node: TestNode = this.entry): string {
@@ -100,10 +112,14 @@ export class Deployment {
     return fetch(this.url(path), { ...init, headers: { ...this.user?.headers, ...init.headers } })
   }
 
+  /** TLS settings and credentials of the default user. */
+  get security(): Pick<ConnectOptions, 'tls' | 'auth'> {
+    return { ...(this.isSecured && { tls: { ca: authority.cert } }), ...(this.user && { auth: { token: this.user.token } }) }
+  }
+
   /** A library client that bootstraps from the entry node, by default as the default user. It is closed after the test. */
   async connect(options: ConnectOptions = {}): Promise<Tidemark> {
-    const security = { ...(this.isSecured && { tls: { ca: authority.cert } }), ...(this.user && { auth: { token: this.user.token } }) }
-    const tm = await connect(this.entry.address, { ...security, ...options })
+    const tm = await connect(this.entry.address, { ...this.security, ...options })
     clients.push(tm)
     return tm
   }
@@ -117,7 +133,7 @@ export class Deployment {
     const request = { method: 'POST', headers: { ...headers, 'content-type': 'application/json' }, body: '{}' }
     for (const node of this.nodes.filter(({ running }) => running !== undefined)) {
       const url = this.url('/tidemark.v1.Cluster/DescribeCluster', node)
-      await expect.poll(async () => (await fetch(url, request)).status, { interval: 20 }).toBe(200)
+      await eventually(async () => expect((await fetch(url, request)).status).toBe(200))
     }
     return { name, token, headers }
   }
@@ -134,7 +150,7 @@ export class Deployment {
       await admin.cluster.electLeaders([{ topic: name }])
       return (await admin.describeTopic(name)).partitions.map(({ leader }) => leader)
     }
-    await expect.poll(leaders, { interval: 20 }).not.toContain(nodeId)
+    await eventually(async () => expect(await leaders()).not.toContain(nodeId))
   }
 
   async leaderOf(topic: string, partition = 0): Promise<TestNode> {
@@ -149,6 +165,27 @@ export class Deployment {
     return node.start(this.#options.start)
   }
 
+  /** Stops all nodes, runs `whileDown`, and starts them again. */
+  async restart(whileDown?: () => unknown): Promise<void> {
+    await Promise.all(this.nodes.map((node) => node.stop()))
+    await whileDown?.()
+    await this.#start()
+  }
+
+  /** Stops a shared deployment. */
+  async close(): Promise<void> {
+    await Promise.all([this.tm.close(), this.admin.close()])
+    await Promise.all(this.nodes.map((node) => node.discard()))
+  }
+
+  /** Exempts a shared deployment from the cleanup after each test. */
+  #setLifetime(): this {
+    if (this.#options.shared !== true) return this
+    remove(nodesOfTest, this.nodes)
+    remove(clients, [this.tm, this.admin])
+    return this
+  }
+
   async #start(): Promise<void> {
     for (const node of this.nodes) node.limits = { ...this.#options.limits }
     await Promise.all(this.nodes.map((node) => this.start(node)))
@@ -158,14 +195,26 @@ export class Deployment {
   async #drainEntry(): Promise<void> {
     const { admin } = this.admin
     const others = this.nodes.slice(1).map(({ nodeId }) => nodeId)
-    if (this.entry.settings.audit !== 'off') {
-      const replicas = async (): Promise<unknown> => (await admin.describeTopic(AUDIT_TOPIC)).partitions[0]?.replicas
-      await expect.poll(replicas, { interval: 20 }).toBeDefined()
+    if (this.entry.settings.audit === 'off') return void (await admin.cluster.drainNode(this.entry.nodeId))
+    const replicas = async (): Promise<unknown> => (await admin.describeTopic(AUDIT_TOPIC)).partitions[0]?.replicas
+    const drain = async (): Promise<void> => {
       await admin.cluster.reassign(AUDIT_TOPIC, 0, others)
-      await expect.poll(replicas, { interval: 20 }).toEqual(others)
+      await admin.cluster.drainNode(this.entry.nodeId)
     }
-    await admin.cluster.drainNode(this.entry.nodeId)
+    await eventually(async () => expect(await replicas()).toBeDefined())
+    // Retried: while the controller is filling new nodes, it raises internal topics to three replicas again.
+    await eventually(drain)
+    await eventually(async () => expect(await replicas()).toEqual(others))
   }
+}
+
+/** Retries `attempt` until it succeeds. Unlike `expect.poll`, it also works in `beforeAll`. */
+function eventually(attempt: () => Promise<void>): Promise<void> {
+  return vi.waitFor(attempt, { interval: 20, timeout: 50_000 })
+}
+
+function remove<Item>(list: Item[], items: readonly Item[]): void {
+  list.splice(0, list.length, ...list.filter((item) => !items.includes(item)))
 }
 
 export interface Topology {
