@@ -14,6 +14,9 @@ import type { SharedTime } from '../runtime/shared-time.ts'
 /** A larger difference is a wrong clock, and not a heartbeat that was held up on its way. */
 const DIFFERENCE_MAX_MS = 30_000
 
+/** The controller's time lags by the transit time of heartbeats. A local clock that is ahead by no more than this is taken as correct. */
+const TRANSIT_MAX_MS = 1000
+
 /** A jump ahead that nobody has corrected after this time is believed. */
 const JUMP_LASTS_MS = 3_600_000
 
@@ -67,7 +70,10 @@ export class ClusterTime implements SharedTime {
   }
 
   atMost(): number {
-    return this.#told === undefined ? this.#clock.now() : this.#since(this.#told.time.atMostMs, this.#told.atMs)
+    const ownMs = this.#clock.now()
+    if (this.#told === undefined) return ownMs
+    const clusterMs = this.#since(this.#told.time.atMostMs, this.#told.atMs)
+    return ownMs > clusterMs && ownMs - clusterMs <= TRANSIT_MAX_MS ? ownMs : clusterMs
   }
 
   get trouble(): ClockTrouble | undefined {

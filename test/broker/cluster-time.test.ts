@@ -54,6 +54,16 @@ describe('the time on a node', () => {
     expect([time.atLeast(), time.atMost()]).toEqual([NOW, NOW])
   })
 
+  it('does not let a slow heartbeat move the upper bound into the past, nor a wrong local clock into the future', () => {
+    const { time, pass } = start(0)
+    pass(300)
+    time.told(told(NOW))
+    expect([time.atLeast(), time.atMost()]).toEqual([NOW, NOW + 300])
+    const ahead = start(5000).time
+    ahead.told(told(NOW))
+    expect(ahead.atMost()).toBe(NOW)
+  })
+
   it('makes nothing of what a heartbeat takes on its way, nor of the only clock there is', () => {
     const { time } = start(20_000)
     time.told(told(NOW))
