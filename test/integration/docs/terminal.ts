@@ -1,0 +1,88 @@
+/** A user's terminal: an empty directory with the `tidemark` command, in which examples from the documentation run. */
+import { type ChildProcess, spawn } from 'node:child_process'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { expect } from 'vitest'
+import { type Finished, finished, NO_CONTEXTS, untilPrinted } from '../../cli/support.ts'
+
+export const ROOT = join(import.meta.dirname, '../../..')
+
+export interface Example {
+  readonly language: string
+  readonly code: string
+}
+
+/** Examples that run until they are interrupted, with the output that shows that they work. */
+const ENDLESS: readonly (readonly [code: RegExp, output: RegExp])[] = [
+  [/curl -N/, /^data: .*\n/m],
+  [/\.(run|work)\(/, /\n/],
+]
+
+export class Terminal {
+  readonly #directory = mkdtempSync(join(tmpdir(), 'tidemark-examples-'))
+  readonly #started = new Map<ChildProcess, Promise<Finished>>()
+
+  constructor() {
+    const command = `#!/bin/sh\nexec '${process.execPath}' '${join(ROOT, 'cli/tidemark.mjs')}' "$@"\n`
+    writeFileSync(join(this.#directory, 'tidemark'), command, { mode: 0o755 })
+    // An error response makes curl fail, which ends the script.
+    writeFileSync(join(this.#directory, '.curlrc'), 'fail-with-body\nsilent\nshow-error\nwrite-out = "\\n"\n')
+  }
+
+  /** Runs `tidemark dev` on free ports. Resolves with the addresses of its nodes. */
+  async startDev(nodeCount: number): Promise<string[]> {
+    const nodes = nodeCount === 1 ? '' : `--nodes ${nodeCount}`
+    const dev = this.#start(`exec ./tidemark dev ${nodes} --port 0 --set limits.disk_min_free=0B`)
+    const banner = /^tidemark runs at ([^;]+);/m
+    return banner.exec(await untilPrinted(dev, banner))?.[1]?.split(', ') ?? []
+  }
+
+  /** Runs an example against the node at `address` instead of the default address. Resolves with its standard output. */
+  async run({ language, code }: Example, address: string): Promise<string> {
+    const text = code.replaceAll('127.0.0.1:9092', address)
+    // Somebody else's node may listen on the default ports.
+    expect(text).not.toMatch(/\b909\d\b/)
+    const child = this.#start(language === 'ts' ? this.#commandFor(text) : text, { TIDEMARK_BOOTSTRAP: address })
+    const awaited = ENDLESS.find(([pattern]) => pattern.test(code))?.[1]
+    if (awaited !== undefined) {
+      await untilPrinted(child, awaited)
+      interrupt(child)
+    }
+    const { code: status, stdout, stderr } = await (this.#started.get(child) as Promise<Finished>)
+    if (awaited === undefined) expect(status, `${code}\n${stdout}${stderr}`).toBe(0)
+    else expect(stdout, `${code}\n${stderr}`).toMatch(awaited)
+    return stdout
+  }
+
+  /** Stops everything that is still running, and removes the directory. */
+  async close(): Promise<void> {
+    for (const child of this.#started.keys()) interrupt(child)
+    await Promise.all(this.#started.values())
+    rmSync(this.#directory, { recursive: true, force: true })
+  }
+
+  /** Saves a TypeScript example, with the package resolved to this source tree. */
+  #commandFor(program: string): string {
+    const source = (path: string): string => `from '${pathToFileURL(join(ROOT, path)).href}'`
+    const resolved = program
+      .replace("from 'tidemark'", source('client/index.ts'))
+      .replace("from 'tidemark/testing'", source('testing/index.ts'))
+    writeFileSync(join(this.#directory, 'example.mts'), resolved)
+    return `exec '${process.execPath}' example.mts`
+  }
+
+  #start(script: string, variables: Readonly<Record<string, string>> = {}): ChildProcess {
+    const inherited = Object.entries(process.env).filter(([name]) => !/^(TIDEMARK_|NODE_OPTIONS)/.test(name))
+    const env = { ...Object.fromEntries(inherited), ...NO_CONTEXTS, CURL_HOME: this.#directory, ...variables }
+    const child = spawn('sh', ['-ec', script], { cwd: this.#directory, env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] })
+    this.#started.set(child, finished(child))
+    return child
+  }
+}
+
+/** Signals the whole process group of a script, as a terminal does. */
+function interrupt({ pid, exitCode, signalCode }: ChildProcess): void {
+  if (pid !== undefined && exitCode === null && signalCode === null) process.kill(-pid, 'SIGINT')
+}
