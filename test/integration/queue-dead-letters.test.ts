@@ -1,55 +1,51 @@
 /** What cannot be handled is set aside, and everything else goes on. */
-import { afterAll, beforeAll, expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { json, topic } from '../../client/index.ts'
 import { originOf } from '../../client/dead-letter-origin.ts'
-import { startTidemark, type TestTidemark } from '../../testing/index.ts'
-
-let node: TestTidemark
-beforeAll(async () => {
-  node = await startTidemark()
-}, 60_000)
-afterAll(() => node.close())
+import { TOPOLOGIES } from './topologies.ts'
 
 const Orders = topic('orders', { key: 'string', value: json<{ n: number }>() })
 
-it('a consumer of a group sets aside what its handler refuses and what it cannot decode, and goes on', async () => {
-  const tm = await node.connect()
-  await tm.admin.createTopic(Orders)
-  const headers = [
-    ['trace', 'a'],
-    ['trace', 'b'],
-  ] as const
-  await tm.producer().send('orders', [
-    { key: 'k', value: '{"n":0}' },
-    { key: 'k', value: '{"n":1}', headers },
-    { key: 'k', value: 'no json' },
-    { key: 'k', value: '{"n":3}' },
-  ])
-  const handled: number[] = []
-  const stop = new AbortController()
-  await tm.consumer(Orders, { group: 'billing', start: 'earliest' }).run(
-    ({ value }) => {
-      if (value?.n === 1) throw new Error('no such customer')
-      handled.push(value?.n ?? -1)
-      if (value?.n === 3) stop.abort()
-    },
-    { onFailure: 'dead-letter', signal: stop.signal },
-  )
-  expect(handled).toEqual([0, 3])
-  expect((await tm.admin.groups.offsets('billing')).map(({ offset }) => offset)).toEqual([4n])
-  const letters = await Array.fromAsync(tm.consumer('orders.billing.dead', { start: 'earliest', end: 'now' }))
-  expect(letters.map(({ key, value }) => `${String(key)} ${String(value)}`)).toEqual(['k {"n":1}', 'k no json'])
-  expect(letters.map((one) => originOf([...one.headers]))).toEqual([
-    { topic: 'orders', partition: 0, offset: 1, group: 'billing', attempts: 1, reason: 'no such customer', count: 1 },
-    {
-      topic: 'orders',
-      partition: 0,
-      offset: 2,
-      group: 'billing',
-      attempts: 1,
-      reason: expect.stringMatching(/not JSON/) as unknown,
-      count: 1,
-    },
-  ])
-  expect(letters[0]?.toJSON?.().headers).toMatchObject({ trace: ['a', 'b'] })
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('a consumer of a group sets aside what its handler refuses and what it cannot decode, and goes on', async () => {
+    const { tm } = await deploy()
+    await tm.admin.createTopic(Orders)
+    const headers = [
+      ['trace', 'a'],
+      ['trace', 'b'],
+    ] as const
+    await tm.producer().send('orders', [
+      { key: 'k', value: '{"n":0}' },
+      { key: 'k', value: '{"n":1}', headers },
+      { key: 'k', value: 'no json' },
+      { key: 'k', value: '{"n":3}' },
+    ])
+    const handled: number[] = []
+    const stop = new AbortController()
+    await tm.consumer(Orders, { group: 'billing', start: 'earliest' }).run(
+      ({ value }) => {
+        if (value?.n === 1) throw new Error('no such customer')
+        handled.push(value?.n ?? -1)
+        if (value?.n === 3) stop.abort()
+      },
+      { onFailure: 'dead-letter', signal: stop.signal },
+    )
+    expect(handled).toEqual([0, 3])
+    expect((await tm.admin.groups.offsets('billing')).map(({ offset }) => offset)).toEqual([4n])
+    const letters = await Array.fromAsync(tm.consumer('orders.billing.dead', { start: 'earliest', end: 'now' }))
+    expect(letters.map(({ key, value }) => `${String(key)} ${String(value)}`)).toEqual(['k {"n":1}', 'k no json'])
+    expect(letters.map((one) => originOf([...one.headers]))).toEqual([
+      { topic: 'orders', partition: 0, offset: 1, group: 'billing', attempts: 1, reason: 'no such customer', count: 1 },
+      {
+        topic: 'orders',
+        partition: 0,
+        offset: 2,
+        group: 'billing',
+        attempts: 1,
+        reason: expect.stringMatching(/not JSON/) as unknown,
+        count: 1,
+      },
+    ])
+    expect(letters[0]?.toJSON?.().headers).toMatchObject({ trace: ['a', 'b'] })
+  })
 })

@@ -195,7 +195,10 @@ export class Deployment {
   async #drainEntry(): Promise<void> {
     const { admin } = this.admin
     const others = this.nodes.slice(1).map(({ nodeId }) => nodeId)
-    if (this.entry.settings.audit === 'off') return void (await admin.cluster.drainNode(this.entry.nodeId))
+    if (this.entry.settings.audit === 'off') {
+      await admin.cluster.drainNode(this.entry.nodeId)
+      return
+    }
     const replicas = async (): Promise<unknown> => (await admin.describeTopic(AUDIT_TOPIC)).partitions[0]?.replicas
     const drain = async (): Promise<void> => {
       await admin.cluster.reassign(AUDIT_TOPIC, 0, others)

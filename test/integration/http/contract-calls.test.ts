@@ -1,102 +1,114 @@
 /** Calls of the contract as JSON over HTTP. */
-import { expect, it } from 'vitest'
+import { beforeAll, describe, expect, it } from 'vitest'
 import { GRPC_RIGHTS } from '../../../broker/access/call-rights.ts'
 import { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
 import { DescribeTopicsRequest, DescribeTopicsResponse } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { ADMIN, AS_ADMIN } from '../auth/auth-support.ts'
-import { clientAs, startGuarded } from '../auth/client-support.ts'
-import { call, startNode } from './http-support.ts'
+import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { anonymous, call } from './http-support.ts'
 
-it('creates, describes and deletes a topic', async () => {
-  const node = await startNode()
-  const created = await call(node, 'Cluster/CreateTopics', { topics: [{ name: 'orders', partitions: 2 }] })
-  expect(created).toMatchObject({ status: 200, body: { topics: [{ name: 'orders' }] } })
-  const described = await call(node, 'Cluster/DescribeTopics', { topics: ['orders', 'none'] })
-  expect(described.body).toMatchObject({
-    topics: [
-      {
-        name: 'orders',
-        partitions: [
-          { partition: 0, leader: 1 },
-          { partition: 1, leader: 1 },
-        ],
-      },
-      { name: 'none', error: { code: 'UNKNOWN_TOPIC' } },
-    ],
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  let cluster: Deployment
+  beforeAll(async () => {
+    cluster = await deploy({ shared: true })
+    return () => cluster.close()
   })
-  expect((await call(node, 'Cluster/DeleteTopics', { names: ['orders'] })).status).toBe(200)
-  expect((await call(node, 'Cluster/DescribeTopics', { all: true })).body).toMatchObject({ topics: [] })
-})
 
-it('knows every call for clients that is no stream, and none of those between nodes', async () => {
-  const node = await startNode()
-  const calls = [...Object.keys(GRPC_RIGHTS), 'Access/Authenticate']
-  const streams = calls.filter((name) => name.endsWith('Stream'))
-  for (const name of calls) {
-    const { status, body } = await call(node, name, name === 'Groups/Heartbeat' ? { group: 'g', memberId: 'm' } : {})
-    if (streams.includes(name)) expect(body, name).toMatchObject({ code: 'unimplemented', message: expect.stringContaining('is a stream') })
-    else expect([status, body], name).not.toEqual([501, expect.anything()])
-  }
-  for (const name of ['Controller/AlterAccess', 'Quorum/Send', 'Replica/Fetch', 'QueueCoordinator/List', 'Cluster/Nothing', 'constructor'])
-    expect(await call(node, name, {}), name).toMatchObject({ status: 501, body: { code: 'unimplemented' } })
-})
-
-it('says which field of a request is wrong', async () => {
-  const node = await startNode()
-  const wrong: [request: unknown, message: string][] = [
-    [{ topics: [{ name: 'a', partitions: 'many' }] }, 'CreateTopic.partitions: expected number (uint32), got "many"'],
-    [{ topic: [] }, 'key "topic" is unknown'],
-    ['{"topics": [', 'this is no JSON'],
-    ['[]', 'the JSON is no CreateTopicsRequest'],
-    [new Uint8Array([0x22, 0xff, 0x22]), 'this is not encoded in UTF-8'],
-    [`[${'0,'.repeat(600_000)}0]`, 'more than 500000 values'],
-  ]
-  for (const [request, message] of wrong) {
-    const { status, body } = await call(node, 'Cluster/CreateTopics', request)
-    expect(body, message).toMatchObject({ message: expect.stringContaining(message), details: [{ type: 'tidemark.v1.ErrorDetail' }] })
-    expect(status).toBe(message.includes('more than') ? 429 : 400)
-  }
-  const text = await call(node, 'Cluster/CreateTopics', '{}', { 'content-type': 'text/plain' })
-  expect(text).toMatchObject({ status: 400, body: { message: expect.stringContaining('application/json') } })
-})
-
-it('has the error of tidemark among the details, for programs and for people', async () => {
-  const node = await startNode()
-  const { status, body } = await call(node, 'Cluster/Reassign', { partitions: [{ topic: 'none', partition: -1 }], nonsense: 1 })
-  expect(status).toBe(400)
-  const [detail] = (body as { details: { value: string; debug: object }[] }).details
-  expect(ErrorDetail.decode(Buffer.from(detail?.value ?? '', 'base64')).code).toBe('INVALID_REQUEST')
-  expect(detail?.debug).toMatchObject({ code: 'INVALID_REQUEST', retriable: false, retryAfterMs: 0, help: expect.any(String) })
-})
-
-it('also takes and gives protobuf', async () => {
-  const node = await startNode()
-  const response = await fetch(`http://${node.address}/tidemark.v1.Cluster/DescribeTopics`, {
-    method: 'POST',
-    headers: { 'content-type': 'application/proto' },
-    body: DescribeTopicsRequest.encode(DescribeTopicsRequest.fromPartial({ topics: ['none'] })).finish() as Uint8Array<ArrayBuffer>,
+  it('creates, describes and deletes a topic', async () => {
+    const created = await call(cluster, 'Cluster/CreateTopics', { topics: [{ name: 'orders', partitions: 2 }] })
+    expect(created).toMatchObject({ status: 200, body: { topics: [{ name: 'orders' }] } })
+    const described = await call(cluster, 'Cluster/DescribeTopics', { topics: ['orders', 'none'] })
+    const leader = async (partition: number) => (await cluster.leaderOf('orders', partition)).nodeId
+    expect(described.body).toMatchObject({
+      topics: [
+        {
+          name: 'orders',
+          partitions: [
+            { partition: 0, leader: await leader(0) },
+            { partition: 1, leader: await leader(1) },
+          ],
+        },
+        { name: 'none', error: { code: 'UNKNOWN_TOPIC' } },
+      ],
+    })
+    expect((await call(cluster, 'Cluster/DeleteTopics', { names: ['orders'] })).status).toBe(200)
+    const { topics } = (await call(cluster, 'Cluster/DescribeTopics', { all: true })).body as { topics: { internal: boolean }[] }
+    expect(topics.filter(({ internal }) => !internal)).toEqual([])
   })
-  expect(response.headers.get('content-type')).toBe('application/proto')
-  const { topics } = DescribeTopicsResponse.decode(new Uint8Array(await response.arrayBuffer()))
-  expect(topics).toMatchObject([{ name: 'none', error: { code: 'UNKNOWN_TOPIC' } }])
+
+  it('knows every call for clients that is no stream, and none of those between nodes', async () => {
+    const calls = [...Object.keys(GRPC_RIGHTS), 'Access/Authenticate']
+    const streams = calls.filter((name) => name.endsWith('Stream'))
+    for (const name of calls) {
+      const { status, body } = await call(cluster, name, name === 'Groups/Heartbeat' ? { group: 'g', memberId: 'm' } : {})
+      if (streams.includes(name))
+        expect(body, name).toMatchObject({ code: 'unimplemented', message: expect.stringContaining('is a stream') })
+      else expect([status, body], name).not.toEqual([501, expect.anything()])
+    }
+    for (const name of [
+      'Controller/AlterAccess',
+      'Quorum/Send',
+      'Replica/Fetch',
+      'QueueCoordinator/List',
+      'Cluster/Nothing',
+      'constructor',
+    ])
+      expect(await call(cluster, name, {}), name).toMatchObject({ status: 501, body: { code: 'unimplemented' } })
+  })
+
+  it('says which field of a request is wrong', async () => {
+    const wrong: [request: unknown, message: string][] = [
+      [{ topics: [{ name: 'a', partitions: 'many' }] }, 'CreateTopic.partitions: expected number (uint32), got "many"'],
+      [{ topic: [] }, 'key "topic" is unknown'],
+      ['{"topics": [', 'this is no JSON'],
+      ['[]', 'the JSON is no CreateTopicsRequest'],
+      [new Uint8Array([0x22, 0xff, 0x22]), 'this is not encoded in UTF-8'],
+      [`[${'0,'.repeat(600_000)}0]`, 'more than 500000 values'],
+    ]
+    for (const [request, message] of wrong) {
+      const { status, body } = await call(cluster, 'Cluster/CreateTopics', request)
+      expect(body, message).toMatchObject({ message: expect.stringContaining(message), details: [{ type: 'tidemark.v1.ErrorDetail' }] })
+      expect(status).toBe(message.includes('more than') ? 429 : 400)
+    }
+    const text = await call(cluster, 'Cluster/CreateTopics', '{}', { 'content-type': 'text/plain' })
+    expect(text).toMatchObject({ status: 400, body: { message: expect.stringContaining('application/json') } })
+  })
+
+  it('has the error of tidemark among the details, for programs and for people', async () => {
+    const { status, body } = await call(cluster, 'Cluster/Reassign', { partitions: [{ topic: 'none', partition: -1 }], nonsense: 1 })
+    expect(status).toBe(400)
+    const [detail] = (body as { details: { value: string; debug: object }[] }).details
+    expect(ErrorDetail.decode(Buffer.from(detail?.value ?? '', 'base64')).code).toBe('INVALID_REQUEST')
+    expect(detail?.debug).toMatchObject({ code: 'INVALID_REQUEST', retriable: false, retryAfterMs: 0, help: expect.any(String) })
+  })
+
+  it('also takes and gives protobuf', async () => {
+    const response = await cluster.fetch('/tidemark.v1.Cluster/DescribeTopics', {
+      method: 'POST',
+      headers: { 'content-type': 'application/proto' },
+      body: DescribeTopicsRequest.encode(DescribeTopicsRequest.fromPartial({ topics: ['none'] })).finish() as Uint8Array<ArrayBuffer>,
+    })
+    expect(response.headers.get('content-type')).toBe('application/proto')
+    const { topics } = DescribeTopicsResponse.decode(new Uint8Array(await response.arrayBuffer()))
+    expect(topics).toMatchObject([{ name: 'none', error: { code: 'UNKNOWN_TOPIC' } }])
+  })
 })
 
+// An open node has no users.
 it('S06 takes the same rights as gRPC', async () => {
-  const nodes = await startGuarded(1)
-  const [node] = nodes
-  const { admin } = await clientAs(ADMIN, nodes)
-  const showing = { authorization: `Bearer ${await admin.users.createToken('reader', 'test')}` }
+  const cluster = await SECURED_CLUSTER.deploy()
+  const { headers: showing } = await cluster.createUser('reader')
   const create = { topics: [{ name: 'orders' }] }
-  expect(await call(node, 'Cluster/CreateTopics', create)).toMatchObject({ status: 401, body: { code: 'unauthenticated' } })
-  const refused = await call(node, 'Cluster/CreateTopics', create, showing)
+  expect(await call(anonymous(cluster), 'Cluster/CreateTopics', create)).toMatchObject({ status: 401, body: { code: 'unauthenticated' } })
+  const refused = await call(cluster, 'Cluster/CreateTopics', create, showing)
   expect(refused.body).toMatchObject({ topics: [{ error: { code: 'TOPIC_AUTHORIZATION_FAILED' } }] })
-  expect((await call(node, 'Access/DescribeUsers', {}, showing)).status).toBe(403)
+  expect((await call(cluster, 'Access/DescribeUsers', {}, showing)).status).toBe(403)
   // Only other nodes may say that they pass a request on.
-  const forwarded = await call(node, 'Access/DescribeUsers', {}, { ...showing, 'tidemark-forwarded': '1' })
+  const forwarded = await call(cluster, 'Access/DescribeUsers', {}, { ...showing, 'tidemark-forwarded': '1' })
   expect(forwarded.status).toBe(403)
-  expect((await call(node, 'Cluster/CreateTopics', create, AS_ADMIN)).body).toMatchObject({ topics: [{ name: 'orders' }] })
+  expect((await call(cluster, 'Cluster/CreateTopics', create, AS_ADMIN)).body).toMatchObject({ topics: [{ name: 'orders' }] })
   const { user, password } = ADMIN
-  const { body } = await call(node, 'Access/Authenticate', { password: { user, password } })
+  const { body } = await call(anonymous(cluster), 'Access/Authenticate', { password: { user, password } })
   const { token } = body as { token: string }
-  expect((await call(node, 'Access/DescribeUsers', {}, { authorization: `Bearer ${token}` })).status).toBe(200)
+  expect((await call(cluster, 'Access/DescribeUsers', {}, { authorization: `Bearer ${token}` })).status).toBe(200)
 })

@@ -1,9 +1,10 @@
 /** `/openapi.json` says what can be asked, and the answers are as it says. */
 import { Ajv2020 } from 'ajv/dist/2020.js'
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { GRPC_RIGHTS } from '../../../broker/access/call-rights.ts'
 import { ROUTES } from '../../../broker/transport/http/api.ts'
-import { call, post, startNode } from './http-support.ts'
+import { TOPOLOGIES } from '../topologies.ts'
+import { call, post } from './http-support.ts'
 
 interface Operation {
   readonly operationId: string
@@ -15,47 +16,49 @@ interface Document {
   readonly components: object
 }
 
-it('names every call and every route, and describes their answers', async () => {
-  const node = await startNode()
-  const document = (await (await fetch(`http://${node.address}/openapi.json`)).json()) as Document
-  const unary = [...Object.keys(GRPC_RIGHTS), 'Access/Authenticate'].filter((name) => !name.endsWith('Stream'))
-  const expected = [...unary.map((name) => `POST /tidemark.v1.${name}`), ...ROUTES.map(({ method, path }) => `${method} ${path}`)]
-  const named = Object.entries(document.paths).flatMap(([path, methods]) =>
-    Object.keys(methods).map((method) => `${method.toUpperCase()} ${path}`),
-  )
-  expect(new Set(named)).toEqual(new Set(expected))
-  const ids = Object.values(document.paths).flatMap((methods) => Object.values(methods).map(({ operationId }) => operationId))
-  expect(new Set(ids).size).toBe(expected.length)
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('names every call and every route, and describes their answers', async () => {
+    const cluster = await deploy()
+    const document = (await (await cluster.fetch('/openapi.json')).json()) as Document
+    const unary = [...Object.keys(GRPC_RIGHTS), 'Access/Authenticate'].filter((name) => !name.endsWith('Stream'))
+    const expected = [...unary.map((name) => `POST /tidemark.v1.${name}`), ...ROUTES.map(({ method, path }) => `${method} ${path}`)]
+    const named = Object.entries(document.paths).flatMap(([path, methods]) =>
+      Object.keys(methods).map((method) => `${method.toUpperCase()} ${path}`),
+    )
+    expect(new Set(named)).toEqual(new Set(expected))
+    const ids = Object.values(document.paths).flatMap((methods) => Object.values(methods).map(({ operationId }) => operationId))
+    expect(new Set(ids).size).toBe(expected.length)
 
-  const ajv = new Ajv2020({ strict: false, validateFormats: false })
-  const check = (path: string, method: string, { status, body }: { status: number; body: unknown }): void => {
-    const { schema } = document.paths[path]?.[method]?.responses[status === 200 ? 200 : 'default']?.content['application/json'] ?? {}
-    const isValid = ajv.compile({ components: document.components, ...schema })
-    expect(isValid(body), `${path} ${status} ${JSON.stringify(body)} ${JSON.stringify(isValid.errors)}`).toBe(true)
-  }
-  const asked: [name: string, request: object][] = [
-    ['Cluster/CreateTopics', { topics: [{ name: 'orders' }] }],
-    ['Cluster/DescribeTopics', { all: true }],
-    ['Cluster/DescribeCluster', {}],
-    ['Cluster/DescribeConfigs', { resources: [{ name: 'orders' }] }],
-    ['Cluster/DescribeQuorum', {}],
-    ['Log/DescribeLogs', {}],
-    ['Log/ListOffsets', { partitions: [{ topic: 'orders', position: 'OFFSET_POSITION_LATEST' }] }],
-    ['Groups/CommitOffsets', { group: 'g', partitions: [{ topic: 'orders', offset: 0 }] }],
-    ['Groups/DescribeGroups', { groups: ['g'] }],
-    ['Quotas/AlterQuotas', { quotas: [{ clientId: 'a', set: { producer_byte_rate: 1e9 } }] }],
-    ['Quotas/DescribeQuotas', {}],
-    ['Cluster/DescribeTopics', { nonsense: 1 }],
-  ]
-  for (const [name, request] of asked) check(`/tidemark.v1.${name}`, 'post', await call(node, name, request))
-  const records = '/topics/{topic}/records'
-  check(records, 'post', await post(node, '/topics/orders/records', { records: [{ value: 1 }, { valueBase64: '/w==' }] }))
-  check(records, 'post', await post(node, '/topics/orders/records', { records: [{ value: 1 }, {}] }))
-  const read = await fetch(`http://${node.address}/topics/orders/records`)
-  check(records, 'get', { status: read.status, body: await read.json() })
-  const received = await post(node, '/queues/orders/receive', { group: 'workers' })
-  check('/queues/{topic}/receive', 'post', received)
-  const { jobs } = received.body as { jobs: { receipt: string }[] }
-  for (let time = 0; time < 2; time++)
-    check('/queues/{topic}/ack', 'post', await post(node, '/queues/orders/ack', { receipt: jobs[0]?.receipt }))
+    const ajv = new Ajv2020({ strict: false, validateFormats: false })
+    const check = (path: string, method: string, { status, body }: { status: number; body: unknown }): void => {
+      const { schema } = document.paths[path]?.[method]?.responses[status === 200 ? 200 : 'default']?.content['application/json'] ?? {}
+      const isValid = ajv.compile({ components: document.components, ...schema })
+      expect(isValid(body), `${path} ${status} ${JSON.stringify(body)} ${JSON.stringify(isValid.errors)}`).toBe(true)
+    }
+    const asked: [name: string, request: object][] = [
+      ['Cluster/CreateTopics', { topics: [{ name: 'orders' }] }],
+      ['Cluster/DescribeTopics', { all: true }],
+      ['Cluster/DescribeCluster', {}],
+      ['Cluster/DescribeConfigs', { resources: [{ name: 'orders' }] }],
+      ['Cluster/DescribeQuorum', {}],
+      ['Log/DescribeLogs', {}],
+      ['Log/ListOffsets', { partitions: [{ topic: 'orders', position: 'OFFSET_POSITION_LATEST' }] }],
+      ['Groups/CommitOffsets', { group: 'g', partitions: [{ topic: 'orders', offset: 0 }] }],
+      ['Groups/DescribeGroups', { groups: ['g'] }],
+      ['Quotas/AlterQuotas', { quotas: [{ clientId: 'a', set: { producer_byte_rate: 1e9 } }] }],
+      ['Quotas/DescribeQuotas', {}],
+      ['Cluster/DescribeTopics', { nonsense: 1 }],
+    ]
+    for (const [name, request] of asked) check(`/tidemark.v1.${name}`, 'post', await call(cluster, name, request))
+    const records = '/topics/{topic}/records'
+    check(records, 'post', await post(cluster, '/topics/orders/records', { records: [{ value: 1 }, { valueBase64: '/w==' }] }))
+    check(records, 'post', await post(cluster, '/topics/orders/records', { records: [{ value: 1 }, {}] }))
+    const read = await cluster.fetch('/topics/orders/records')
+    check(records, 'get', { status: read.status, body: await read.json() })
+    const received = await post(cluster, '/queues/orders/receive', { group: 'workers' })
+    check('/queues/{topic}/receive', 'post', received)
+    const { jobs } = received.body as { jobs: { receipt: string }[] }
+    for (let time = 0; time < 2; time++)
+      check('/queues/{topic}/ack', 'post', await post(cluster, '/queues/orders/ack', { receipt: jobs[0]?.receipt }))
+  })
 })

@@ -1,8 +1,9 @@
 /** Which web pages may use a node. */
 import http from 'node:http'
-import { expect, it } from 'vitest'
-import type { TestNode } from '../cluster-support.ts'
-import { startNode } from './http-support.ts'
+import https from 'node:https'
+import { describe, expect, it } from 'vitest'
+import { clusterOf, type TestNode } from '../cluster-support.ts'
+import { TOPOLOGIES } from '../topologies.ts'
 
 interface Heard {
   readonly status: number | undefined
@@ -10,38 +11,53 @@ interface Heard {
 }
 
 /** Like `fetch`, but with any `host`. */
-function ask(node: TestNode, headers: Readonly<Record<string, string>>, method = 'GET', path = '/openapi.json'): Promise<Heard> {
+function ask(origin: string, headers: Readonly<Record<string, string>>, method = 'GET', path = '/openapi.json'): Promise<Heard> {
   return new Promise((resolve, reject) => {
-    const request = http.request(`http://${node.address}${path}`, { method, headers }, (response) => {
+    const request = (origin.startsWith('https:') ? https : http).request(`${origin}${path}`, { method, headers }, (response) => {
       response.resume().on('end', () => resolve({ status: response.statusCode, headers: response.headers }))
     })
     request.on('error', reject).end()
   })
 }
 
-it('S21 a page of another origin is refused, unless it is named', async () => {
-  const node = await startNode({ corsOrigins: ['https://console.example.com'] })
-  for (const origin of [`http://${node.address}`, 'https://console.example.com']) {
-    expect(await ask(node, { origin }), origin).toMatchObject({ status: 200, headers: { 'access-control-allow-origin': origin } })
-    const preflight = await ask(node, { origin, 'access-control-request-method': 'POST' }, 'OPTIONS', '/topics/a/records')
-    expect(preflight).toMatchObject({ status: 204, headers: { 'access-control-allow-headers': expect.stringContaining('authorization') } })
-  }
-  for (const origin of [
-    'https://example.com',
-    'http://console.example.com',
-    'http://127.0.0.1:1',
-    'null',
-    'https://console.example.com.evil.test',
-  ])
-    for (const method of ['GET', 'OPTIONS', 'POST']) {
-      const { status, headers } = await ask(node, { origin }, method)
-      expect([status, headers['access-control-allow-origin']], `${method} ${origin}`).toEqual([403, undefined])
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('S21 a page of another origin is refused, unless it is named', async () => {
+    const cluster = await deploy({ settings: { corsOrigins: ['https://console.example.com'] } })
+    const own = cluster.url('')
+    for (const origin of [own, 'https://console.example.com']) {
+      expect(await ask(own, { ...cluster.user?.headers, origin }), origin).toMatchObject({
+        status: 200,
+        headers: { 'access-control-allow-origin': origin },
+      })
+      const preflight = await ask(own, { origin, 'access-control-request-method': 'POST' }, 'OPTIONS', '/topics/a/records')
+      expect(preflight).toMatchObject({
+        status: 204,
+        headers: { 'access-control-allow-headers': expect.stringContaining('authorization') },
+      })
     }
+    for (const origin of [
+      'https://example.com',
+      'http://console.example.com',
+      'http://127.0.0.1:1',
+      'null',
+      'https://console.example.com.evil.test',
+    ])
+      for (const method of ['GET', 'OPTIONS', 'POST']) {
+        const { status, headers } = await ask(own, { ...cluster.user?.headers, origin }, method)
+        expect([status, headers['access-control-allow-origin']], `${method} ${origin}`).toEqual([403, undefined])
+      }
+  })
 })
 
+// Only an open node checks the host name. No fixture: its clients would connect to the advertised address.
 it('S21 a page whose name has become the address of the node is refused', async () => {
-  const node = await startNode({ advertise: [{ host: 'node-1.example.com', port: 9092 }], corsOrigins: ['https://console.example.com'] })
+  const [node] = (await clusterOf(1, {
+    advertise: [{ host: 'node-1.example.com', port: 9092 }],
+    corsOrigins: ['https://console.example.com'],
+  })) as [TestNode]
+  await node.start()
   const { port } = node
+  const own = `http://${node.address}`
   for (const host of [
     'localhost',
     '127.0.0.1',
@@ -51,12 +67,12 @@ it('S21 a page whose name has become the address of the node is refused', async 
     'console.example.com',
     'a.internal',
   ])
-    expect((await ask(node, { host })).status, host).toBe(200)
+    expect((await ask(own, { host })).status, host).toBe(200)
   for (const host of ['evil.test', `evil.test:${port}`, 'localhost.evil.test', 'evil.test.', '127.0.0.1.evil.test']) {
-    expect((await ask(node, { host })).status, host).toBe(403)
-    expect((await ask(node, { host, origin: `http://${host}` })).status, host).toBe(403)
+    expect((await ask(own, { host })).status, host).toBe(403)
+    expect((await ask(own, { host, origin: `http://${host}` })).status, host).toBe(403)
     // Monitors come by any name, and so does who shows what no such page has.
-    for (const page of ['/healthz', '/livez', '/readyz', '/metrics']) expect((await ask(node, { host }, 'GET', page)).status).toBe(200)
-    expect((await ask(node, { host, authorization: 'Bearer x' })).status).toBe(200)
+    for (const page of ['/healthz', '/livez', '/readyz', '/metrics']) expect((await ask(own, { host }, 'GET', page)).status).toBe(200)
+    expect((await ask(own, { host, authorization: 'Bearer x' })).status).toBe(200)
   }
 })

@@ -1,196 +1,214 @@
 /** Records that the cluster sends to an address, as whoever receives them sees it. */
 import { createHmac } from 'node:crypto'
-import { expect, it, vi } from 'vitest'
+import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import type { Tidemark } from '../../../client/index.ts'
 import { call } from '../http/http-support.ts'
-import { describeSubscription, nodeWithTopic, Receiver, subscribe } from './push-support.ts'
+import { type Deployment, TOPOLOGIES } from '../topologies.ts'
+import { ALLOW_RECEIVERS, describeSubscription, progressOf, Receiver, subscribe, type Webhook, webhookOn } from './push-support.ts'
 
-it('what is written from the answer on is sent, with its key and headers, and signed', async () => {
-  const { node, tm } = await nodeWithTopic()
-  await tm.producer().send('orders', { key: 'c0', value: 'before' })
-  const receiver = await Receiver.start()
-  const secret = await subscribe(node, receiver.url)
-  const { partition, offset } = await tm.producer().send('orders', { key: 'ä', value: '{"total":9}', headers: { type: 'order.paid' } })
-  await receiver.count(1)
-  const [{ path, body, headers } = expect.fail()] = receiver.received
-  expect({ path, body }).toEqual({ path: '/hooks', body: '{"total":9}' })
-  expect(headers).toMatchObject({
-    'content-type': 'application/json',
-    'tidemark-topic': 'orders',
-    'tidemark-partition': String(partition),
-    'tidemark-offset': String(offset),
-    'tidemark-key': '%C3%A4',
-    'tidemark-header-type': 'order.paid',
-    'tidemark-attempt': '1',
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  let cluster: Deployment
+  let tm: Tidemark
+  let webhook: Webhook
+  let testCount = 0
+  beforeAll(async () => {
+    cluster = await deploy({ shared: true, settings: ALLOW_RECEIVERS })
+    tm = cluster.tm
+    return () => cluster.close()
   })
-  const signed = [headers['webhook-id'], headers['webhook-timestamp'], body].join('.')
-  const key = Buffer.from(secret.replace('whsec_', ''), 'base64')
-  expect(headers['webhook-signature']).toBe(`v1,${createHmac('sha256', key).update(signed).digest('base64')}`)
-  expect(Math.abs(Date.now() / 1000 - Number(headers['webhook-timestamp']))).toBeLessThan(60)
-})
-
-it('a record is sent until the receiver takes it, each time under the same id', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = ({ headers }, response) => {
-    response.statusCode = headers['tidemark-attempt'] === '3' ? 204 : 500
-    response.end()
-  }
-  await subscribe(node, receiver.url)
-  await tm.producer().send('orders', { key: 'c1', value: 'one' })
-  await receiver.count(3)
-  await vi.waitFor(async () => expect(await describeSubscription(node)).toMatchObject({ nodes: [{ delivered: '1', failed: '2' }] }))
-  expect(receiver.bodies).toEqual(['one', 'one', 'one'])
-  expect(new Set(receiver.received.map(({ headers }) => headers['webhook-id']))).toHaveProperty('size', 1)
-})
-
-it('records of one key come one after the other, also while one of them is refused, and other keys go on', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = ({ body, headers }, response) => {
-    response.statusCode = body === 'a0' && headers['tidemark-attempt'] !== '3' ? 503 : 200
-    response.end()
-  }
-  await subscribe(node, receiver.url)
-  const producer = tm.producer()
-  await Promise.all(['a0', 'a1', 'a2', 'b0', 'b1'].map((value) => producer.send('orders', { key: value.charAt(0), value, partition: 0 })))
-  await receiver.count(7)
-  expect(receiver.bodies.filter((body) => body.startsWith('a'))).toEqual(['a0', 'a0', 'a0', 'a1', 'a2'])
-  expect(receiver.bodies.filter((body) => body.startsWith('b'))).toEqual(['b0', 'b1'])
-  expect(receiver.bodies.indexOf('b1')).toBeLessThan(receiver.bodies.lastIndexOf('a0'))
-})
-
-it('a record that is refused to the end is a dead letter, with the last answer as the reason', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = (_, response) => {
-    response.statusCode = 422
-    response.end('total is missing')
-  }
-  await subscribe(node, receiver.url, { attemptsMax: 2 })
-  await tm.producer().send('orders', { key: 'c1', value: 'one' })
-  const letters = await vi.waitFor(async () => {
-    const found: unknown[] = []
-    await tm.admin.queues.deadLetters.list({ topic: 'orders', group: 'billing' }, { onLetter: (letter) => void found.push(letter) })
-    expect(found).toHaveLength(1)
-    return found
-  }, 10_000)
-  expect(letters[0]).toMatchObject({ attempts: 2, reason: 'answered 422: total is missing' })
-  expect(receiver.received).toHaveLength(2)
-})
-
-it('a receiver that says 410 gets nothing more until the subscription is resumed', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = (_, response) => {
-    response.statusCode = 410
-    response.end()
-  }
-  await subscribe(node, receiver.url)
-  await tm.producer().send('orders', { key: 'c1', value: 'one' })
-  await vi.waitFor(async () => expect(await describeSubscription(node)).toMatchObject({ paused: true }))
-  const before = receiver.received.length
-  receiver.reply = (_, response) => void response.end()
-  await tm.producer().send('orders', { key: 'c2', value: 'two' })
-  expect(receiver.received).toHaveLength(before)
-  const resource = { scope: 'CONFIG_SCOPE_GROUP', name: 'billing' }
-  expect(await call(node, 'Cluster/AlterConfigs', { resources: [{ resource, reset: ['paused'] }] })).toMatchObject({ status: 200 })
-  await receiver.count(before + 2)
-  expect(receiver.bodies.slice(before).sort()).toEqual(['one', 'two'])
-})
-
-it('a redirect is a failure, and nobody asks where it leads', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const [receiver, other] = [await Receiver.start(), await Receiver.start()]
-  receiver.reply = (_, response) => void response.writeHead(302, { location: other.url }).end()
-  await subscribe(node, receiver.url, { attemptsMax: 3 })
-  await tm.producer().send('orders', { value: 'one' })
-  await receiver.count(3)
-  expect(other.received).toEqual([])
-  const [progress] = (await describeSubscription(node)).nodes
-  expect(progress?.attempts[0]).toMatchObject({ status: 302, problem: 'answered 302, and redirects are not followed' })
-})
-
-it('a receiver that does not answer in time is tried again, and holds up no other key', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = ({ body, headers }, response) => {
-    if (body !== 'slow' || headers['tidemark-attempt'] === '2') response.end()
-  }
-  await subscribe(node, receiver.url, { timeoutMs: 300 })
-  const producer = tm.producer()
-  await Promise.all(['slow', 'quick'].map((value) => producer.send('orders', { key: value, value, partition: 0 })))
-  await receiver.count(3)
-  expect(receiver.bodies.toSorted()).toEqual(['quick', 'slow', 'slow'])
-  await vi.waitFor(async () => expect((await describeSubscription(node)).nodes[0]).toMatchObject({ delivered: '2', failed: '1' }))
-  expect((await describeSubscription(node)).nodes[0]?.attempts.map(({ problem }) => problem)).toContain('no answer within 0.3 s')
-})
-
-it('an address that keeps failing is left alone for a while, and its records keep their attempts', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = (_, response) => void response.writeHead(503).end()
-  await subscribe(node, receiver.url, { concurrency: 1, backoffMs: 10 })
-  const producer = tm.producer()
-  await Promise.all(Array.from({ length: 20 }, (_, at) => producer.send('orders', { key: `${at}`, value: `${at}` })))
-  await receiver.count(5)
-  const held = await vi.waitFor(async () => {
-    const [progress] = (await describeSubscription(node)).nodes
-    expect(Number(progress?.heldUntilMs)).toBeGreaterThan(0)
-    return receiver.received.length
+  beforeEach(async () => {
+    testCount++
+    webhook = await webhookOn(cluster, `orders-${testCount}`, `billing-${testCount}`)
   })
-  expect(held).toBeLessThan(10)
-  receiver.reply = (_, response) => void response.end()
-  const taken = (): Set<string> => new Set(receiver.bodies.slice(held))
-  await receiver.until(() => taken().size === 20)
-})
+  // It would go on sending to the port of a closed receiver.
+  afterEach(() => call(cluster, 'Push/DeleteSubscription', { name: webhook.name }))
 
-it('when it is resumed, what waits is sent at once, also to an address that is left alone', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = (_, response) => void response.writeHead(503, { 'retry-after': '3600' }).end()
-  await subscribe(node, receiver.url, { backoffMs: 3_600_000 })
-  await tm.producer().send('orders', { value: 'one' })
-  await vi.waitFor(async () => expect(Number((await describeSubscription(node)).nodes[0]?.heldUntilMs)).toBeGreaterThan(0))
-  receiver.reply = (_, response) => void response.end()
-  expect(await call(node, 'Push/ResumeSubscription', { name: 'billing' })).toEqual({ status: 200, body: {} })
-  await receiver.count(2)
-  expect(receiver.bodies).toEqual(['one', 'one'])
-})
+  /** Spreads records over the partitions of one leader: concurrency and the circuit breaker apply per node. */
+  const partitionOf = (at: number): number => (cluster.nodes.length === 1 ? at % 2 : 0)
 
-it('a record that was given up and sent back comes under its old id', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = (_, response) => void response.writeHead(422).end()
-  await subscribe(node, receiver.url, { attemptsMax: 1 })
-  await tm.producer().send('orders', { key: 'c1', value: 'one' })
-  const queue = { topic: 'orders', group: 'billing' }
-  await vi.waitFor(async () => expect((await tm.admin.queues.deadLetters.list(queue)).count).toBe(1))
-  receiver.reply = (_, response) => void response.end()
-  await tm.admin.queues.deadLetters.redrive(queue)
-  await receiver.count(2)
-  expect(receiver.received[1]?.headers['webhook-id']).toBe(receiver.received[0]?.headers['webhook-id'])
-})
+  it('what is written from the answer on is sent, with its key and headers, and signed', async () => {
+    await tm.producer().send(webhook.topic, { key: 'c0', value: 'before' })
+    const receiver = await Receiver.start()
+    const secret = await subscribe(webhook, receiver.url)
+    const { partition, offset } = await tm
+      .producer()
+      .send(webhook.topic, { key: 'ä', value: '{"total":9}', headers: { type: 'order.paid' } })
+    await receiver.count(1)
+    const [{ path, body, headers } = expect.fail()] = receiver.received
+    expect({ path, body }).toEqual({ path: '/hooks', body: '{"total":9}' })
+    expect(headers).toMatchObject({
+      'content-type': 'application/json',
+      'tidemark-topic': webhook.topic,
+      'tidemark-partition': String(partition),
+      'tidemark-offset': String(offset),
+      'tidemark-key': '%C3%A4',
+      'tidemark-header-type': 'order.paid',
+      'tidemark-attempt': '1',
+    })
+    const signed = [headers['webhook-id'], headers['webhook-timestamp'], body].join('.')
+    const key = Buffer.from(secret.replace('whsec_', ''), 'base64')
+    expect(headers['webhook-signature']).toBe(`v1,${createHmac('sha256', key).update(signed).digest('base64')}`)
+    expect(Math.abs(Date.now() / 1000 - Number(headers['webhook-timestamp']))).toBeLessThan(60)
+  })
 
-it('no more requests are under way than the subscription says', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  receiver.reply = (_, response) => void setTimeout(() => response.end(), 20)
-  await subscribe(node, receiver.url, { concurrency: 3 })
-  const producer = tm.producer()
-  await Promise.all(Array.from({ length: 30 }, (_, at) => producer.send('orders', { key: `${at}`, value: `${at}` })))
-  await receiver.count(30)
-  expect(receiver.openMax).toBe(3)
-})
+  it('a record is sent until the receiver takes it, each time under the same id', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = ({ headers }, response) => {
+      response.statusCode = headers['tidemark-attempt'] === '3' ? 204 : 500
+      response.end()
+    }
+    await subscribe(webhook, receiver.url)
+    await tm.producer().send(webhook.topic, { key: 'c1', value: 'one' })
+    await receiver.count(3)
+    await expect.poll(() => progressOf(webhook)).toMatchObject({ delivered: 1, failed: 2 })
+    expect(receiver.bodies).toEqual(['one', 'one', 'one'])
+    expect(new Set(receiver.received.map(({ headers }) => headers['webhook-id']))).toHaveProperty('size', 1)
+  })
 
-it('only what meets the filter is sent', async () => {
-  const { node, tm } = await nodeWithTopic()
-  const receiver = await Receiver.start()
-  await subscribe(node, receiver.url, { filter: ['header.type=order.*', 'value.customer.country=DE'] })
-  const producer = tm.producer()
-  const write = (type: string, country: string, id: number) =>
-    producer.send('orders', { value: JSON.stringify({ id, customer: { country } }), headers: { type } })
-  for (let id = 0; id < 100; id++) await write(id % 10 === 0 ? 'order.paid' : 'basket.left', id % 20 === 0 ? 'DE' : 'FR', id)
-  await receiver.count(5)
-  await vi.waitFor(async () => expect((await describeSubscription(node)).nodes[0]).toMatchObject({ delivered: '5', passedOver: '95' }))
-  expect(receiver.bodies.map((body) => (JSON.parse(body) as { id: number }).id).sort((a, b) => a - b)).toEqual([0, 20, 40, 60, 80])
+  it('records of one key come one after the other, also while one of them is refused, and other keys go on', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = ({ body, headers }, response) => {
+      response.statusCode = body === 'a0' && headers['tidemark-attempt'] !== '3' ? 503 : 200
+      response.end()
+    }
+    await subscribe(webhook, receiver.url)
+    const producer = tm.producer()
+    await Promise.all(
+      ['a0', 'a1', 'a2', 'b0', 'b1'].map((value) => producer.send(webhook.topic, { key: value.charAt(0), value, partition: 0 })),
+    )
+    await receiver.count(7)
+    expect(receiver.bodies.filter((body) => body.startsWith('a'))).toEqual(['a0', 'a0', 'a0', 'a1', 'a2'])
+    expect(receiver.bodies.filter((body) => body.startsWith('b'))).toEqual(['b0', 'b1'])
+    expect(receiver.bodies.indexOf('b1')).toBeLessThan(receiver.bodies.lastIndexOf('a0'))
+  })
+
+  it('a record that is refused to the end is a dead letter, with the last answer as the reason', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = (_, response) => {
+      response.statusCode = 422
+      response.end('total is missing')
+    }
+    await subscribe(webhook, receiver.url, { attemptsMax: 2 })
+    await tm.producer().send(webhook.topic, { key: 'c1', value: 'one' })
+    const letters = await vi.waitFor(async () => {
+      const found: unknown[] = []
+      await tm.admin.queues.deadLetters.list(
+        { topic: webhook.topic, group: webhook.name },
+        { onLetter: (letter) => void found.push(letter) },
+      )
+      expect(found).toHaveLength(1)
+      return found
+    }, 50_000)
+    expect(letters[0]).toMatchObject({ attempts: 2, reason: 'answered 422: total is missing' })
+    expect(receiver.received).toHaveLength(2)
+  })
+
+  it('a receiver that says 410 gets nothing more until the subscription is resumed', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = (_, response) => {
+      response.statusCode = 410
+      response.end()
+    }
+    await subscribe(webhook, receiver.url)
+    await tm.producer().send(webhook.topic, { key: 'c1', value: 'one' })
+    await expect.poll(() => describeSubscription(webhook)).toMatchObject({ paused: true })
+    const before = receiver.received.length
+    receiver.reply = (_, response) => void response.end()
+    await tm.producer().send(webhook.topic, { key: 'c2', value: 'two' })
+    expect(receiver.received).toHaveLength(before)
+    const resource = { scope: 'CONFIG_SCOPE_GROUP', name: webhook.name }
+    expect(await call(cluster, 'Cluster/AlterConfigs', { resources: [{ resource, reset: ['paused'] }] })).toMatchObject({ status: 200 })
+    await receiver.count(before + 2)
+    expect(receiver.bodies.slice(before).sort()).toEqual(['one', 'two'])
+  })
+
+  it('a redirect is a failure, and nobody asks where it leads', async () => {
+    const [receiver, other] = [await Receiver.start(), await Receiver.start()]
+    receiver.reply = (_, response) => void response.writeHead(302, { location: other.url }).end()
+    await subscribe(webhook, receiver.url, { attemptsMax: 3 })
+    await tm.producer().send(webhook.topic, { value: 'one' })
+    await receiver.count(3)
+    expect(other.received).toEqual([])
+    expect((await progressOf(webhook)).attempts[0]).toMatchObject({ status: 302, problem: 'answered 302, and redirects are not followed' })
+  })
+
+  it('a receiver that does not answer in time is tried again, and holds up no other key', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = ({ body, headers }, response) => {
+      if (body !== 'slow' || headers['tidemark-attempt'] === '2') response.end()
+    }
+    await subscribe(webhook, receiver.url, { timeoutMs: 300 })
+    const producer = tm.producer()
+    await Promise.all(['slow', 'quick'].map((value) => producer.send(webhook.topic, { key: value, value, partition: 0 })))
+    await receiver.count(3)
+    expect(receiver.bodies.toSorted()).toEqual(['quick', 'slow', 'slow'])
+    await expect.poll(() => progressOf(webhook)).toMatchObject({ delivered: 2, failed: 1 })
+    expect((await progressOf(webhook)).attempts.map(({ problem }) => problem)).toContain('no answer within 0.3 s')
+  })
+
+  it('an address that keeps failing is left alone for a while, and its records keep their attempts', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = (_, response) => void response.writeHead(503).end()
+    await subscribe(webhook, receiver.url, { concurrency: 1, backoffMs: 10 })
+    const producer = tm.producer()
+    await Promise.all(
+      Array.from({ length: 20 }, (_, at) => producer.send(webhook.topic, { key: `${at}`, value: `${at}`, partition: partitionOf(at) })),
+    )
+    await receiver.count(5)
+    await expect.poll(async () => (await progressOf(webhook)).heldUntilMs).toBeGreaterThan(0)
+    const held = receiver.received.length
+    expect(held).toBeLessThan(10)
+    receiver.reply = (_, response) => void response.end()
+    const taken = (): Set<string> => new Set(receiver.bodies.slice(held))
+    await receiver.until(() => taken().size === 20)
+  })
+
+  it('when it is resumed, what waits is sent at once, also to an address that is left alone', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = (_, response) => void response.writeHead(503, { 'retry-after': '3600' }).end()
+    await subscribe(webhook, receiver.url, { backoffMs: 3_600_000 })
+    await tm.producer().send(webhook.topic, { value: 'one' })
+    await expect.poll(async () => (await progressOf(webhook)).heldUntilMs).toBeGreaterThan(0)
+    receiver.reply = (_, response) => void response.end()
+    expect(await call(cluster, 'Push/ResumeSubscription', { name: webhook.name })).toEqual({ status: 200, body: {} })
+    await receiver.count(2)
+    expect(receiver.bodies).toEqual(['one', 'one'])
+  })
+
+  it('a record that was given up and sent back comes under its old id', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = (_, response) => void response.writeHead(422).end()
+    await subscribe(webhook, receiver.url, { attemptsMax: 1 })
+    await tm.producer().send(webhook.topic, { key: 'c1', value: 'one' })
+    const queue = { topic: webhook.topic, group: webhook.name }
+    await expect.poll(async () => (await tm.admin.queues.deadLetters.list(queue)).count).toBe(1)
+    receiver.reply = (_, response) => void response.end()
+    await tm.admin.queues.deadLetters.redrive(queue)
+    await receiver.count(2)
+    expect(receiver.received[1]?.headers['webhook-id']).toBe(receiver.received[0]?.headers['webhook-id'])
+  })
+
+  it('no more requests are under way than the subscription says', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = (_, response) => void setTimeout(() => response.end(), 20)
+    await subscribe(webhook, receiver.url, { concurrency: 3 })
+    const producer = tm.producer()
+    await Promise.all(
+      Array.from({ length: 30 }, (_, at) => producer.send(webhook.topic, { key: `${at}`, value: `${at}`, partition: partitionOf(at) })),
+    )
+    await receiver.count(30)
+    expect(receiver.openMax).toBe(3)
+  })
+
+  it('only what meets the filter is sent', async () => {
+    const receiver = await Receiver.start()
+    await subscribe(webhook, receiver.url, { filter: ['header.type=order.*', 'value.customer.country=DE'] })
+    const producer = tm.producer()
+    const write = (type: string, country: string, id: number) =>
+      producer.send(webhook.topic, { value: JSON.stringify({ id, customer: { country } }), headers: { type } })
+    for (let id = 0; id < 100; id++) await write(id % 10 === 0 ? 'order.paid' : 'basket.left', id % 20 === 0 ? 'DE' : 'FR', id)
+    await receiver.count(5)
+    await expect.poll(() => progressOf(webhook)).toMatchObject({ delivered: 5, passedOver: 95 })
+    expect(receiver.bodies.map((body) => (JSON.parse(body) as { id: number }).id).sort((a, b) => a - b)).toEqual([0, 20, 40, 60, 80])
+  })
 })

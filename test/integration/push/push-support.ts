@@ -2,10 +2,8 @@
 import { createServer, type IncomingHttpHeaders, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, expect } from 'vitest'
-import type { NodeConfig } from '../../../broker/config.ts'
-import type { Tidemark } from '../../../client/index.ts'
-import { client, type TestNode } from '../cluster-support.ts'
-import { type Answer, call, startNode } from '../http/http-support.ts'
+import { type Answer, call } from '../http/http-support.ts'
+import type { Deployment } from '../topologies.ts'
 
 export interface Received {
   readonly path: string
@@ -89,18 +87,32 @@ afterEach(() => {
   for (const receiver of receivers.splice(0)) receiver.close()
 })
 
-/** A node that may send to this machine, and its topic `orders`. */
-export async function nodeWithTopic(settings: Partial<NodeConfig> = {}): Promise<{ readonly node: TestNode; readonly tm: Tidemark }> {
-  const node = await startNode({ pushAllow: ['127.0.0.1'], ...settings })
-  const tm = await client(node)
-  await tm.admin.createTopic('orders', { partitions: 2 })
-  return { node, tm }
+/** Node settings that allow webhooks to a `Receiver`. */
+export const ALLOW_RECEIVERS = { pushAllow: ['127.0.0.1'] }
+
+/** A subscription and its topic. */
+export interface Webhook {
+  readonly cluster: Deployment
+  readonly topic: string
+  /** Of the subscription, and of its group. */
+  readonly name: string
+}
+
+/** Creates the topic, with two partitions. On three nodes they have different leaders. */
+export async function webhookOn(cluster: Deployment, topic = 'orders', name = 'billing'): Promise<Webhook> {
+  await cluster.createTopic(topic, { partitions: 2 })
+  return { cluster, topic, name }
 }
 
 /** Resolves with the secret. */
-export async function subscribe(node: TestNode, url: string, settings: object = {}, options: object = {}): Promise<string> {
-  const subscription = { name: 'billing', topic: 'orders', url, backoffMs: 20, ...settings }
-  const answer = await call(node, 'Push/CreateSubscription', { subscription, ...options })
+export async function subscribe(
+  { cluster, topic, name }: Webhook,
+  url: string,
+  settings: object = {},
+  options: object = {},
+): Promise<string> {
+  const subscription = { name, topic, url, backoffMs: 20, ...settings }
+  const answer = await call(cluster, 'Push/CreateSubscription', { subscription, ...options })
   expect(answer, JSON.stringify(answer.body)).toMatchObject({ status: 200 })
   return (answer.body as { readonly secret: string }).secret
 }
@@ -112,13 +124,27 @@ export interface Described {
   readonly nodes: readonly {
     readonly delivered: string
     readonly failed: string
+    readonly passedOver: string
     readonly trouble: string
     readonly heldUntilMs: string
     readonly attempts: readonly { readonly problem: string; readonly status: number }[]
   }[]
 }
 
-export async function describeSubscription(node: TestNode, name = 'billing'): Promise<Described> {
-  const { body } = (await call(node, 'Push/ListSubscriptions', { name })) as Answer & { body: { subscriptions: Described[] } }
+export async function describeSubscription({ cluster, name }: Webhook): Promise<Described> {
+  const { body } = (await call(cluster, 'Push/ListSubscriptions', { name })) as Answer & { body: { subscriptions: Described[] } }
   return body.subscriptions[0] as Described
+}
+
+/** The progress of a subscription over all nodes. Each node reports on the partitions that it leads. */
+export async function progressOf(webhook: Webhook) {
+  const { nodes } = await describeSubscription(webhook)
+  const total = (field: 'delivered' | 'failed' | 'passedOver'): number => nodes.reduce((sum, node) => sum + Number(node[field]), 0)
+  return {
+    delivered: total('delivered'),
+    failed: total('failed'),
+    passedOver: total('passedOver'),
+    heldUntilMs: Math.max(0, ...nodes.map(({ heldUntilMs }) => Number(heldUntilMs))),
+    attempts: nodes.flatMap(({ attempts }) => attempts),
+  }
 }

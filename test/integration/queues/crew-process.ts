@@ -1,14 +1,14 @@
 /**
  * Many workers of a queue in a process of their own, which tests kill and stop.
  *
- *   node crew-process.ts <address> <topic> <group> <count> <lease>
+ *   node crew-process.ts <address> <topic> <group> <count> <lease> <connect options as JSON>
  *
  * Says on standard output what each does with which job and when, a line of JSON each.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { connect, type Job } from '../../../client/index.ts'
+import { connect, type ConnectOptions, type Job } from '../../../client/index.ts'
 
-const [address = '', topic = '', group = '', count = '1', lease = '2s'] = process.argv.slice(2)
+const [address = '', topic = '', group = '', count = '1', lease = '2s', options = '{}'] = process.argv.slice(2)
 
 const stop = new AbortController()
 process.on('SIGTERM', () => stop.abort())
@@ -20,7 +20,7 @@ function say({ partition, offset, attempt }: Pick<Job<unknown, unknown>, 'partit
   process.stdout.write(`${JSON.stringify({ job: `${partition}/${offset}`, attempt, did, atMs: Date.now() })}\n`)
 }
 
-await using tm = await connect(address.split(','), { connectTimeout: '60s' })
+await using tm = await connect(address.split(','), { connectTimeout: '60s', ...(JSON.parse(options) as ConnectOptions) })
 const queue = tm.queue(topic, { group })
 await Promise.all(
   Array.from({ length: Number(count) }, () =>

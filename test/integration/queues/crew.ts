@@ -3,6 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
+import type { ConnectOptions } from '../../../client/index.ts'
 
 const PROGRAM = fileURLToPath(new URL('crew-process.ts', import.meta.url))
 export const LEASE_MS = 2000
@@ -23,9 +24,9 @@ export class Crew {
   readonly done = new Set<string>()
   #changed = Promise.withResolvers<void>()
 
-  hire(address: string, count: number): ChildProcess {
+  hire(address: string, count: number, security: Pick<ConnectOptions, 'tls' | 'auth'> = {}): ChildProcess {
     const by = this.processes.length
-    const child = spawn(process.execPath, [PROGRAM, address, 'jobs', 'crew', String(count), `${LEASE_MS}ms`], {
+    const child = spawn(process.execPath, [PROGRAM, address, 'jobs', 'crew', String(count), `${LEASE_MS}ms`, JSON.stringify(security)], {
       stdio: ['pipe', 'pipe', 'inherit'],
     })
     createInterface(child.stdout).on('line', (line) => {

@@ -2,13 +2,13 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, expect, it } from 'vitest'
+import { afterEach, describe, expect, it } from 'vitest'
 import { connect } from '../../../client/index.ts'
 import { QueuesService, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { ClusterProcess } from '../../../scripts/cluster-process.ts'
 import type { NodeProcess } from '../../../scripts/node-process.ts'
-import { PlainClient } from '../auth/auth-support.ts'
-import { client, clusterOf, startAll, type TestNode } from '../cluster-support.ts'
+import { callGrpc, type GrpcTarget, targetOf } from '../grpc-support.ts'
+import { TOPOLOGIES } from '../topologies.ts'
 import { done, StreamWorker } from './worker-support.ts'
 
 const LEASE_MS = 1500
@@ -49,7 +49,7 @@ afterEach(() => {
 
 /** Works until `isOver`, whichever of the nodes leads. `silentAfter`: it stops without a word when it has taken so many answers. */
 async function work(
-  addresses: readonly string[],
+  targets: readonly GrpcTarget[],
   name: string,
   ledger: Ledger,
   isOver: () => boolean,
@@ -63,7 +63,7 @@ async function work(
   }
   for (let at = 0, answers = 0; !isOver(); ) {
     if (worker === undefined) {
-      worker = new StreamWorker(addresses[at % addresses.length] as string, name)
+      worker = new StreamWorker(targets[at % targets.length] as GrpcTarget, name)
       workers.add(worker)
     }
     try {
@@ -86,15 +86,13 @@ async function work(
 }
 
 /** Resolves when all records are done, by the word of the nodes. */
-async function allDone(address: () => string, count: number): Promise<void> {
+async function allDone(target: GrpcTarget, count: number): Promise<void> {
   await expect
     .poll(
       async () => {
-        const plain = new PlainClient(address())
-        const { queues } = await plain
-          .call(QueuesService.describeQueues, { group: AT.group, topic: AT.topic }, {})
-          .catch(() => ({ queues: [] }))
-        plain.close()
+        const { queues } = await callGrpc(target, QueuesService.describeQueues, { group: AT.group, topic: AT.topic }).catch(() => ({
+          queues: [],
+        }))
         return queues[0]?.startOffset
       },
       { timeout: 100_000, interval: 100 },
@@ -102,26 +100,27 @@ async function allDone(address: () => string, count: number): Promise<void> {
     .toBe(count)
 }
 
-it('many workers share one partition, and some stop without a word', async () => {
-  const [node] = (await clusterOf(1)) as [TestNode]
-  await startAll([node])
-  const tm = await client(node)
-  await tm.admin.createTopic('jobs', { partitions: 1 })
-  const count = 5000
-  const producer = tm.producer()
-  const ledger = new Ledger()
-  let isOver = false
-  const working = Array.from({ length: 60 }, (_, at) =>
-    work([node.address], `w${at}`, ledger, () => isOver, at % 3 === 0 ? at / 3 : undefined),
-  )
-  await Promise.all(Array.from({ length: count }, (_, at) => producer.send('jobs', { value: `${at}` })))
-  await allDone(() => node.address, count)
-  isOver = true
-  await Promise.all(working)
-  expect(ledger.wrong).toEqual([])
-  expect(ledger.done.size).toBe(count)
-}, 120_000)
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('many workers share one partition, and some stop without a word', async () => {
+    const cluster = await deploy()
+    const { tm } = cluster
+    await cluster.createTopic('jobs', { partitions: 1 })
+    const leader = targetOf(cluster, await cluster.leaderOf('jobs'))
+    const count = 5000
+    const producer = tm.producer()
+    const ledger = new Ledger()
+    let isOver = false
+    const working = Array.from({ length: 60 }, (_, at) => work([leader], `w${at}`, ledger, () => isOver, at % 3 === 0 ? at / 3 : undefined))
+    await Promise.all(Array.from({ length: count }, (_, at) => producer.send('jobs', { value: `${at}` })))
+    await allDone(targetOf(cluster), count)
+    isOver = true
+    await Promise.all(working)
+    expect(ledger.wrong).toEqual([])
+    expect(ledger.done.size).toBe(count)
+  }, 120_000)
+})
 
+// Not on the fixture: SIGKILL needs nodes that are processes.
 it('the node that leads the partition is killed, and then the next', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-queues-'))
   const cluster = await ClusterProcess.start(directory, 3, {
@@ -140,7 +139,8 @@ it('the node that leads the partition is killed, and then the next', async () =>
     const producer = tm.producer()
     await Promise.all(Array.from({ length: count }, (_, at) => producer.send('jobs', { value: `${at}` })))
     const ledger = new Ledger()
-    const working = Array.from({ length: 10 }, (_, at) => work(cluster.addresses, `w${at}`, ledger, () => isOver))
+    const targets = cluster.addresses.map((address) => ({ address }))
+    const working = Array.from({ length: 10 }, (_, at) => work(targets, `w${at}`, ledger, () => isOver))
     for (const part of [0.1, 0.4]) {
       await expect.poll(() => ledger.done.size, { timeout: 60_000, interval: 5 }).toBeGreaterThan(count * part)
       const leaderOf = async () => (await tm.admin.describeTopic('jobs')).partitions[0]?.leader ?? 0
@@ -150,7 +150,7 @@ it('the node that leads the partition is killed, and then the next', async () =>
       await expect.poll(leaderOf, { timeout: 60_000 }).not.toBe(leader)
       await node.start()
     }
-    await allDone(() => cluster.addresses[0] as string, count)
+    await allDone(targets[0] as GrpcTarget, count)
     isOver = true
     await Promise.all(working)
     expect(ledger.wrong).toEqual([])

@@ -2,10 +2,10 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterEach, expect, it } from 'vitest'
+import { afterEach, describe, expect, it } from 'vitest'
 import { connect } from '../../../client/index.ts'
 import { ClusterProcess } from '../../../scripts/cluster-process.ts'
-import { startTidemark } from '../../../testing/index.ts'
+import { TOPOLOGIES } from '../topologies.ts'
 import { Crew } from './crew.ts'
 
 let crew = new Crew()
@@ -19,30 +19,33 @@ function jobs(count: number): { value: string }[] {
   return Array.from({ length: count }, (_, n) => ({ value: `${n}` }))
 }
 
-it('200 workers share the jobs of one partition, while some are killed and others stand still for longer than their lease', async () => {
-  await using node = await startTidemark()
-  const tm = await node.connect()
-  await tm.admin.createTopic('jobs', { partitions: 1 })
-  await tm.producer().send('jobs', jobs(10_000))
-  const [killed, stopped] = [crew.hire(node.address, 50), crew.hire(node.address, 50)]
-  crew.hire(node.address, 50)
-  crew.hire(node.address, 50)
-  await crew.untilDone(2000)
-  killed.kill('SIGKILL')
-  stopped.kill('SIGSTOP')
-  await crew.untilDone(9000)
-  await tm.producer().send('jobs', jobs(2000))
-  await crew.untilDone(12_000)
-  stopped.kill('SIGCONT')
-  await tm.producer().send('jobs', jobs(1000))
-  await crew.untilDone(13_000)
-  await crew.stop('SIGTERM')
-  expect(crew.processes.map(({ exitCode }) => exitCode)).toEqual([null, 0, 0, 0])
-  expect(crew.together()).toEqual([])
-  // Only what one of the two had in hand was handed out again.
-  expect(crew.repeated([killed, stopped])).toEqual([])
-}, 120_000)
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('200 workers share the jobs of one partition, while some are killed and others stand still for longer than their lease', async () => {
+    const { tm, entry, security } = await deploy()
+    const hire = () => crew.hire(entry.address, 50, security)
+    await tm.admin.createTopic('jobs', { partitions: 1 })
+    await tm.producer().send('jobs', jobs(10_000))
+    const [killed, stopped] = [hire(), hire()]
+    hire()
+    hire()
+    await crew.untilDone(2000)
+    killed.kill('SIGKILL')
+    stopped.kill('SIGSTOP')
+    await crew.untilDone(9000)
+    await tm.producer().send('jobs', jobs(2000))
+    await crew.untilDone(12_000)
+    stopped.kill('SIGCONT')
+    await tm.producer().send('jobs', jobs(1000))
+    await crew.untilDone(13_000)
+    await crew.stop('SIGTERM')
+    expect(crew.processes.map(({ exitCode }) => exitCode)).toEqual([null, 0, 0, 0])
+    expect(crew.together()).toEqual([])
+    // Only what one of the two had in hand was handed out again.
+    expect(crew.repeated([killed, stopped])).toEqual([])
+  }, 120_000)
+})
 
+// Not on the fixture: SIGKILL needs nodes that are processes.
 it('every job is done although the leader of the partition is killed', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-queue-'))
   const cluster = await ClusterProcess.start(directory, 3, { TIDEMARK_SESSION_TIMEOUT: '2s', TIDEMARK_HEARTBEAT_INTERVAL: '300ms' })

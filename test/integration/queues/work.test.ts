@@ -1,8 +1,9 @@
 /** A topic read as a queue, as a program sees it that was made from the contract. */
-import { afterEach, expect, it } from 'vitest'
+import { afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { JobOrder, JobOutcome, QueuesService } from '../../../protocol/gen/tidemark/v1/queues.ts'
-import { PlainClient } from '../auth/auth-support.ts'
-import { client, clusterOf, startAll, type TestNode } from '../cluster-support.ts'
+import { callGrpc, type GrpcTarget, targetOf } from '../grpc-support.ts'
+import { via } from '../http/http-support.ts'
+import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { done, StreamWorker } from './worker-support.ts'
 
 const workers: StreamWorker[] = []
@@ -10,156 +11,163 @@ afterEach(() => {
   for (const worker of workers.splice(0)) worker.close()
 })
 
-function worker({ address }: TestNode, name: string): StreamWorker {
-  const made = new StreamWorker(address, name)
+function worker(target: GrpcTarget, name: string): StreamWorker {
+  const made = new StreamWorker(target, name)
   workers.push(made)
   return made
 }
 
-const AT = { group: 'mailers', topic: 'emails', partition: 0 }
+let topicCount = 0
 
-async function nodeWith(count: number): Promise<{ node: TestNode; send: (value: string, key?: string) => Promise<unknown> }> {
-  const [node] = (await clusterOf(1)) as [TestNode]
-  await startAll([node])
-  const tm = await client(node)
-  await tm.admin.createTopic('emails', { partitions: 1 })
-  const producer = tm.producer()
-  const send = (value: string, key?: string) => producer.send('emails', key === undefined ? { value } : { value, key })
+/** A new topic with `count` jobs. Work streams are not forwarded, so workers connect to the leader. */
+async function queueWith(cluster: Deployment, count: number) {
+  const topic = `emails-${++topicCount}`
+  await cluster.createTopic(topic, { partitions: 1 })
+  const producer = cluster.tm.producer()
+  const send = (value: string, key?: string) => producer.send(topic, key === undefined ? { value } : { value, key })
   await Promise.all(Array.from({ length: count }, (_, at) => send(`${at}`)))
-  return { node, send }
+  return { queue: { group: 'mailers', topic, partition: 0 }, leader: targetOf(cluster, await cluster.leaderOf(topic)), send }
 }
 
-it('workers share the records of a partition, and each goes to one of them', async () => {
-  const { node } = await nodeWith(10)
-  const [a, b] = [worker(node, 'a'), worker(node, 'b')]
-  const [first, second] = await Promise.all([a.ask({ ...AT, maxJobs: 4 }), b.ask({ ...AT, maxJobs: 10, maxWaitMs: 1000 })])
-  const values = [first, second].flatMap(({ jobs }) => jobs.map(({ record }) => String(record?.value)))
-  expect(values).toEqual(Array.from({ length: 10 }, (_, at) => `${at}`))
-  const settled = await a.ask({ ...AT, settlements: done(first) })
-  expect(settled).toMatchObject({ error: undefined, lost: [], jobs: [] })
-  expect((await a.ask({ ...AT, settlements: done(first) })).lost).toHaveLength(4)
-})
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  let cluster: Deployment
+  beforeAll(async () => {
+    cluster = await deploy({ shared: true })
+    return () => cluster.close()
+  })
 
-it('a worker waits for a record, for a job that another gives back, and for one whose pause is over', async () => {
-  const { node, send } = await nodeWith(0)
-  const [a, b] = [worker(node, 'a'), worker(node, 'b')]
-  const first = a.ask({ ...AT, maxJobs: 1, maxWaitMs: 60_000 })
-  await send('one')
-  expect((await first).jobs).toMatchObject([{ offset: 0, attempt: 1 }])
-  const second = b.ask({ ...AT, maxJobs: 1, maxWaitMs: 60_000 })
-  await a.ask({ ...AT, settlements: [{ offset: 0, attempt: 1, outcome: JobOutcome.RETURN }] })
-  expect((await second).jobs).toMatchObject([{ offset: 0, attempt: 1 }])
-  const third = a.ask({ ...AT, maxJobs: 1, maxWaitMs: 60_000 })
-  await b.ask({ ...AT, settlements: [{ offset: 0, attempt: 1, outcome: JobOutcome.RETRY, afterMs: 100, reason: 'later' }] })
-  expect((await third).jobs).toMatchObject([{ offset: 0, attempt: 2 }])
-  expect(await b.ask({ ...AT, maxJobs: 1 })).toMatchObject({ error: undefined, jobs: [] })
-})
+  it('workers share the records of a partition, and each goes to one of them', async () => {
+    const { queue, leader } = await queueWith(cluster, 10)
+    const [a, b] = [worker(leader, 'a'), worker(leader, 'b')]
+    const [first, second] = await Promise.all([a.ask({ ...queue, maxJobs: 4 }), b.ask({ ...queue, maxJobs: 10, maxWaitMs: 1000 })])
+    const values = [first, second].flatMap(({ jobs }) => jobs.map(({ record }) => String(record?.value)))
+    expect(values).toEqual(Array.from({ length: 10 }, (_, at) => `${at}`))
+    const settled = await a.ask({ ...queue, settlements: done(first) })
+    expect(settled).toMatchObject({ error: undefined, lost: [], jobs: [] })
+    expect((await a.ask({ ...queue, settlements: done(first) })).lost).toHaveLength(4)
+  })
 
-it('a worker settles its jobs however many others wait for some', async () => {
-  const { node } = await nodeWith(1)
-  const [a, waiting] = [worker(node, 'a'), worker(node, 'b')]
-  const taken = await a.ask({ ...AT, maxJobs: 1, maxWaitMs: 60_000 })
-  // They want more than a node hands out in one go.
-  for (let count = 0; count < 3; count++) waiting.ask({ ...AT, maxJobs: 1000, maxWaitMs: 60_000 }).catch(() => {})
-  // Those before it have come by then.
-  await waiting.ask({ ...AT, partition: 9, maxJobs: 1 })
-  expect(await a.ask({ ...AT, settlements: done(taken) })).toMatchObject({ error: undefined, lost: [] })
-})
+  it('a worker waits for a record, for a job that another gives back, and for one whose pause is over', async () => {
+    const { queue, leader, send } = await queueWith(cluster, 0)
+    const [a, b] = [worker(leader, 'a'), worker(leader, 'b')]
+    const first = a.ask({ ...queue, maxJobs: 1, maxWaitMs: 60_000 })
+    await send('one')
+    expect((await first).jobs).toMatchObject([{ offset: 0, attempt: 1 }])
+    const second = b.ask({ ...queue, maxJobs: 1, maxWaitMs: 60_000 })
+    await a.ask({ ...queue, settlements: [{ offset: 0, attempt: 1, outcome: JobOutcome.RETURN }] })
+    expect((await second).jobs).toMatchObject([{ offset: 0, attempt: 1 }])
+    const third = a.ask({ ...queue, maxJobs: 1, maxWaitMs: 60_000 })
+    await b.ask({ ...queue, settlements: [{ offset: 0, attempt: 1, outcome: JobOutcome.RETRY, afterMs: 100, reason: 'later' }] })
+    expect((await third).jobs).toMatchObject([{ offset: 0, attempt: 2 }])
+    expect(await b.ask({ ...queue, maxJobs: 1 })).toMatchObject({ error: undefined, jobs: [] })
+  })
 
-it('of one key only the oldest unfinished record is handed out', async () => {
-  const { node, send } = await nodeWith(0)
-  for (const [at, key] of ['x', 'x', 'y', 'x'].entries()) await send(`${at}`, key)
-  const a = worker(node, 'a')
-  const ordered = { ...AT, maxJobs: 10, maxWaitMs: 1000, order: JobOrder.KEY }
-  const first = await a.ask(ordered)
-  expect(first.jobs.map(({ offset }) => offset)).toEqual([0, 2])
-  const second = await a.ask({ ...ordered, settlements: done(first) })
-  const third = second.jobs.length > 0 ? second : await a.ask(ordered)
-  expect(third.jobs.map(({ offset }) => offset)).toEqual([1])
-})
+  it('a worker settles its jobs however many others wait for some', async () => {
+    const { queue, leader } = await queueWith(cluster, 1)
+    const [a, waiting] = [worker(leader, 'a'), worker(leader, 'b')]
+    const taken = await a.ask({ ...queue, maxJobs: 1, maxWaitMs: 60_000 })
+    // They want more than a node hands out in one go.
+    for (let count = 0; count < 3; count++) waiting.ask({ ...queue, maxJobs: 1000, maxWaitMs: 60_000 }).catch(() => {})
+    // Those before it have come by then.
+    await waiting.ask({ ...queue, partition: 9, maxJobs: 1 })
+    expect(await a.ask({ ...queue, settlements: done(taken) })).toMatchObject({ error: undefined, lost: [] })
+  })
 
-it('jobs of a worker that falls silent go to another when the lease is over, and not before', async () => {
-  const { node } = await nodeWith(1)
-  const [a, b] = [worker(node, 'a'), worker(node, 'b')]
-  const { jobs } = await a.ask({ ...AT, maxJobs: 1, leaseMs: 1000 })
-  const heldUntilMs = performance.now() + (jobs[0]?.leaseMs ?? 0)
-  a.close()
-  const taken = await b.ask({ ...AT, maxJobs: 1, maxWaitMs: 60_000 })
-  expect(performance.now()).toBeGreaterThan(heldUntilMs)
-  expect(taken.jobs).toMatchObject([{ offset: 0, attempt: 2 }])
-})
+  it('of one key only the oldest unfinished record is handed out', async () => {
+    const { queue, leader, send } = await queueWith(cluster, 0)
+    for (const [at, key] of ['x', 'x', 'y', 'x'].entries()) await send(`${at}`, key)
+    const a = worker(leader, 'a')
+    const ordered = { ...queue, maxJobs: 10, maxWaitMs: 1000, order: JobOrder.KEY }
+    const first = await a.ask(ordered)
+    expect(first.jobs.map(({ offset }) => offset)).toEqual([0, 2])
+    const second = await a.ask({ ...ordered, settlements: done(first) })
+    const third = second.jobs.length > 0 ? second : await a.ask(ordered)
+    expect(third.jobs.map(({ offset }) => offset)).toEqual([1])
+  })
 
-it('the first worker of a group may leave out what was written before', async () => {
-  const { node, send } = await nodeWith(3)
-  const a = worker(node, 'a')
-  const answer = a.ask({ ...AT, maxJobs: 10, maxWaitMs: 60_000, fromEnd: true })
-  // Answered when the beginning is settled.
-  await a.ask({ ...AT, maxJobs: 1 })
-  await send('new')
-  expect((await answer).jobs.map(({ record }) => String(record?.value))).toEqual(['new'])
-})
+  it('jobs of a worker that falls silent go to another when the lease is over, and not before', async () => {
+    const { queue, leader } = await queueWith(cluster, 1)
+    const [a, b] = [worker(leader, 'a'), worker(leader, 'b')]
+    const { jobs } = await a.ask({ ...queue, maxJobs: 1, leaseMs: 1000 })
+    const heldUntilMs = performance.now() + (jobs[0]?.leaseMs ?? 0)
+    a.close()
+    const taken = await b.ask({ ...queue, maxJobs: 1, maxWaitMs: 60_000 })
+    expect(performance.now()).toBeGreaterThan(heldUntilMs)
+    expect(taken.jobs).toMatchObject([{ offset: 0, attempt: 2 }])
+  })
 
-it.each([
-  [{ group: '' }, 'INVALID_GROUP_ID'],
-  [{ worker: '' }, 'INVALID_REQUEST'],
-  [{ worker: 'w'.repeat(65) }, 'INVALID_REQUEST'],
-  [{ maxJobs: 1001 }, 'INVALID_REQUEST'],
-  [{ leaseMs: 999 }, 'INVALID_REQUEST'],
-  [{ order: 7 as JobOrder }, 'INVALID_REQUEST'],
-  [{ settlements: [{ offset: 1 }] }, 'INVALID_REQUEST'],
-  [{ partition: 9 }, 'UNKNOWN_PARTITION'],
-  [{ topic: 'nothing' }, 'UNKNOWN_TOPIC'],
-  [{ topic: '__queue_state' }, 'INVALID_REQUEST'],
-])('a request with %j is refused with %s, and the stream goes on', async (wrong, code) => {
-  const { node } = await nodeWith(1)
-  const a = worker(node, 'a')
-  expect((await a.ask({ ...AT, maxJobs: 1, ...wrong })).error?.code).toBe(code)
-  expect((await a.ask({ ...AT, maxJobs: 1, maxWaitMs: 1000 })).jobs).toHaveLength(1)
-})
+  it('the first worker of a group may leave out what was written before', async () => {
+    const { queue, leader, send } = await queueWith(cluster, 3)
+    const a = worker(leader, 'a')
+    const answer = a.ask({ ...queue, maxJobs: 10, maxWaitMs: 60_000, fromEnd: true })
+    // Answered when the beginning is settled.
+    await a.ask({ ...queue, maxJobs: 1 })
+    await send('new')
+    expect((await answer).jobs.map(({ record }) => String(record?.value))).toEqual(['new'])
+  })
 
-it('a record that is given up is copied with all it had, and the group goes on', async () => {
-  const { node } = await nodeWith(0)
-  const tm = await client(node)
-  await tm.producer().send('emails', { key: 'k', value: 'v', headers: { trace: 't1' } })
-  const a = worker(node, 'a')
-  const wanted = { ...AT, maxJobs: 1, maxWaitMs: 60_000, attemptsMax: 2 }
-  const settled = (attempt: number, reason: string) => ({ offset: 0, attempt, outcome: JobOutcome.RETRY, reason })
-  expect((await a.ask(wanted)).jobs).toMatchObject([{ attempt: 1 }])
-  await a.ask({ ...AT, settlements: [settled(1, 'first')] })
-  expect((await a.ask(wanted)).jobs).toMatchObject([{ attempt: 2 }])
-  await a.ask({ ...AT, settlements: [settled(2, 'no such address')] })
-  await expect.poll(async () => (await tm.admin.listTopics()).map(({ name }) => name)).toContain('emails.mailers.dead')
-  for await (const { key, value, headers } of tm.consumer('emails.mailers.dead', { start: 'earliest' })) {
-    expect([String(key), String(value)]).toEqual(['k', 'v'])
-    expect(Object.fromEntries([...headers].map(([name, data]) => [name, String(data)]))).toMatchObject({
-      trace: 't1',
-      'tidemark-dead-topic': 'emails',
-      'tidemark-dead-offset': '0',
-      'tidemark-dead-attempts': '2',
-      'tidemark-dead-reason': 'no such address',
-      'tidemark-dead-count': '1',
-    })
-    break
-  }
-})
+  it.each([
+    [{ group: '' }, 'INVALID_GROUP_ID'],
+    [{ worker: '' }, 'INVALID_REQUEST'],
+    [{ worker: 'w'.repeat(65) }, 'INVALID_REQUEST'],
+    [{ maxJobs: 1001 }, 'INVALID_REQUEST'],
+    [{ leaseMs: 999 }, 'INVALID_REQUEST'],
+    [{ order: 7 as JobOrder }, 'INVALID_REQUEST'],
+    [{ settlements: [{ offset: 1 }] }, 'INVALID_REQUEST'],
+    [{ partition: 9 }, 'UNKNOWN_PARTITION'],
+    [{ topic: 'nothing' }, 'UNKNOWN_TOPIC'],
+    [{ topic: '__queue_state' }, 'INVALID_REQUEST'],
+  ])('a request with %j is refused with %s, and the stream goes on', async (wrong, code) => {
+    const { queue, leader } = await queueWith(cluster, 1)
+    const a = worker(leader, 'a')
+    expect((await a.ask({ ...queue, maxJobs: 1, ...wrong })).error?.code).toBe(code)
+    expect((await a.ask({ ...queue, maxJobs: 1, maxWaitMs: 1000 })).jobs).toHaveLength(1)
+  })
 
-it('any node says how a group is doing; the next jobs can be looked at, and all that wait be dropped', async () => {
-  const { node } = await nodeWith(10)
-  const [a, plain] = [worker(node, 'a'), new PlainClient(node.address)]
-  try {
-    const { jobs } = await a.ask({ ...AT, maxJobs: 3, maxWaitMs: 1000 })
+  it('a record that is given up is copied with all it had, and the group goes on', async () => {
+    const { queue, leader } = await queueWith(cluster, 0)
+    const { tm } = cluster
+    const deadLetters = `${queue.topic}.mailers.dead`
+    await tm.producer().send(queue.topic, { key: 'k', value: 'v', headers: { trace: 't1' } })
+    const a = worker(leader, 'a')
+    const wanted = { ...queue, maxJobs: 1, maxWaitMs: 60_000, attemptsMax: 2 }
+    const settled = (attempt: number, reason: string) => ({ offset: 0, attempt, outcome: JobOutcome.RETRY, reason })
+    expect((await a.ask(wanted)).jobs).toMatchObject([{ attempt: 1 }])
+    await a.ask({ ...queue, settlements: [settled(1, 'first')] })
+    expect((await a.ask(wanted)).jobs).toMatchObject([{ attempt: 2 }])
+    await a.ask({ ...queue, settlements: [settled(2, 'no such address')] })
+    await expect.poll(async () => (await tm.admin.listTopics()).map(({ name }) => name)).toContain(deadLetters)
+    for await (const { key, value, headers } of tm.consumer(deadLetters, { start: 'earliest' })) {
+      expect([String(key), String(value)]).toEqual(['k', 'v'])
+      expect(Object.fromEntries([...headers].map(([name, data]) => [name, String(data)]))).toMatchObject({
+        trace: 't1',
+        'tidemark-dead-topic': queue.topic,
+        'tidemark-dead-offset': '0',
+        'tidemark-dead-attempts': '2',
+        'tidemark-dead-reason': 'no such address',
+        'tidemark-dead-count': '1',
+      })
+      break
+    }
+  })
+
+  it('any node says how a group is doing; the next jobs can be looked at, and all that wait be dropped', async () => {
+    const { queue, leader } = await queueWith(cluster, 10)
+    const { topic } = queue
+    const [a, entry] = [worker(leader, 'a'), targetOf(cluster)]
+    const { jobs } = await a.ask({ ...queue, maxJobs: 3, maxWaitMs: 1000 })
     await a.ask({
-      ...AT,
+      ...queue,
       settlements: [
         { offset: 0, attempt: 1, outcome: JobOutcome.DONE },
         { offset: 1, attempt: 1, outcome: JobOutcome.RETRY, afterMs: 60_000 },
       ],
     })
     expect(jobs).toHaveLength(3)
-    const described = () => plain.call(QueuesService.describeQueues, { group: '', topic: 'emails' }, {})
-    const counts = { group: 'mailers', topic: 'emails', partition: 0, error: undefined, dead: 0, startOffset: 1 }
+    const described = () => callGrpc(entry, QueuesService.describeQueues, { group: '', topic })
+    const counts = { group: 'mailers', topic, partition: 0, error: undefined, dead: 0, startOffset: 1 }
     expect((await described()).queues).toMatchObject([{ ...counts, ready: 7, delayed: 1, leased: 1 }])
-    const peeked = await plain.call(QueuesService.peekJobs, { ...AT, maxJobs: 4 }, {})
+    const peeked = await callGrpc(leader, QueuesService.peekJobs, { ...queue, maxJobs: 4 })
     expect(peeked.jobs.map(({ offset, state, worker: name }) => [offset, state, name])).toEqual([
       [1, 'delayed', ''],
       [2, 'leased', 'a'],
@@ -167,13 +175,11 @@ it('any node says how a group is doing; the next jobs can be looked at, and all 
       [4, 'ready', ''],
     ])
     expect(peeked.jobs.map(({ record }) => String(record?.value))).toEqual(['1', '2', '3', '4'])
-    const metrics = await (await fetch(`http://${node.address}/metrics`)).text()
-    expect(metrics).toContain('tidemark_queue_ready{group="mailers",topic="emails",partition="0"} 7')
-    const purged = await plain.call(QueuesService.purgeQueues, { group: 'mailers', topic: 'emails', partitions: [] }, {})
+    const metrics = await (await via(cluster, await cluster.leaderOf(topic)).fetch('/metrics')).text()
+    expect(metrics).toContain(`tidemark_queue_ready{group="mailers",topic="${topic}",partition="0"} 7`)
+    const purged = await callGrpc(entry, QueuesService.purgeQueues, { group: 'mailers', topic, partitions: [] })
     expect(purged.partitions).toMatchObject([{ partition: 0, error: undefined, purged: 8 }])
     expect((await described()).queues).toMatchObject([{ ...counts, startOffset: 2, ready: 0, delayed: 0, leased: 1 }])
-    expect(await a.ask({ ...AT, maxJobs: 9 })).toMatchObject({ error: undefined, jobs: [] })
-  } finally {
-    plain.close()
-  }
+    expect(await a.ask({ ...queue, maxJobs: 9 })).toMatchObject({ error: undefined, jobs: [] })
+  })
 })

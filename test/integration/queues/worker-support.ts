@@ -1,7 +1,8 @@
 /** Workers that know only the contract: one stream each, and no library around it. */
-import * as grpc from '@grpc/grpc-js'
+import type * as grpc from '@grpc/grpc-js'
 import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
 import { JobOutcome, QueuesService, type Settlement, WorkRequest, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { dial, type GrpcTarget } from '../grpc-support.ts'
 
 export interface Asked extends Partial<Omit<WorkRequest, 'settlements'>> {
   readonly settlements?: Partial<Settlement>[]
@@ -14,11 +15,12 @@ export class StreamWorker {
   readonly #waiting = new Map<number, Deferred<WorkResponse>>()
   #lastId = 0
 
-  constructor(address: string, name: string) {
+  constructor(target: GrpcTarget, name: string) {
     this.name = name
-    this.#client = new grpc.Client(address, grpc.credentials.createInsecure(), { 'grpc.use_local_subchannel_pool': 1 })
+    const { client, metadata } = dial(target)
+    this.#client = client
     const { path, requestSerialize, responseDeserialize } = QueuesService.workStream
-    this.#stream = this.#client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize)
+    this.#stream = this.#client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadata)
     this.#stream.on('data', (response: WorkResponse) => {
       this.#waiting.get(response.correlationId)?.resolve(response)
       this.#waiting.delete(response.correlationId)

@@ -18,6 +18,7 @@ afterEach(async () => {
 const COUNT = 3000
 const DUE_WITHIN_MS = 4000
 
+// Not on the fixture: SIGKILL needs nodes that are processes.
 it('every record comes once although the node that moves it is killed', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-delays-'))
   open.push(() => rm(directory, { recursive: true, force: true }))

@@ -1,64 +1,74 @@
 /** Schedules: records that come again and again. */
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { json, topic } from '../../../client/index.ts'
-import { client, clusterOf, startAll, type TestNode } from '../cluster-support.ts'
+import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { arrivals } from './schedule-support.ts'
 
-async function cluster(count: number) {
-  const nodes = await clusterOf(count)
-  await startAll(nodes)
-  const tm = await client(...nodes)
-  await tm.admin.createTopic('reports', { partitions: 2, replicas: count })
-  return { nodes, tm, schedules: tm.admin.schedules }
+async function withReports(cluster: Deployment) {
+  await cluster.createTopic('reports', { partitions: 2 })
+  return { cluster, tm: cluster.tm, schedules: cluster.tm.admin.schedules }
 }
 
 const Reports = topic('reports', { key: 'string', value: json<{ of: string }>() })
 
-it('the record of a schedule comes again and again, with the name of the schedule and the time', async () => {
-  const { tm, schedules } = await cluster(1)
-  const made = await schedules.create('tick', { cron: '* * * * * *', to: Reports, key: 'k', value: { of: 'all' }, headers: { a: 'b' } })
-  expect(made).toMatchObject({ name: 'tick', topic: 'reports', zone: 'UTC', paused: false, last: undefined })
-  const [first, second] = await arrivals(tm, 'reports', 2)
-  const times = [first, second].map((message) => Number(message?.headers.get('tidemark-delayed-timestamp')))
-  expect(times[0]).toBe(made.next)
-  expect(times[1]).toBeGreaterThan(times[0] as number)
-  expect(String(first?.value)).toBe('{"of":"all"}')
-  expect([...(first?.headers.keys() ?? [])]).toEqual(['a', 'tidemark-schedule', 'tidemark-delayed-timestamp'])
-  await schedules.delete('tick')
-  expect(await schedules.list()).toEqual([])
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('the record of a schedule comes again and again, with the name of the schedule and the time', async () => {
+    const { tm, schedules } = await withReports(await deploy())
+    const made = await schedules.create('tick', { cron: '* * * * * *', to: Reports, key: 'k', value: { of: 'all' }, headers: { a: 'b' } })
+    expect(made).toMatchObject({ name: 'tick', topic: 'reports', zone: 'UTC', paused: false, last: undefined })
+    const [first, second] = await arrivals(tm, 'reports', 2)
+    const times = [first, second].map((message) => Number(message?.headers.get('tidemark-delayed-timestamp')))
+    expect(times[0]).toBe(made.next)
+    expect(times[1]).toBeGreaterThan(times[0] as number)
+    expect(String(first?.value)).toBe('{"of":"all"}')
+    expect([...(first?.headers.keys() ?? [])]).toEqual(['a', 'tidemark-schedule', 'tidemark-delayed-timestamp'])
+    await schedules.delete('tick')
+    expect(await schedules.list()).toEqual([])
+  })
+
+  it('a missed time is made up once, and the others go on where they were', async () => {
+    const { cluster, tm, schedules } = await withReports(await deploy())
+    await schedules.create('tick', { cron: '*/2 * * * * *', to: 'reports', value: 'x' })
+    await schedules.create('paused', { cron: '* * * * * *', to: 'reports', value: 'never' })
+    await schedules.pause('paused')
+    await schedules.create('yearly', { cron: '@yearly', zone: 'Asia/Tokyo', to: 'reports', value: 'now' })
+    await arrivals(tm, 'reports', 1)
+    await cluster.restart(async () => {
+      const before = Date.now()
+      await expect.poll(() => Date.now() - before).toBeGreaterThan(2500)
+    })
+    await schedules.delete('tick')
+    await schedules.runNow('yearly')
+    const found = await schedules.list()
+    expect(found.map(({ name, paused }) => [name, paused])).toEqual([
+      ['paused', true],
+      ['yearly', false],
+    ])
+    const messages = []
+    for await (const { value, headers } of tm.consumer('reports', { start: 'earliest' })) {
+      messages.push({ value: String(value), ms: Number(headers.get('tidemark-delayed-timestamp')) })
+      if (String(value) === 'now') break
+    }
+    expect(messages.some(({ value }) => value === 'never')).toBe(false)
+    const times = messages.filter(({ value }) => value === 'x').map(({ ms }) => ms)
+    expect(new Set(times).size).toBe(times.length)
+  })
+
+  it('what is wrong is said at once', async () => {
+    const { schedules } = await withReports(await deploy())
+    const create = (options: object) => schedules.create('s', { cron: '@daily', to: 'reports', value: 'x', ...options })
+    await expect(schedules.pause('nothing')).rejects.toMatchObject({ code: 'UNKNOWN_SCHEDULE' })
+    await expect(create({ cron: '0 0 31 2 *' })).rejects.toMatchObject({ code: 'INVALID_SCHEDULE' })
+    await expect(create({ to: 'unknown' })).rejects.toMatchObject({ code: 'UNKNOWN_TOPIC' })
+    await expect(create({ partition: 7 })).rejects.toMatchObject({ code: 'UNKNOWN_PARTITION' })
+    await expect(schedules.create('a b', { cron: '@daily', to: 'reports', value: 'x' })).rejects.toMatchObject({ code: 'INVALID_REQUEST' })
+    await expect(schedules.delete('s')).rejects.toMatchObject({ code: 'UNKNOWN_SCHEDULE', message: 'no schedule named "s"' })
+  })
 })
 
-it('a missed time is made up once, and the others go on where they were', async () => {
-  const { nodes, tm, schedules } = await cluster(1)
-  await schedules.create('tick', { cron: '*/2 * * * * *', to: 'reports', value: 'x' })
-  await schedules.create('paused', { cron: '* * * * * *', to: 'reports', value: 'never' })
-  await schedules.pause('paused')
-  await schedules.create('yearly', { cron: '@yearly', zone: 'Asia/Tokyo', to: 'reports', value: 'now' })
-  await arrivals(tm, 'reports', 1)
-  const [node] = nodes as [TestNode]
-  await node.stop()
-  const before = Date.now()
-  await expect.poll(() => Date.now() - before).toBeGreaterThan(2500)
-  await node.start()
-  await schedules.delete('tick')
-  await schedules.runNow('yearly')
-  const found = await schedules.list()
-  expect(found.map(({ name, paused }) => [name, paused])).toEqual([
-    ['paused', true],
-    ['yearly', false],
-  ])
-  const messages = []
-  for await (const { value, headers } of tm.consumer('reports', { start: 'earliest' })) {
-    messages.push({ value: String(value), ms: Number(headers.get('tidemark-delayed-timestamp')) })
-    if (String(value) === 'now') break
-  }
-  expect(messages.some(({ value }) => value === 'never')).toBe(false)
-  const times = messages.filter(({ value }) => value === 'x').map(({ ms }) => ms)
-  expect(new Set(times).size).toBe(times.length)
-})
-
+// Needs a second node.
 it('any node of three is asked, and a schedule outlives the node that kept it', async () => {
-  const { nodes, tm, schedules } = await cluster(3)
+  const { cluster, tm, schedules } = await withReports(await SECURED_CLUSTER.deploy({ failover: true }))
   const names = Array.from({ length: 12 }, (_, at) => `s${String(at).padStart(2, '0')}`)
   await Promise.all(names.map((name) => schedules.create(name, { cron: '@yearly', to: 'reports', value: name })))
   // The same again, as an application does at its start.
@@ -66,19 +76,8 @@ it('any node of three is asked, and a schedule outlives the node that kept it', 
   await expect(schedules.create('s00', { cron: '@daily', to: 'reports', value: 's00' })).rejects.toMatchObject({
     code: 'SCHEDULE_ALREADY_EXISTS',
   })
-  await (nodes[0] as TestNode).stop()
+  await (await cluster.leaderOf('__scheduled')).stop()
   await Promise.all(names.map((name) => schedules.runNow(name)))
   expect((await schedules.list()).map(({ name, last }) => [name, last !== undefined])).toEqual(names.map((name) => [name, true]))
   expect((await arrivals(tm, 'reports', 12)).map(({ value }) => String(value)).sort()).toEqual(names)
-})
-
-it('what is wrong is said at once', async () => {
-  const { schedules } = await cluster(1)
-  const create = (options: object) => schedules.create('s', { cron: '@daily', to: 'reports', value: 'x', ...options })
-  await expect(schedules.pause('nothing')).rejects.toMatchObject({ code: 'UNKNOWN_SCHEDULE' })
-  await expect(create({ cron: '0 0 31 2 *' })).rejects.toMatchObject({ code: 'INVALID_SCHEDULE' })
-  await expect(create({ to: 'unknown' })).rejects.toMatchObject({ code: 'UNKNOWN_TOPIC' })
-  await expect(create({ partition: 7 })).rejects.toMatchObject({ code: 'UNKNOWN_PARTITION' })
-  await expect(schedules.create('a b', { cron: '@daily', to: 'reports', value: 'x' })).rejects.toMatchObject({ code: 'INVALID_REQUEST' })
-  await expect(schedules.delete('s')).rejects.toMatchObject({ code: 'UNKNOWN_SCHEDULE', message: 'no schedule named "s"' })
 })
