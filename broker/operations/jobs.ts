@@ -165,13 +165,13 @@ function requestOf(worker: Worker, partition: number, wanted: JobsWanted, maxWai
 }
 
 /** Returns jobs that no worker has seen, without counting an attempt. The node does it: the caller may have lost its permission. */
-async function release(broker: Broker, worker: Worker, partition: number, jobs: readonly TakenJob[]): Promise<void> {
+export async function release(broker: Broker, worker: Worker, partition: number, jobs: readonly TakenJob[]): Promise<void> {
   if (jobs.length === 0) return
   const settlements = jobs.map(({ attempt, record }) => ({ offset: record.offset, attempt, outcome: { kind: 'return' as const } }))
   await send({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NOTHING, 0), settlements })
 }
 
-function send(caller: Caller, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
+export function send(caller: Caller, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
   return route(caller, broker, request, () => request, { retryMs: broker.router.failoverMs })
 }
 

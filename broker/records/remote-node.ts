@@ -2,6 +2,7 @@
  * The operations of another node, for one attempt of a routed call. A method rejects with that node's error, or with `UNAVAILABLE` or
  * `REQUEST_TIMED_OUT` if it does not respond. An error has an `outcome` only where that is known.
  */
+import type { PeekedJob } from '../operations/describe-queues.ts'
 import type { FetchRequest, FetchResult } from '../operations/fetch.ts'
 import type { CommittedOffsets, FetchOffsetsRequest } from '../operations/groups.ts'
 import type { ListOffsetsPartition, ListOffsetsResult } from '../operations/logs.ts'
@@ -19,6 +20,13 @@ import type { DelayRequest } from '../schedules/schedules.ts'
 export interface PurgedRange {
   readonly from: number
   readonly upTo: number
+}
+
+export interface PeekRequest {
+  readonly group: string
+  readonly topic: string
+  readonly partition: number
+  readonly maxJobs: number
 }
 
 /** One forwarded request. */
@@ -40,6 +48,7 @@ export interface RemoteNode {
   fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets>
   /** Leases and settles jobs. */
   work(request: JobsRequest): Promise<JobAnswer>
+  peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]>
   decideJobs(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided>
   listQueues(group: string | undefined, topicId: string | undefined): Promise<readonly QueueSummary[]>
   peekQueue(place: QueuePlace, max: number): Promise<Peeked>

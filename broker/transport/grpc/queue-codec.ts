@@ -73,6 +73,16 @@ export function encodeQueueDescriptions(queues: readonly QueueDescription[]): De
   return { queues: queues.map(({ isPaused, ...queue }) => ({ ...queue, error: toErrorDetail(queue.error), paused: isPaused })) }
 }
 
+/** Throws the error in the response. */
+export function decodePeekedJobs({ error, jobs }: PeekJobsResponse): PeekedJob[] {
+  if (error !== undefined) throw fromErrorDetail(error)
+  return jobs.map(({ state, record, ...job }) => ({
+    ...job,
+    state: state as PeekedJob['state'],
+    record: { offset: job.offset, ...fromRecordMessage(record) },
+  }))
+}
+
 export function encodePeekedJobs(jobs: readonly PeekedJob[] | TidemarkError): PeekJobsResponse {
   if (TidemarkError.is(jobs)) return { error: toErrorDetail(jobs), jobs: [] }
   return { error: undefined, jobs: jobs.map((job) => ({ ...job, record: toRecordMessage(job.record) })) }

@@ -6,9 +6,10 @@ import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { logService } from '../../../protocol/log-codec.ts'
 import type { CommittedOffsets, FetchOffsetsRequest } from '../../operations/groups.ts'
+import type { PeekedJob } from '../../operations/describe-queues.ts'
 import type { FetchRequest, FetchResult } from '../../operations/fetch.ts'
 import type { ListOffsetsPartition, ListOffsetsResult } from '../../operations/logs.ts'
-import type { Hop, PurgedRange, RemoteNode } from '../../records/remote-node.ts'
+import type { Hop, PeekRequest, PurgedRange, RemoteNode } from '../../records/remote-node.ts'
 import type { ProduceRequest } from '../../operations/produce.ts'
 import type { WorkRequest as JobsRequest } from '../../operations/queues.ts'
 import type { Decided, KeptJob, Peeked, QueueSummary } from '../../queues/coordinator.ts'
@@ -112,6 +113,14 @@ export class GrpcRemoteNode implements RemoteNode {
       import('./queue-codec.ts'),
     ])
     return decodeWorkAnswer(request, await this.#call(QueuesService.work, encodeWorkRequest(request)))
+  }
+
+  async peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]> {
+    const [{ QueuesService }, { decodePeekedJobs }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/queues.ts'),
+      import('./queue-codec.ts'),
+    ])
+    return decodePeekedJobs(await this.#call(QueuesService.peekJobs, request))
   }
 
   async fetch(request: FetchRequest): Promise<readonly FetchResult[]> {

@@ -1,0 +1,42 @@
+/**
+ * Over gRPC, a node that does not lead a partition responds with a leader hint. An HTTP client may not be able to reach the leader, so over
+ * HTTP the node routes these calls itself.
+ */
+import type * as grpc from '@grpc/grpc-js'
+import type { Contract } from '../../../protocol/contract.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { QueuesService, type WorkRequest } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import { logService } from '../../../protocol/log-codec.ts'
+import type { Broker } from '../../broker.ts'
+import { listOffsetsAtLeaders, peekJobsAtLeader, workAtLeader } from '../../operations/at-leader.ts'
+import type { RequestContext } from '../../operations/request-context.ts'
+import type { JobAnswer } from '../../queues/partition-queue.ts'
+import { handlersFor, same } from '../grpc/calls.ts'
+import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-codec.ts'
+import { decodeWorkRequest, encodePeekedJobs, encodeWorkAnswer } from '../grpc/queue-codec.ts'
+import { decodable } from '../grpc/requests.ts'
+import { ContractCalls } from './contract-calls.ts'
+
+export class RoutedContractCalls extends ContractCalls {
+  constructor(broker: Broker, contract: Contract) {
+    super(broker, contract)
+    const handle = handlersFor(broker)
+    const handlers: grpc.UntypedServiceImplementation = {
+      listOffsets: handle(decodeListOffsetsRequest, listOffsetsAtLeaders, encodeListOffsetsResults),
+      peekJobs: handle(same, (...call) => peekJobsAtLeader(...call).catch(TidemarkError.from), encodePeekedJobs),
+      work: handle(
+        same<WorkRequest>,
+        (context, _, message) => runWork(context, broker, message).catch(TidemarkError.from),
+        (answer, { correlationId }) => encodeWorkAnswer(correlationId, answer),
+      ),
+    }
+    const { peekJobs, work } = QueuesService
+    // Replaces the handlers that the base class has registered for these paths.
+    this.addService(decodable({ listOffsets: logService.listOffsets, peekJobs, work }), handlers)
+  }
+}
+
+/** An invalid request is a rejection too: as over gRPC, its error goes into the response. */
+async function runWork(context: RequestContext, broker: Broker, message: WorkRequest): Promise<JobAnswer> {
+  return workAtLeader(context, broker, decodeWorkRequest(message))
+}

@@ -1,0 +1,73 @@
+/** Calls that only the leader of a partition can run work over HTTP through any node. */
+import { setTimeout as delay } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+
+const QUEUE = { group: 'mailers', topic: 'emails', partition: 0 }
+
+async function call(cluster: Deployment, name: string, request: object, headers = {}): Promise<unknown> {
+  const init = { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(request) }
+  return (await cluster.fetch(`/tidemark.v1.${name}`, init)).json()
+}
+
+function job(value: string): object {
+  return { record: { value: Buffer.from(value).toString('base64') } }
+}
+
+function latest(topic: string, partition: number): object {
+  return { topic, partition, position: 'OFFSET_POSITION_LATEST' }
+}
+
+describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+  it('lists offsets, and peeks at, leases and settles jobs', async () => {
+    const cluster = await deploy()
+    await cluster.createTopic('emails', { partitions: 2 })
+    const producer = cluster.tm.producer()
+    await producer.send('emails', { value: 'first', partition: 0 })
+
+    const partitions = [latest('emails', 1), latest('nothing', 0), latest('emails', 0), latest('emails', 2)]
+    expect(await call(cluster, 'Log/ListOffsets', { partitions })).toMatchObject({
+      partitions: [
+        { found: true, offset: '0' },
+        { error: { code: 'UNKNOWN_TOPIC' } },
+        { found: true, offset: '1' },
+        { error: { code: 'UNKNOWN_PARTITION' } },
+      ],
+    })
+    expect(await call(cluster, 'Queues/PeekJobs', QUEUE)).toMatchObject({ jobs: [{ state: 'ready', ...job('first') }] })
+    const work = { ...QUEUE, worker: 'a', maxJobs: 1, correlationId: '7' }
+    expect(await call(cluster, 'Queues/Work', work)).toMatchObject({ correlationId: '7', jobs: [job('first')] })
+    expect(await call(cluster, 'Queues/PeekJobs', QUEUE)).toMatchObject({ jobs: [{ state: 'leased', worker: 'a' }] })
+    const settlements = [{ offset: 0, attempt: 1, outcome: 'JOB_OUTCOME_DONE' }]
+    expect(await call(cluster, 'Queues/Work', { ...work, maxJobs: 0, settlements })).toMatchObject({ lost: [] })
+    expect(await call(cluster, 'Queues/PeekJobs', QUEUE)).toMatchObject({ jobs: [] })
+
+    const longPoll = call(cluster, 'Queues/Work', { ...work, maxWaitMs: 30_000 })
+    // Later than one forwarded request waits.
+    if (cluster.nodes.length > 1) await delay(2500)
+    await producer.send('emails', { value: 'second', partition: 0 })
+    expect(await longPoll).toMatchObject({ jobs: [job('second')] })
+
+    expect(await call(cluster, 'Queues/Work', { ...work, worker: '' })).toMatchObject({ error: { code: 'INVALID_REQUEST' } })
+    expect(await call(cluster, 'Queues/PeekJobs', { ...QUEUE, partition: 2 })).toMatchObject({ error: { code: 'UNKNOWN_PARTITION' } })
+  })
+})
+
+it("applies the caller's permissions, and outlasts a failover", async () => {
+  const cluster = await SECURED_CLUSTER.deploy({ failover: true })
+  await cluster.createTopic('emails', { partitions: 1 })
+  await cluster.tm.producer().send('emails', { value: 'first' })
+  const calls = (topic: string, headers = {}): Promise<unknown[]> =>
+    Promise.all([
+      call(cluster, 'Log/ListOffsets', { partitions: [latest(topic, 0)] }, headers),
+      call(cluster, 'Queues/PeekJobs', { ...QUEUE, topic }, headers),
+      call(cluster, 'Queues/Work', { ...QUEUE, topic, worker: 'a', maxJobs: 1, maxWaitMs: 30_000 }, headers),
+    ])
+  const { headers } = await cluster.createUser('outsider', [{ operation: 'read', group: 'mailers' }])
+  const denied = { error: { code: 'TOPIC_AUTHORIZATION_FAILED' } }
+  for (const topic of ['emails', 'nothing']) expect(await calls(topic, headers)).toMatchObject([{ partitions: [denied] }, denied, denied])
+
+  const leader = await cluster.leaderOf('emails')
+  const [, responses] = await Promise.all([leader.stop(), calls('emails')])
+  expect(responses).toMatchObject([{ partitions: [{ offset: '1' }] }, { jobs: [job('first')] }, { jobs: [job('first')] }])
+})
