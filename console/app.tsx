@@ -17,7 +17,7 @@ import { TopicsPage } from './pages/topics.tsx'
 import { UserPage } from './pages/user.tsx'
 import { WebhookPage } from './pages/webhook.tsx'
 import { WebhooksPage } from './pages/webhooks.tsx'
-import { Problem } from './parts/notices.tsx'
+import { Gaps, Problem } from './parts/notices.tsx'
 import { hrefOf, type Route, useRoute } from './parts/route.ts'
 import { Shortcuts, useShortcuts } from './parts/shortcuts.tsx'
 import { Theme } from './parts/theme.tsx'
@@ -92,6 +92,7 @@ export function App() {
       </aside>
       <main id="main" tabIndex={-1}>
         <Problem error={error} />
+        <Gaps />
         <Page key={route.path.join('/')} route={route} />
       </main>
       {isHelping && <Shortcuts places={PLACES} onClose={() => setHelping(false)} />}

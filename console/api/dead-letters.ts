@@ -2,10 +2,11 @@
  * What the workers of a group have given up: lists it, sends it back to its topic, or drops it. The topic of dead letters is a queue itself, of the
  * same group, so that each letter is done once. `protocol/dead-letters.ts` has the names used here.
  */
-import type { LeasedJob, Record as StoredRecord, Settlement } from '../../protocol/gen/tidemark/v1/queues.ts'
+import type { LeasedJob, PeekedJob, Record as StoredRecord, Settlement } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { numberOf } from '../parts/format.ts'
 import { bytesFrom } from './base64.ts'
 import { call, checked, type Json } from './call.ts'
+import { reportGap } from './gaps.ts'
 import { writeRecords } from './records.ts'
 
 type Headers = Json<StoredRecord>['headers']
@@ -29,8 +30,7 @@ export interface DeadLetter {
 
 interface DeadTopic {
   readonly name: string
-  /** The leader of each partition. */
-  readonly leaders: readonly number[]
+  readonly partitions: readonly number[]
 }
 
 /** A name that no topic may have is written another way, with a hash behind it: then the letters say whose they are. */
@@ -39,20 +39,26 @@ async function deadTopics(topic: string, group: string, signal?: AbortSignal): P
   const { topics } = await call('Cluster', 'describeTopics', { all: true }, { signal })
   return topics
     .filter(({ name }) => name === `${clean}.dead` || (/-[0-9a-f]{8}\.dead$/.test(name) && clean.startsWith(name.slice(0, -14))))
-    .map(({ name, partitions }) => ({ name, leaders: partitions.map(({ leader }) => numberOf(leader)) }))
+    .map(({ name, partitions }) => ({ name, partitions: [...partitions.keys()] }))
 }
 
 const LISTED_MAX = 1000
 
 export async function deadLettersOf(topic: string, group: string, signal: AbortSignal): Promise<readonly DeadLetter[]> {
   const letters: DeadLetter[] = []
-  for (const { name, leaders } of await deadTopics(topic, group, signal))
-    for (const partition of leaders.keys()) {
-      const request = { group, topic: name, partition, maxJobs: LISTED_MAX }
-      const { jobs } = checked(await call('Queues', 'peekJobs', request, { signal }))
+  for (const { name, partitions } of await deadTopics(topic, group, signal))
+    for (const partition of partitions) {
+      const jobs = await peek(group, name, partition, signal)
       for (const { offset, record } of jobs) if (isOf(record, group)) letters.push(letterOf(name, partition, offset, record))
     }
   return letters
+}
+
+async function peek(group: string, topic: string, partition: number, signal: AbortSignal): Promise<readonly Json<PeekedJob>[]> {
+  const response = await call('Queues', 'peekJobs', { group, topic, partition, maxJobs: LISTED_MAX }, { signal })
+  if (response.error?.retriable !== true) return checked(response).jobs
+  reportGap(signal, `The dead letters in ${topic}-${partition} are unavailable.`)
+  return []
 }
 
 function isOf(record: Json<StoredRecord> | undefined, group: string): boolean {
@@ -100,9 +106,9 @@ const LEASE_MS = 5 * 60_000
 /** Sends letters back or drops them, and resolves with how many. Calls `progress` on the way. */
 export async function sortOut(sorting: Sorting, progress: (count: number) => void): Promise<number> {
   let count = 0
-  for (const { name, leaders } of await deadTopics(sorting.topic, sorting.group))
-    for (const [partition, node] of leaders.entries()) {
-      const place = { topic: name, partition, node, worker: crypto.getRandomValues(new Uint32Array(4)).join('-') }
+  for (const { name, partitions } of await deadTopics(sorting.topic, sorting.group))
+    for (const partition of partitions) {
+      const place = { topic: name, partition, worker: crypto.getRandomValues(new Uint32Array(4)).join('-') }
       count += await sortPartition(sorting, place, (done) => progress(count + done))
     }
   return count
@@ -111,7 +117,6 @@ export async function sortOut(sorting: Sorting, progress: (count: number) => voi
 interface Place {
   readonly topic: string
   readonly partition: number
-  readonly node: number
   readonly worker: string
 }
 
@@ -120,14 +125,16 @@ async function sortPartition(sorting: Sorting, place: Place, progress: (count: n
   /** What is left alone goes back at the end, so that none comes twice. */
   const left: Partial<Json<Settlement>>[] = []
   let settlements: Partial<Json<Settlement>>[] = []
+  /** Leased, but not handled yet. After a failure they are returned, so that another attempt need not wait for the lease. */
+  let pending: readonly Json<LeasedJob>[] = []
   let count = 0
   try {
     for (;;) {
       const jobs = await work(sorting.group, place, settlements, AT_ONCE)
       settlements = []
-      const unseen = jobs.filter(({ offset }) => !seen.has(numberOf(offset)))
-      if (unseen.length === 0) return count
-      for (const job of unseen) {
+      pending = jobs.filter(({ offset }) => !seen.has(numberOf(offset)))
+      if (pending.length === 0) return count
+      for (const job of pending) {
         const { offset, attempt } = job
         seen.add(numberOf(offset))
         const isDone = isWanted(sorting, job)
@@ -135,23 +142,24 @@ async function sortPartition(sorting: Sorting, place: Place, progress: (count: n
         if (isDone) count++
         const outcome = isDone ? 'JOB_OUTCOME_DONE' : 'JOB_OUTCOME_RETURN'
         ;(isDone ? settlements : left).push({ offset, attempt, outcome })
+        pending = pending.slice(1)
       }
       progress(count)
     }
   } finally {
-    const rest = [...settlements, ...left]
+    const rest = [...settlements, ...left, ...pending.map(({ offset, attempt }) => ({ offset, attempt, outcome: 'JOB_OUTCOME_RETURN' }))]
     while (rest.length > 0) await work(sorting.group, place, rest.splice(0, 1000), 0)
   }
 }
 
 async function work(
   group: string,
-  { topic, partition, node, worker }: Place,
+  { topic, partition, worker }: Place,
   settlements: readonly Partial<Json<Settlement>>[],
   maxJobs: number,
 ): Promise<readonly Json<LeasedJob>[]> {
   const request = { group, topic, partition, worker, settlements, maxJobs, leaseMs: LEASE_MS, attemptsMax: 1_000_000 }
-  return checked(await call('Queues', 'work', request, { node })).jobs
+  return checked(await call('Queues', 'work', request)).jobs
 }
 
 function isWanted({ group, reason, isReturn }: Sorting, { record }: Json<LeasedJob>): boolean {

@@ -32,7 +32,10 @@ export async function lagsOf(readers: readonly Reader[], signal: AbortSignal): P
     query.append('group', group)
     query.append('topic', topic)
   }
-  const answers = await askAll(async (node): Promise<Answer> => (await ask(pathAt(node, `/console/lags?${query}`), { signal })).json())
+  const answers = await askAll(
+    signal,
+    async (node, own): Promise<Answer> => (await ask(pathAt(node, `/console/lags?${query}`), { signal: own })).json(),
+  )
   const aheadS = (answers[0]?.now ?? 0) - Date.now() / 1000
   return readers.map((_, at) => {
     const { times, ...values } = together(answers.flatMap(({ curves }) => curves[at] ?? []))

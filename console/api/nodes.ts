@@ -1,8 +1,10 @@
 /** What only some nodes know, asked of all of them and put together. */
 import type { NodeDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
-import type { GroupDescription, GroupSummary } from '../../protocol/gen/tidemark/v1/groups.ts'
+import type { GroupDescription } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { PartitionLogDescription } from '../../protocol/gen/tidemark/v1/log.ts'
-import { ask, call, type Json, ownNodeAsked, pathAt } from './call.ts'
+import { ask, call, CallError, checked, type Json, ownNodeAsked, pathAt } from './call.ts'
+import { isDenied, withTimeout } from './failures.ts'
+import { reportGap } from './gaps.ts'
 import { shared } from './shared.ts'
 
 export type Node = Json<NodeDescription>
@@ -13,35 +15,40 @@ export function nodesOf(): Promise<readonly Node[]> {
   return shared('nodes', async () => (await call('Cluster', 'describeCluster', {})).nodes)
 }
 
-/** One answer of each node that is alive. Those that fail meanwhile are left out, unless all do. */
-export async function askAll<T>(question: (node: number) => Promise<T>): Promise<readonly T[]> {
+/** How long the responses of the other nodes wait for that of a stalled one. */
+const NODE_TIMEOUT_MS = 10_000
+
+/** One response from each broker. A node that is down or fails is reported as a gap. Rejects if all fail. */
+export async function askAll<T>(signal: AbortSignal, request: (node: number, signal: AbortSignal) => Promise<T>): Promise<readonly T[]> {
   // What the own node knows need not be passed on to it.
   const [nodes] = await Promise.all([nodesOf(), ownNodeAsked])
-  const alive = nodes.filter((node) => node.alive && node.roles.includes('broker'))
-  const answers = await Promise.allSettled(alive.map(({ nodeId }) => question(Number(nodeId))))
-  const given = answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []))
-  const [first] = answers
-  if (given.length === 0 && first?.status === 'rejected') throw first.reason
-  return given
+  const brokers = nodes.filter(({ roles }) => roles.includes('broker'))
+  const alive = brokers.filter((node) => node.alive).map(({ nodeId }) => Number(nodeId))
+  const results = await Promise.allSettled(
+    alive.map((node) => (alive.length === 1 ? request(node, signal) : withTimeout(NODE_TIMEOUT_MS, signal, (own) => request(node, own)))),
+  )
+  const responses = results.flatMap((result) => (result.status === 'fulfilled' ? [result.value] : []))
+  const [first] = results
+  if (first === undefined) throw new CallError('UNAVAILABLE', 'No broker is available.')
+  if (responses.length === 0 && first.status === 'rejected') throw first.reason
+  for (const { nodeId } of brokers.filter((node) => !node.alive)) reportGap(signal, `Node ${nodeId} is down.`)
+  for (const [at, result] of results.entries())
+    if (result.status === 'rejected')
+      reportGap(signal, `Node ${alive[at]} ${isDenied(result.reason) ? 'denied access' : 'is not responding'}.`)
+  return responses
 }
 
 /** The log of each partition, as its leader has it. Without `topic`, of all that one may see. */
 export async function logsOf(topic: string | undefined, signal: AbortSignal): Promise<readonly PartitionLog[]> {
   const request = { topics: topic === undefined ? [] : [topic] }
-  const answers = await askAll((node) => call('Log', 'describeLogs', request, { node, signal }))
+  const answers = await askAll(signal, (node, own) => call('Log', 'describeLogs', request, { node, signal: own }))
   return answers.flatMap(({ partitions }) => partitions).filter(({ error }) => !error)
 }
 
-export async function groupsOf(signal: AbortSignal): Promise<readonly Json<GroupSummary>[]> {
-  const answers = await askAll((node) => call('Groups', 'listGroups', {}, { node, signal }))
-  return answers.flatMap(({ groups }) => groups)
-}
-
 /** The node that coordinates a group, which alone can change it. */
-export async function coordinatorOf(group: string, signal?: AbortSignal): Promise<number | undefined> {
+export async function coordinatorOf(group: string, signal?: AbortSignal): Promise<number> {
   const { coordinators } = await call('Groups', 'findCoordinators', { groups: [group] }, { signal })
-  const [found] = coordinators
-  return found === undefined || found.error ? undefined : Number(found.nodeId)
+  return Number(checked(coordinators[0]).nodeId)
 }
 
 /** As many as are described at once. */
@@ -49,12 +56,21 @@ const DESCRIBED_MAX = 200
 
 /** Groups with their lag. Of very many only the first by name. */
 export async function describedGroups(signal: AbortSignal): Promise<readonly Group[]> {
-  const answers = await askAll(async (node) => {
-    const { groups } = await call('Groups', 'listGroups', {}, { node, signal })
+  const answers = await askAll(signal, async (node, own) => {
+    const { groups, loadingPartitions } = await call('Groups', 'listGroups', {}, { node, signal: own })
+    if (loadingPartitions.length > 0) reportGap(signal, `Node ${node} is still loading groups.`)
     const names = groups.slice(0, DESCRIBED_MAX).map(({ group }) => group)
-    return names.length === 0 ? [] : (await call('Groups', 'describeGroups', { groups: names }, { node, signal })).groups
+    return names.length === 0 ? [] : (await call('Groups', 'describeGroups', { groups: names }, { node, signal: own })).groups
   })
-  return answers.flat().filter(({ error }) => !error)
+  const groups = answers.flat()
+  if (groups.some(({ error }) => error?.retriable)) reportGap(signal, 'Some groups are moving to another coordinator.')
+  reportUnknownLag(groups, signal)
+  return groups.filter(({ error }) => !error)
+}
+
+export function reportUnknownLag(groups: readonly Group[], signal: AbortSignal): void {
+  if (groups.some(({ partitions }) => partitions.some(({ error }) => error?.retriable)))
+    reportGap(signal, 'The lag does not include partitions whose leader is unavailable.')
 }
 
 export interface Reason {
@@ -70,5 +86,10 @@ export interface Health {
 }
 
 export function healthOfAll(signal: AbortSignal): Promise<readonly Health[]> {
-  return askAll(async (node) => (await ask(pathAt(node, '/healthz'), { signal }, [503])).json())
+  return askAll(signal, async (node, own) => {
+    const body = await (await ask(pathAt(node, '/healthz'), { signal: own }, [503])).json()
+    // An unreachable node has the same status as an unhealthy one.
+    if (body.status === undefined) throw new CallError(body.code, body.message)
+    return body
+  })
 }

@@ -13,7 +13,10 @@ export interface Rates {
 
 /** All nodes together. The moments in which they look differ by less than a point is wide. */
 export async function ratesOf(signal: AbortSignal): Promise<Rates> {
-  const answers = await askAll(async (node): Promise<Rates> => (await ask(pathAt(node, '/console/rates'), { signal })).json())
+  const answers = await askAll(
+    signal,
+    async (node, own): Promise<Rates> => (await ask(pathAt(node, '/console/rates'), { signal: own })).json(),
+  )
   const longest = answers.reduce((a, b) => (b.times.length > a.times.length ? b : a))
   const sum = (read: (rates: Rates) => readonly number[]): number[] =>
     longest.times.map((_, at) => answers.reduce((total, one) => total + (read(one).at(at - longest.times.length) ?? 0), 0))

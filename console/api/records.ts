@@ -1,5 +1,6 @@
 /** Records as the node has them in JSON, and as the console shows them. */
-import { ask } from './call.ts'
+import { ask, call, checked } from './call.ts'
+import { WriteError } from './failures.ts'
 
 /** A key, a value or a header. */
 export interface Content {
@@ -77,8 +78,8 @@ export async function readRecords(
   { partition, from, limit, valueBytes }: Place,
   signal?: AbortSignal,
 ): Promise<readonly Message[]> {
-  const query = new URLSearchParams({ partition: String(partition), from: String(from), limit: String(limit), preview: String(valueBytes) })
-  return (await readPage(`${recordsOf(topic)}?${query}`, signal)).records.map(messageOf)
+  const query = { partition: String(partition), from: String(from), limit: String(limit), preview: String(valueBytes) }
+  return (await readPage(topic, query, signal)).messages
 }
 
 /** The value as it is stored, however long it is: nothing of it is read here. */
@@ -89,57 +90,32 @@ export async function valueOf(topic: string, { partition, offset }: Pick<Message
   return response.blob()
 }
 
-/** So many are shown at once of a topic that is written to faster than anybody reads. */
-const SHOWN_MAX = 200
-const PAUSE_MS = 500
-
-export interface News {
+export interface Page {
   /** The oldest first. */
   readonly messages: readonly Message[]
-  /** There were more, which are left out. */
-  readonly isPart: boolean
+  /** The next offset of each partition. */
+  readonly cursor: ReadonlyMap<number, number>
 }
 
-export interface Followed {
-  readonly topic: string
-  /** Where to begin in each partition. */
-  readonly places: readonly { readonly partition: number; readonly offset: number }[]
-  /** So many bytes of each value. */
-  readonly lineBytes: number
+export async function readPage(topic: string, query: Record<string, string>, signal: AbortSignal | undefined): Promise<Page> {
+  const init = { headers: { accept: 'application/json' }, ...(signal && { signal }) }
+  const response = await ask(`${recordsOf(topic)}?${new URLSearchParams(query)}`, init)
+  const { records, next }: { readonly records: readonly RecordJson[]; readonly next: string } = await response.json()
+  const positions = new URLSearchParams(next.split('?')[1]).get('from')?.split(',') ?? []
+  return { messages: records.map(messageOf), cursor: new Map(positions.map((one) => one.split(':').map(Number) as [number, number])) }
 }
 
-/**
- * What is written from some places on. Asks at most twice a second, and goes on at the end when it falls behind, so that a busy topic costs the node no
- * more than a quiet one.
- */
-export async function* followRecords({ topic, places, lineBytes }: Followed, signal: AbortSignal): AsyncGenerator<News> {
-  const addressOf = (from: string): string => {
-    const partition = places.map((one) => one.partition).join()
-    const query = { partition, from, limit: String(SHOWN_MAX), wait: '20s', preview: String(lineBytes) }
-    return `${recordsOf(topic)}?${new URLSearchParams(query)}`
-  }
-  const end = addressOf('latest')
-  for (
-    let address = addressOf(places.map(({ partition, offset }) => `${partition}:${offset}`).join());
-    !signal.aborted;
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS))
-  ) {
-    const { records, next } = await readPage(address, signal)
-    const isPart = records.length >= SHOWN_MAX
-    address = isPart ? end : next
-    if (records.length > 0) yield { messages: records.map(messageOf), isPart }
-  }
-}
-
-interface Page {
-  readonly records: readonly RecordJson[]
-  /** Where to go on. */
-  readonly next: string
-}
-
-async function readPage(address: string, signal: AbortSignal | undefined): Promise<Page> {
-  const response = await ask(address, { headers: { accept: 'application/json' }, ...(signal && { signal }) })
-  return response.json()
+/** The first offset of each partition at or after a time. Undefined: it has no such record. */
+export async function offsetsAt(
+  topic: string,
+  partitions: readonly number[],
+  time: Date | 'earliest',
+  signal: AbortSignal,
+): Promise<readonly (number | undefined)[]> {
+  const target = time === 'earliest' ? { position: 'OFFSET_POSITION_EARLIEST' } : { timestampMs: time.getTime() }
+  const request = { partitions: partitions.map((partition) => ({ topic, partition, ...target })) }
+  const results = (await call('Log', 'listOffsets', request, { signal })).partitions
+  return results.map(checked).map(({ found, offset }) => (found ? Number(offset) : undefined))
 }
 
 export interface NewRecord {
@@ -152,8 +128,15 @@ export interface NewRecord {
   readonly partition?: number
 }
 
+/** The statuses whose body can have an `outcome`. */
+const WRITE_FAILURES = [400, 403, 404, 409, 413, 429, 499, 500, 503, 504]
+
 export async function writeRecords(topic: string, records: readonly NewRecord[]): Promise<void> {
-  await ask(recordsOf(topic), { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ records }) })
+  const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ records }) }
+  const response = await ask(recordsOf(topic), init, WRITE_FAILURES)
+  if (response.ok) return
+  const { code = response.status, message = 'The write failed.', outcome } = await response.json().catch(() => ({}))
+  throw new WriteError(String(code), message, outcome === undefined ? response.status >= 500 : outcome === 'indeterminate')
 }
 
 function recordsOf(topic: string): string {

@@ -1,7 +1,8 @@
 /** Topics with what their logs hold. */
 import type { PartitionDescription, TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
-import { numberOf } from '../parts/format.ts'
+import { numberOf, partitionList } from '../parts/format.ts'
 import { call, checked, type Json } from './call.ts'
+import { reportGap } from './gaps.ts'
 import { logsOf, type PartitionLog } from './nodes.ts'
 
 export interface Topic {
@@ -21,23 +22,33 @@ export interface Partition {
 export async function topicsOf(signal: AbortSignal): Promise<readonly Topic[]> {
   const [{ topics }, logs] = await Promise.all([call('Cluster', 'describeTopics', { all: true }, { signal }), logsOf(undefined, signal)])
   const byTopic = Map.groupBy(logs, ({ topic }) => topic)
-  return topics.map((about) => topicWith(about, byTopic.get(about.name) ?? []))
+  const all = topics.map((about) => topicWith(about, byTopic.get(about.name) ?? []))
+  if (all.some((topic) => unavailableOf(topic).length > 0)) reportGap(signal, 'Records and sizes do not include unavailable partitions.')
+  return all
 }
 
 export async function topicNamed(name: string, signal: AbortSignal): Promise<Topic> {
   const [{ topics }, logs] = await Promise.all([call('Cluster', 'describeTopics', { topics: [name] }, { signal }), logsOf(name, signal)])
-  return topicWith(checked(topics[0]), logs)
+  const topic = topicWith(checked(topics[0]), logs)
+  const unavailable = unavailableOf(topic)
+  if (unavailable.length > 0) reportGap(signal, `No leader has responded for ${partitionList(unavailable)}.`)
+  return topic
+}
+
+function unavailableOf({ partitions }: Pick<Topic, 'partitions'>): readonly number[] {
+  return partitions.filter(({ log }) => log === undefined).map(({ about }) => numberOf(about.partition))
 }
 
 function topicWith(about: Json<TopicDescription>, logs: readonly PartitionLog[]): Topic {
   const byNumber = new Map(logs.map((log) => [log.partition, log]))
   const partitions = about.partitions.map((partition) => ({ about: partition, log: byNumber.get(partition.partition) }))
+  const unavailable = unavailableOf({ partitions }).length
   return {
     about,
     partitions,
     records: logs.reduce((sum, log) => sum + recordsOf(log), 0),
     sizeBytes: logs.reduce((sum, { sizeBytes }) => sum + numberOf(sizeBytes), 0),
-    trouble: troubleOf(about.partitions),
+    trouble: troubleOf(about.partitions) ?? (unavailable > 0 ? `${unavailable} unavailable` : undefined),
   }
 }
 

@@ -2,13 +2,13 @@
 import { useState } from 'preact/hooks'
 import type { GroupPartition, MemberDescription } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { call, checked, type Json } from '../api/call.ts'
-import { coordinatorOf, type Group } from '../api/nodes.ts'
+import { coordinatorOf, type Group, reportUnknownLag } from '../api/nodes.ts'
 import { useRights } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, span } from '../parts/format.ts'
 import { LagCharts } from '../parts/lag.tsx'
-import { Figure, Head, Loading, Problem } from '../parts/notices.tsx'
+import { ChangeProblem, Figure, Head, Loading, Problem } from '../parts/notices.tsx'
 import { go, hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { GroupState, lagMsOf, lagRecordsOf, standstillOf } from './groups.tsx'
@@ -28,9 +28,14 @@ const PARTITIONS: readonly Column<Json<GroupPartition>>[] = [
     title: 'End',
     isNumber: true,
     value: ({ highWatermark }) => numberOf(highWatermark),
-    cell: ({ highWatermark }) => count(highWatermark),
+    cell: ({ highWatermark, error }) => (error ? '–' : count(highWatermark)),
   },
-  { title: 'Lag', isNumber: true, value: ({ lagRecords }) => numberOf(lagRecords), cell: ({ lagRecords }) => count(lagRecords) },
+  {
+    title: 'Lag',
+    isNumber: true,
+    value: ({ lagRecords }) => numberOf(lagRecords),
+    cell: ({ lagRecords, error }) => (error ? '–' : count(lagRecords)),
+  },
   { title: 'Behind by', isNumber: true, value: ({ lagMs }) => numberOf(lagMs), cell: ({ lagMs }) => span(lagMs) },
   {
     title: 'Stands still',
@@ -60,7 +65,9 @@ const MEMBERS: readonly Column<Json<MemberDescription>>[] = [
 
 async function loadGroup(name: string, signal: AbortSignal): Promise<Group> {
   const node = await coordinatorOf(name, signal)
-  return checked((await call('Groups', 'describeGroups', { groups: [name] }, { node, signal })).groups[0])
+  const group = checked((await call('Groups', 'describeGroups', { groups: [name] }, { node, signal })).groups[0])
+  reportUnknownLag([group], signal)
+  return group
 }
 
 type Change = 'reset' | 'delete'
@@ -155,7 +162,7 @@ function Undo({ group, before, onDone }: UndoProps) {
           Undo
         </button>
       </p>
-      <Problem error={error} />
+      <ChangeProblem error={error} />
     </>
   )
 }

@@ -58,6 +58,7 @@ export function OverviewPage() {
       {state.value === undefined ? state.error === undefined && <Loading /> : <Verdict state={state.value} />}
       {rates.value !== undefined && <Traffic rates={rates.value} />}
       <h2>Furthest behind</h2>
+      {state.error === undefined && <Problem error={groups.error ?? queues.error} />}
       <Table
         label="Groups that are behind"
         columns={[...GROUP_COLUMNS, groupHistory]}
@@ -119,7 +120,12 @@ function Verdict({ state: { nodes, health, topicCount, partitionCount, trouble }
 function reasonsOf(nodes: readonly Node[], health: readonly Health[]): Reason[] {
   const silent = nodes.filter(({ alive }) => !alive).map(({ nodeId }) => nodeId)
   const own = health.filter(({ status }) => status === 'unhealthy').flatMap((one) => one.reasons ?? [])
-  return [...(silent.length === 0 ? [] : [{ code: 'SILENT', message: `Nothing is heard of node ${silent.join(', ')}.` }]), ...own]
+  const isUnreachable = health.length < nodes.filter(({ alive, roles }) => alive && roles.includes('broker')).length
+  return [
+    ...(silent.length === 0 ? [] : [{ code: 'SILENT', message: `Nothing is heard of node ${silent.join(', ')}.` }]),
+    ...(isUnreachable ? [{ code: 'UNAVAILABLE', message: 'Not every node has responded to the health check.' }] : []),
+    ...own,
+  ]
 }
 
 function Traffic({ rates }: { readonly rates: Rates }) {

@@ -1,6 +1,7 @@
 /** All queues: what waits, what is at work, what was given up. */
 import type { QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { call, type Json } from '../api/call.ts'
+import { reportGap } from '../api/gaps.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Filter, matches } from '../parts/filter.tsx'
 import { count, numberOf, span } from '../parts/format.ts'
@@ -22,8 +23,8 @@ export interface Queue {
 
 export async function queuesOf(signal: AbortSignal): Promise<readonly Queue[]> {
   const { queues } = await call('Queues', 'describeQueues', {}, { signal })
-  const known = queues.filter(({ error }) => !error)
-  return [...Map.groupBy(known, ({ topic, group }) => `${topic}\n${group}`).values()].map(sumOf)
+  if (queues.some(({ error }) => error)) reportGap(signal, 'Ready jobs are not fully counted in partitions whose leader is unavailable.')
+  return [...Map.groupBy(queues, ({ topic, group }) => `${topic}\n${group}`).values()].map(sumOf)
 }
 
 export function sumOf(partitions: readonly Json<QueueDescription>[]): Queue {

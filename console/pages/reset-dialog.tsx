@@ -1,7 +1,7 @@
 /** Lets a group go on from elsewhere: says what would change in each partition before anything does, and what can be undone. */
 import { useState } from 'preact/hooks'
 import type { ResetOffsetsRequest, ResetPartitionResult } from '../../protocol/gen/tidemark/v1/groups.ts'
-import { call, type Json } from '../api/call.ts'
+import { call, CallError, type Json } from '../api/call.ts'
 import { coordinatorOf } from '../api/nodes.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
@@ -72,7 +72,7 @@ export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
     )
     onDone(before)
     const failed = results.find(({ error }) => error)
-    if (failed?.error) throw new Error(`${failed.topic}-${failed.partition}: ${failed.error.message}`)
+    if (failed?.error) throw new CallError(failed.error.code, `${failed.topic}-${failed.partition}: ${failed.error.message}`)
   }
   const rows = preview.value ?? []
   return (

@@ -120,9 +120,11 @@ const PARTITIONS: readonly Column<Partition>[] = [
   {
     title: 'State',
     value: ({ about }) => about.isr.length - about.replicas.length,
-    cell: ({ about: { leader, isr, replicas } }) =>
+    cell: ({ about: { leader, isr, replicas }, log }) =>
       numberOf(leader) < 0 ? (
         <State mood="bad">no leader</State>
+      ) : log === undefined ? (
+        <State mood="bad">unavailable</State>
       ) : isr.length < replicas.length ? (
         <State mood="warn">
           {isr.length} of {replicas.length} in sync
@@ -131,12 +133,27 @@ const PARTITIONS: readonly Column<Partition>[] = [
         <State mood="good">in sync</State>
       ),
   },
-  { title: 'Leader', isNumber: true, value: ({ about }) => numberOf(about.leader) },
+  {
+    title: 'Leader',
+    isNumber: true,
+    value: ({ about }) => numberOf(about.leader),
+    cell: ({ about: { leader } }) => (numberOf(leader) < 0 ? '–' : leader),
+  },
   { title: 'Replicas', value: ({ about }) => about.replicas.join(', ') },
-  { title: 'First', isNumber: true, value: ({ log }) => numberOf(log?.logStartOffset), cell: ({ log }) => count(log?.logStartOffset) },
-  { title: 'End', isNumber: true, value: ({ log }) => numberOf(log?.highWatermark), cell: ({ log }) => count(log?.highWatermark) },
-  { title: 'Records', isNumber: true, value: ({ log }) => recordsOf(log), cell: ({ log }) => count(recordsOf(log)) },
-  { title: 'Size', isNumber: true, value: ({ log }) => numberOf(log?.sizeBytes), cell: ({ log }) => bytes(log?.sizeBytes) },
+  {
+    title: 'First',
+    isNumber: true,
+    value: ({ log }) => numberOf(log?.logStartOffset),
+    cell: ({ log }) => (log ? count(log.logStartOffset) : '–'),
+  },
+  {
+    title: 'End',
+    isNumber: true,
+    value: ({ log }) => numberOf(log?.highWatermark),
+    cell: ({ log }) => (log ? count(log.highWatermark) : '–'),
+  },
+  { title: 'Records', isNumber: true, value: ({ log }) => recordsOf(log), cell: ({ log }) => (log ? count(recordsOf(log)) : '–') },
+  { title: 'Size', isNumber: true, value: ({ log }) => numberOf(log?.sizeBytes), cell: ({ log }) => (log ? bytes(log.sizeBytes) : '–') },
 ]
 
 function Partitions({ partitions }: { readonly partitions: readonly Partition[] }) {
@@ -232,12 +249,15 @@ function Readers({ topic }: { readonly topic: string }) {
   const { value, error } = useLoaded((signal) => readersOf(topic, signal), [topic])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
-    <Table
-      label="Groups that read it"
-      columns={READERS}
-      rows={value}
-      keyOf={({ group }) => group.group}
-      empty="No consumer group reads this topic."
-    />
+    <>
+      <Problem error={error} />
+      <Table
+        label="Groups that read it"
+        columns={READERS}
+        rows={value}
+        keyOf={({ group }) => group.group}
+        empty="No consumer group reads this topic."
+      />
+    </>
   )
 }

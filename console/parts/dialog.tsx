@@ -1,7 +1,7 @@
 /** Changes: each in a dialog that says what it will do. What deletes asks for the name of what is deleted. */
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { Problem } from './notices.tsx'
+import { ChangeProblem } from './notices.tsx'
 
 interface DialogProps {
   readonly title: string
@@ -51,7 +51,7 @@ export function Dialog({ title, children, action, onAction, onClose, isDangerous
             <input value={typed} onInput={({ currentTarget }) => setTyped(currentTarget.value)} autocomplete="off" spellcheck={false} />
           </label>
         )}
-        <Problem error={error} />
+        <ChangeProblem error={error} />
         <div class="buttons">
           <button type="button" onClick={onClose}>
             Cancel

@@ -15,6 +15,14 @@ export function plural(value: number, noun: string): string {
   return `${count(value)} ${value === 1 ? noun : noun.endsWith('y') ? `${noun.slice(0, -1)}ies` : `${noun}s`}`
 }
 
+const LISTED_MAX = 10
+
+/** `partition 2`, `partitions 0, 2`, or only their number if there are many. */
+export function partitionList(partitions: readonly (number | string)[]): string {
+  if (partitions.length > LISTED_MAX) return plural(partitions.length, 'partition')
+  return `${partitions.length === 1 ? 'partition' : 'partitions'} ${partitions.join(', ')}`
+}
+
 export function bytes(value: number | string | undefined): string {
   let rest = numberOf(value)
   let unit = 0

@@ -1,13 +1,35 @@
 /** Small things that many pages show. */
 import type { ComponentChildren } from 'preact'
 import { CallError } from '../api/call.ts'
+import { isIndeterminate } from '../api/failures.ts'
+import { useGaps } from '../api/gaps.ts'
 
 /** An error, in the words of the node. */
-export function Problem({ error }: { readonly error: Error | undefined }) {
+export function Problem({ error, children }: { readonly error: Error | undefined; readonly children?: ComponentChildren }) {
   if (error === undefined) return null
   return (
     <p class="notice bad" role="alert">
-      {error.message} {error instanceof CallError && <code>{error.code}</code>}
+      {error.message} {error instanceof CallError && <code>{error.code}</code>} {children}
+    </p>
+  )
+}
+
+/** The error of a change, which may have been applied all the same. */
+export function ChangeProblem({ error }: { readonly error: Error | undefined }) {
+  return (
+    <Problem error={error}>
+      {isIndeterminate(error) && <b>The outcome is unknown: the change may have been applied. Check before you try again.</b>}
+    </Problem>
+  )
+}
+
+/** Lists what is missing from the data on the page. */
+export function Gaps() {
+  const gaps = useGaps()
+  if (gaps.length === 0) return null
+  return (
+    <p class="notice warn" role="status">
+      <b>This page may be incomplete.</b> {gaps.join(' ')}
     </p>
   )
 }

@@ -1,0 +1,82 @@
+/** Classifies failed requests, and retries reads. */
+import { CallError } from './call.ts'
+
+/** A failed write for which the node has stated whether it can have taken effect. */
+export class WriteError extends CallError {
+  readonly isIndeterminate: boolean
+
+  constructor(code: string, message: string, isIndeterminate: boolean) {
+    super(code, message)
+    this.isIndeterminate = isIndeterminate
+  }
+}
+
+/** Errors that can occur after a change was applied. A number is the status of a proxy. */
+const INDETERMINATE = /^(UNAVAILABLE|REQUEST_TIMED_OUT|SHUTTING_DOWN|INTERNAL|CANCELLED|NOT_ENOUGH_REPLICAS_AFTER_APPEND|5\d\d)$/
+
+/** Whether a change that failed with this error may have been applied all the same. */
+export function isIndeterminate(error: Error | undefined): boolean {
+  return error instanceof WriteError ? error.isIndeterminate : error instanceof CallError && INDETERMINATE.test(error.code)
+}
+
+export function isDenied(error: unknown): boolean {
+  return error instanceof CallError && (error.isForbidden || error.code === 'UNAUTHENTICATED')
+}
+
+export function isOutOfRange(error: unknown): boolean {
+  return error instanceof CallError && error.code === 'OFFSET_OUT_OF_RANGE'
+}
+
+/** Whether the same request would fail again. */
+export function isPermanent(error: unknown): boolean {
+  return isDenied(error) || isOutOfRange(error) || (error instanceof CallError && /^(INVALID_|UNKNOWN_|UNSUPPORTED)/.test(error.code))
+}
+
+/** Runs `read` with a signal that also aborts after `timeoutMs`. A stalled node keeps its connections open. */
+export async function withTimeout<T>(timeoutMs: number, signal: AbortSignal, read: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  const timeout = new AbortController()
+  const error = new CallError('REQUEST_TIMED_OUT', `The cluster did not respond within ${timeoutMs / 1000} s.`)
+  const timer = setTimeout(() => timeout.abort(error), timeoutMs)
+  try {
+    return await read(AbortSignal.any([signal, timeout.signal]))
+  } finally {
+    clearTimeout(timer)
+  }
+}
+
+/** The delay after so many consecutive failures. */
+export function backoffMs(failures: number): number {
+  return Math.min(500 * 2 ** failures, 5000)
+}
+
+export function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms))
+}
+
+/** Longer than a long poll, and than the node retries during a failover. */
+export const READ_TIMEOUT_MS = 45_000
+
+export interface Retries {
+  readonly signal: AbortSignal
+  /** Called with each error that is retried, and with undefined when a retry has succeeded. */
+  readonly onRetry: (error: Error | undefined) => void
+}
+
+/** Repeats `read` until it succeeds, fails permanently, or the signal aborts. */
+export async function withRetries<T>(
+  { signal, onRetry }: Retries,
+  read: (signal: AbortSignal, isRetry: boolean) => Promise<T>,
+): Promise<T> {
+  for (let failures = 0; ; failures++) {
+    try {
+      const result = await withTimeout(READ_TIMEOUT_MS, signal, (limited) => read(limited, failures > 0))
+      if (failures > 0) onRetry(undefined)
+      return result
+    } catch (error) {
+      if (signal.aborted) throw error
+      onRetry(isPermanent(error) ? undefined : (error as Error))
+      if (isPermanent(error)) throw error
+    }
+    await sleep(backoffMs(failures))
+  }
+}

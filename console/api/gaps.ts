@@ -1,0 +1,37 @@
+/** A load that gets only part of its data succeeds and reports a gap: a sentence that says what is missing. The page lists them. */
+import { useEffect, useState } from 'preact/hooks'
+
+/** By the signal of a load in progress, which every function that loads something receives anyway. */
+const collected = new WeakMap<AbortSignal, Set<string>>()
+/** The gaps in the data that is on the page, by its owner. */
+const shown = new Map<object, readonly string[]>()
+const listeners = new Set<() => void>()
+
+/** Returns the set that receives the gaps of the load with this signal. */
+export function collectGaps(signal: AbortSignal): ReadonlySet<string> {
+  const gaps = new Set<string>()
+  collected.set(signal, gaps)
+  return gaps
+}
+
+export function reportGap(signal: AbortSignal, gap: string): void {
+  collected.get(signal)?.add(gap)
+}
+
+/** Replaces the gaps of `owner`. */
+export function showGaps(owner: object, gaps: readonly string[]): void {
+  if (gaps.length > 0) shown.set(owner, gaps)
+  else if (!shown.delete(owner)) return
+  for (const listener of listeners) listener()
+}
+
+export function useGaps(): readonly string[] {
+  const [gaps, setGaps] = useState<readonly string[]>([])
+  useEffect(() => {
+    const update = (): void => setGaps([...new Set([...shown.values()].flat())].sort())
+    listeners.add(update)
+    update()
+    return () => listeners.delete(update)
+  }, [])
+  return gaps
+}

@@ -1,0 +1,172 @@
+/** The state of a list of messages: read in pieces from a snapshot of the topic's offsets, and extended by the live view. */
+import { useEffect, useRef, useState } from 'preact/hooks'
+import { numberOf } from '../parts/format.ts'
+import { type Retries, withRetries } from './failures.ts'
+import { followRecords } from './live.ts'
+import { type Range, Reading } from './reading.ts'
+import { type Message, offsetsAt } from './records.ts'
+import { type Partition, type Topic, topicNamed } from './topics.ts'
+
+/** What is added at once to the list. */
+const PIECE = 50
+/** The list keeps so many while new ones come. */
+const KEPT_MAX = 500
+/** A search stops after so many that do not fit, and goes on when asked to. */
+const LOOKED_AT_MAX = 20_000
+/** So much of each value is looked through. */
+const SEARCHED_BYTES = 64 * 1024
+/** Partitions that are read together. Who wants others chooses one. */
+export const PARTITIONS_MAX = 50
+/** Only the latest reasons for skipped messages are shown. */
+const SKIPS_MAX = 3
+
+export interface Wanted {
+  readonly partition: string
+  readonly from: string
+  readonly sought: string
+  readonly isLive: boolean
+  /** How much of each value a line needs. */
+  readonly lineBytes: number
+  readonly fits: (message: Message) => boolean
+}
+
+interface ListState {
+  readonly messages: readonly Message[]
+  readonly lookedAt: number
+  readonly isReading: boolean
+  readonly isDone: boolean
+  /** Has ended the reading or the live view. */
+  readonly error?: Error | undefined
+  readonly retriedRead?: Error | undefined
+  readonly retriedLive?: Error | undefined
+  /** Why the live view has left messages out. */
+  readonly skips: readonly string[]
+  readonly snapshot?: Snapshot
+}
+
+/** The partitions when the list began. What is written later belongs to the live view. */
+interface Snapshot {
+  readonly reading: Reading
+  readonly cursor: Map<number, number>
+  readonly followsGrowth: boolean
+  /** Selected partitions that are not in the list, because their leader did not respond. */
+  readonly unavailable: readonly number[]
+  readonly signal: AbortSignal
+}
+
+export interface List extends ListState {
+  readonly more: () => void
+}
+
+const EMPTY: ListState = { messages: [], lookedAt: 0, isReading: true, isDone: false, skips: [] }
+
+export function useMessages(topic: Topic, wanted: Wanted): List {
+  const { partition, from, sought, isLive, lineBytes, fits } = wanted
+  const { name, topicId } = topic.about
+  const [list, setList] = useState(EMPTY)
+  const [restarts, setRestarts] = useState(0)
+  const isFirst = useRef(true)
+  const { snapshot } = list
+  const update = (signal: AbortSignal, change: (last: ListState) => Partial<ListState>): void => {
+    if (!signal.aborted) setList((last) => ({ ...last, ...change(last) }))
+  }
+  const fail = (signal: AbortSignal) => (error: Error) => update(signal, () => ({ isReading: false, isDone: true, error }))
+  const read = async ({ reading, signal }: Snapshot): Promise<void> => {
+    update(signal, () => ({ isReading: true }))
+    await search(reading, { fits, piece: sought === '' ? PIECE : 10 * PIECE }, signal, (found, looked) =>
+      update(signal, (last) => ({ messages: [...last.messages, ...found], lookedAt: last.lookedAt + looked })),
+    )
+    update(signal, () => ({ isReading: false, isDone: reading.isDone }))
+  }
+  useEffect(() => {
+    const abort = new AbortController()
+    const { signal } = abort
+    const retries: Retries = { signal, onRetry: (retriedRead) => update(signal, () => ({ retriedRead })) }
+    const begin = async (isCurrent: boolean): Promise<void> => {
+      const current = isCurrent ? topic : await withRetries(retries, (limited) => topicNamed(name, limited))
+      const taken = await snapshotOf(current, wanted, retries)
+      update(signal, () => ({ snapshot: taken }))
+      await read(taken)
+    }
+    setList(EMPTY)
+    begin(isFirst.current).catch(fail(signal))
+    isFirst.current = false
+    return () => abort.abort()
+  }, [topicId, partition, from, sought, topic.partitions.length > PARTITIONS_MAX, restarts])
+  // The messages of a partition that has become available belong between the others, so the list begins again.
+  useEffect(() => {
+    if (snapshot?.unavailable.some((number) => topic.partitions[number]?.log !== undefined)) setRestarts((last) => last + 1)
+  }, [topic])
+  useEffect(() => {
+    if (!isLive || snapshot === undefined || snapshot.cursor.size === 0) return undefined
+    const abort = new AbortController()
+    const signal = AbortSignal.any([abort.signal, snapshot.signal])
+    followRecords(
+      { topic: name, cursor: snapshot.cursor, followsGrowth: snapshot.followsGrowth, valueBytes: lineBytes },
+      {
+        signal,
+        onRetry: (retriedLive) => update(signal, () => ({ retriedLive })),
+        onMessages: (added) => update(signal, ({ messages }) => ({ messages: [...added.toReversed(), ...messages].slice(0, KEPT_MAX) })),
+        onSkip: (reason) => update(signal, ({ skips }) => ({ skips: [...new Set([...skips, reason])].slice(-SKIPS_MAX) })),
+      },
+    ).catch(fail(signal))
+    return () => {
+      update(signal, () => ({ retriedLive: undefined }))
+      abort.abort()
+    }
+  }, [snapshot, isLive])
+  return { ...list, more: () => void (snapshot && read(snapshot).catch(fail(snapshot.signal))) }
+}
+
+async function snapshotOf(topic: Topic, { partition, from, sought, lineBytes }: Wanted, retries: Retries): Promise<Snapshot> {
+  const { name } = topic.about
+  const selected = topic.partitions.filter(({ about }) => partition === '' || String(about.partition) === partition)
+  const ranges = rangesIn(selected)
+  const filled = ranges.filter((range) => range.from < range.to)
+  const options = { isBackwards: from === '', valueBytes: sought === '' ? lineBytes : SEARCHED_BYTES, retries }
+  return {
+    reading: new Reading(name, await startingAt(name, filled, from, retries), options),
+    cursor: new Map(ranges.map((range) => [range.partition, range.to])),
+    followsGrowth: partition === '' && ranges.length === selected.length,
+    unavailable: selected.filter(({ log }) => log === undefined).map(({ about }) => numberOf(about.partition)),
+    signal: retries.signal,
+  }
+}
+
+/** The partitions that are shown together, the fullest first. */
+function rangesIn(partitions: readonly Partition[]): readonly Range[] {
+  return partitions
+    .flatMap(({ about, log }) =>
+      log === undefined
+        ? []
+        : { partition: numberOf(about.partition), from: numberOf(log.logStartOffset), to: numberOf(log.highWatermark) },
+    )
+    .sort((a, b) => b.to - b.from - (a.to - a.from))
+    .slice(0, PARTITIONS_MAX)
+}
+
+/** Narrows the ranges to the records from an offset or a time on. */
+async function startingAt(topic: string, ranges: readonly Range[], from: string, retries: Retries): Promise<readonly Range[]> {
+  if (from === '' || from === 'earliest') return ranges
+  if (/^\d+$/.test(from)) return ranges.map((range) => ({ ...range, from: Math.max(range.from, Number(from)) }))
+  const partitions = ranges.map(({ partition }) => partition)
+  const offsets = await withRetries(retries, (signal) => offsetsAt(topic, partitions, new Date(from), signal))
+  return ranges.map((range, at) => ({ ...range, from: offsets[at] ?? range.to }))
+}
+
+/** Hands over what fits as it is found. */
+async function search(
+  reading: Reading,
+  { fits, piece }: { readonly fits: (message: Message) => boolean; readonly piece: number },
+  signal: AbortSignal,
+  found: (messages: readonly Message[], lookedAt: number) => void,
+): Promise<void> {
+  for (let [count, lookedAt] = [0, 0]; count < PIECE && lookedAt < LOOKED_AT_MAX && !reading.isDone; ) {
+    const messages = await reading.next(piece)
+    if (signal.aborted) return
+    const fitting = messages.filter(fits)
+    found(fitting, messages.length)
+    count += fitting.length
+    lookedAt += messages.length
+  }
+}
