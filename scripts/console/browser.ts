@@ -1,6 +1,7 @@
 /** A real browser, for tests of the console and for its pictures: the Chromium or Chrome of this machine. */
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { type Browser, chromium } from 'playwright-core'
 
@@ -16,13 +17,17 @@ const ARGUMENTS = [
   '--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1',
 ]
 
-/** Without a way to Debian's packages nobody waits for long. */
-const INSTALL_STEP_MS = 70_000
+/** Less than the timeout of a test hook. */
+const INSTALL_TIMEOUT_MS = 170_000
 
-/** Undefined: there is none. The machine of a CI gets one, where that takes no more than Debian's packages. */
+/** Undefined: there is no browser. In CI that is an error, because the tests would be skipped; as root, Debian's Chromium is installed. */
 export async function openBrowser(): Promise<Browser | undefined> {
-  const executablePath = find() ?? install()
-  return executablePath === undefined ? undefined : chromium.launch({ executablePath, args: ARGUMENTS })
+  const isCi = process.env['CI'] !== undefined
+  const output = isCi && process.getuid?.() === 0 ? install() : ''
+  const executablePath = find()
+  if (executablePath !== undefined) return chromium.launch({ executablePath, args: ARGUMENTS })
+  if (isCi) throw new Error(`CI is set, but none of ${NAMES.join(', ')} is on the PATH: the console cannot be tested.\n${output}`)
+  return undefined
 }
 
 function find(): string | undefined {
@@ -30,12 +35,18 @@ function find(): string | undefined {
   return NAMES.flatMap((name) => directories.map((directory) => join(directory, name))).find((path) => existsSync(path))
 }
 
-function install(): string | undefined {
-  if (process.env['CI'] === undefined || process.getuid?.() !== 0) return undefined
-  // Tests run side by side: who comes second waits for the first, and finds it done.
-  const apt = (...args: readonly string[]): void =>
-    void spawnSync('apt-get', ['-o', 'DPkg::Lock::Timeout=60', ...args], { stdio: 'ignore', timeout: INSTALL_STEP_MS })
-  apt('update')
-  apt('install', '-y', '--no-install-recommends', 'chromium')
-  return find()
+/**
+ * Installs Chromium unless there is a browser, and returns the error output. Test files run in parallel: the lock keeps them from running
+ * `apt-get` at the same time, and from starting a browser that is only partly installed.
+ */
+function install(): string {
+  const apt = 'apt-get -o DPkg::Lock::Timeout=60'
+  const present = NAMES.map((name) => `command -v ${name}`).join(' || ')
+  const script = `${present} || { ${apt} update; ${apt} install -y --no-install-recommends chromium; }`
+  const { error, stderr } = spawnSync('flock', [join(tmpdir(), 'tidemark-chromium.lock'), 'sh', '-c', script], {
+    stdio: ['ignore', 'ignore', 'pipe'],
+    encoding: 'utf8',
+    timeout: INSTALL_TIMEOUT_MS,
+  })
+  return error?.message ?? stderr
 }
