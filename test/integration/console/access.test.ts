@@ -1,91 +1,89 @@
 /** Who sees what, and from which node. */
-import http from 'node:http'
-import { expect, it } from 'vitest'
-import { openConsole } from '../../../cli/console-files.ts'
-import { ADMIN, AS_ADMIN, guardedNodes } from '../auth/auth-support.ts'
-import { clientAs } from '../auth/client-support.ts'
+import https from 'node:https'
+import { describe, expect, it } from 'vitest'
+import { ADMIN, AS_ADMIN } from '../auth/auth-support.ts'
 import type { TestNode } from '../cluster-support.ts'
-import { nodesWithConsole, visit } from './visit.ts'
+import { authority } from '../tls-support.ts'
+import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { deployConsole, logIn, open, shareConsole } from './console-support.ts'
+import { visit } from './visit.ts'
 
-it('asks who looks, and offers nobody what they may not do', async (context) => {
-  const [node] = (await guardedNodes(1)) as [TestNode]
-  await node.start({ openConsole })
-  const tm = await clientAs(ADMIN, [node])
-  await tm.admin.createTopic('orders', { partitions: 1 })
-  await tm.admin.users.setPassword('reader', 'a password')
-  await tm.admin.rules.add([{ user: 'reader', operation: 'read', topic: 'orders' }])
+describe('three secured nodes', () => {
+  const deployment = shareConsole(SECURED_CLUSTER)
 
-  const page = await visit(context, node, '#/topics', { expected: /401|403/ })
-  const logIn = async (user: string, password: string): Promise<void> => {
-    await page.getByLabel('User').fill(user)
-    await page.getByLabel('Password').fill(password)
-    await page.getByRole('button', { name: 'Log in' }).click()
-  }
-  await logIn('reader', 'no password')
-  await page.getByRole('alert').waitFor()
-  await logIn('reader', 'a password')
-  await page.getByRole('link', { name: 'orders' }).click()
-  await page.getByRole('link', { name: 'Partitions' }).waitFor()
-  expect(await page.getByRole('button', { name: /Delete|Add partitions|Write one/ }).count()).toBe(0)
-  await page.reload()
-  await page.getByText('reader').waitFor()
-  await page.getByRole('button', { name: 'Log out' }).click()
-  await logIn(ADMIN.user, ADMIN.password)
-  await page.getByRole('button', { name: 'Delete' }).waitFor()
-  expect(await page.context().cookies()).toEqual([])
+  it('asks who looks, and offers nobody what they may not do', async (context) => {
+    const cluster = deployment()
+    const tm = await cluster.connect({ auth: ADMIN })
+    await cluster.createTopic('orders', { partitions: 1 })
+    await tm.admin.users.setPassword('reader', 'a password')
+    await tm.admin.rules.add([{ user: 'reader', operation: 'read', topic: 'orders' }])
+
+    const page = await visit(context, cluster.entry, '#/topics', { expected: /401|403/ })
+    await logIn(page, { user: 'reader', password: 'no password' })
+    await page.getByRole('alert').waitFor()
+    await logIn(page, { user: 'reader', password: 'a password' })
+    await page.getByRole('link', { name: 'orders' }).click()
+    await page.getByRole('link', { name: 'Partitions' }).waitFor()
+    expect(await page.getByRole('button', { name: /Delete|Add partitions|Write one/ }).count()).toBe(0)
+    await page.reload()
+    await page.getByText('reader').waitFor()
+    await page.getByRole('button', { name: 'Log out' }).click()
+    await logIn(page, ADMIN)
+    await page.getByRole('button', { name: 'Delete' }).waitFor()
+    expect(await page.context().cookies()).toEqual([])
+  })
+
+  it('shows from any node what only others know, by the rights of who looks', async (context) => {
+    const cluster = deployment()
+    const tm = await cluster.connect({ auth: ADMIN })
+    const [first, second] = cluster.nodes as [TestNode, TestNode, TestNode]
+    await cluster.createTopic('orders', { partitions: 6 })
+    const producer = tm.producer()
+    for (let partition = 0; partition < 6; partition++) await producer.send('orders', { value: 'one', partition })
+    const groups = Array.from({ length: 8 }, (_, at) => `group-${at}`)
+    for (const group of groups) await tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+
+    const page = await visit(context, first, '#/groups', { expected: /401/ })
+    await logIn(page, ADMIN)
+    for (const group of groups) await page.getByRole('row', { name: new RegExp(`${group} .* 6 `) }).waitFor()
+    await page.goto(cluster.url('/#/topics'))
+    await page.getByRole('row', { name: /^orders 6 2 6 / }).waitFor()
+
+    const passedOn = `/nodes/${second.nodeId}/tidemark.v1.Cluster/DescribeQuorum`
+    expect(await statusOf(first, passedOn, {})).toBe(401)
+    expect(await statusOf(first, passedOn, AS_ADMIN)).toBe(200)
+    // What counts is the address of who asks, and not that of the node which passes it on. Only a node may say whose it is.
+    const elsewhere = '127.0.0.2'
+    await tm.admin.users.setPassword('guest', 'a password')
+    await tm.admin.rules.add([
+      { user: 'guest', operation: 'describe', cluster: true },
+      { user: 'guest', operation: 'describe', cluster: true, host: elsewhere, denied: true },
+    ])
+    const asGuest = { authorization: `Basic ${Buffer.from('guest:a password').toString('base64')}` }
+    await expect.poll(() => statusOf(first, passedOn, asGuest)).toBe(200)
+    expect(await statusOf(first, passedOn, asGuest, elsewhere)).toBe(403)
+    const direct = passedOn.slice(`/nodes/${second.nodeId}`.length)
+    expect(await statusOf(second, direct, { ...asGuest, 'tidemark-forwarded-for': '127.0.0.1:1' }, elsewhere)).toBe(403)
+  })
 })
 
-it('offers no change where it is read-only, and is not there where it is off', async (context) => {
-  const [readOnly] = await nodesWithConsole(1, { console: 'read-only' })
-  const page = await visit(context, readOnly, '#/topics')
-  await page.getByText('There is no topic yet.').waitFor()
-  await page.getByText('read-only').waitFor()
-  expect(await page.getByRole('button', { name: 'New topic' }).count()).toBe(0)
-  const [off] = await nodesWithConsole(1, { console: 'off' })
-  expect((await fetch(`http://${off.address}/`)).status).toBe(404)
-})
-
-it('shows from any node what only others know, by the rights of who looks', async (context) => {
-  const nodes = await guardedNodes(3)
-  await Promise.all(nodes.map((node) => node.start({ openConsole })))
-  const [first, second] = nodes as [TestNode, TestNode, TestNode]
-  const tm = await clientAs(ADMIN, nodes)
-  await tm.admin.createTopic('orders', { partitions: 6 })
-  const producer = tm.producer()
-  for (let partition = 0; partition < 6; partition++) await producer.send('orders', { value: 'one', partition })
-  const groups = Array.from({ length: 8 }, (_, at) => `group-${at}`)
-  for (const group of groups) await tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
-
-  const page = await visit(context, first, '#/groups', { expected: /401/ })
-  await page.getByLabel('User').fill(ADMIN.user)
-  await page.getByLabel('Password').fill(ADMIN.password)
-  await page.getByRole('button', { name: 'Log in' }).click()
-  for (const group of groups) await page.getByRole('row', { name: new RegExp(`${group} .* 6 `) }).waitFor()
-  await page.goto(`http://${first.address}/#/topics`)
-  await page.getByRole('row', { name: /^orders 6 3 6 / }).waitFor()
-
-  const passedOn = `/nodes/${second.nodeId}/tidemark.v1.Cluster/DescribeQuorum`
-  expect(await statusOf(first, passedOn, {})).toBe(401)
-  expect(await statusOf(first, passedOn, AS_ADMIN)).toBe(200)
-  // What counts is the address of who asks, and not that of the node which passes it on. Only a node may say whose it is.
-  const elsewhere = '127.0.0.2'
-  await tm.admin.users.setPassword('guest', 'a password')
-  await tm.admin.rules.add([
-    { user: 'guest', operation: 'describe', cluster: true },
-    { user: 'guest', operation: 'describe', cluster: true, host: elsewhere, denied: true },
-  ])
-  const asGuest = { authorization: `Basic ${Buffer.from('guest:a password').toString('base64')}` }
-  await expect.poll(() => statusOf(first, passedOn, asGuest)).toBe(200)
-  expect(await statusOf(first, passedOn, asGuest, elsewhere)).toBe(403)
-  const direct = passedOn.slice(`/nodes/${second.nodeId}`.length)
-  expect(await statusOf(second, direct, { ...asGuest, 'tidemark-forwarded-for': '127.0.0.1:1' }, elsewhere)).toBe(403)
+describe.each(TOPOLOGIES)('$name', (topology) => {
+  it('offers no change where it is read-only, and is not there where it is off', async (context) => {
+    const readOnly = await deployConsole(topology, { settings: { console: 'read-only' } })
+    const page = await open(context, readOnly, '#/topics')
+    await page.getByText('There is no topic yet.').waitFor()
+    await page.getByText('read-only').waitFor()
+    expect(await page.getByRole('button', { name: 'New topic' }).count()).toBe(0)
+    const off = await deployConsole(topology, { settings: { console: 'off' } })
+    expect((await off.fetch('/')).status).toBe(404)
+  })
 })
 
 /** The status of an answer to a call without a request. */
 function statusOf(
   { port }: TestNode,
   path: string,
-  headers: http.OutgoingHttpHeaders,
+  headers: Readonly<Record<string, string>>,
   localAddress = '127.0.0.1',
 ): Promise<number | undefined> {
   return new Promise((resolve, reject) => {
@@ -94,10 +92,11 @@ function statusOf(
       port,
       path,
       localAddress,
+      ca: authority.cert,
       method: 'POST',
       headers: { 'content-type': 'application/json', ...headers },
     }
-    const request = http.request(options, (response) => {
+    const request = https.request(options, (response) => {
       response.resume()
       resolve(response.statusCode)
     })

@@ -1,54 +1,58 @@
 /** The files of the console, as a browser gets them. */
-import { expect, it } from 'vitest'
-import type { TestNode } from '../cluster-support.ts'
-import { nodesWithConsole } from './visit.ts'
+import { describe, expect, it } from 'vitest'
+import { type Deployment, TOPOLOGIES } from '../topologies.ts'
+import { shareConsole } from './console-support.ts'
 
 const SIZE_MAX = 80 * 1024
 
-async function get({ address }: TestNode, path: string, encoding = 'br'): Promise<Response> {
-  return fetch(`http://${address}${path}`, { headers: { 'accept-encoding': encoding } })
+async function get(cluster: Deployment, path: string, encoding = 'br'): Promise<Response> {
+  return fetch(cluster.url(path), { headers: { 'accept-encoding': encoding } })
 }
 
 /** The page, and whatever it and its scripts name. */
-async function filesOf(node: TestNode): Promise<ReadonlyMap<string, Response>> {
+async function filesOf(cluster: Deployment): Promise<ReadonlyMap<string, Response>> {
   const files = new Map<string, Response>()
-  const texts = [await (await get(node, '/')).text()]
+  const texts = [await (await get(cluster, '/')).text()]
   for (const text of texts)
     for (const [name] of text.matchAll(/[\w-]+-[\w-]{8}\.(?:js|css|svg)/g)) {
       const path = `/assets/${name}`
       if (files.has(path)) continue
-      const file = await get(node, path)
+      const file = await get(cluster, path)
       files.set(path, file)
       texts.push(await file.clone().text())
     }
   return files
 }
 
-it('S21 hands out a small page that runs nothing but itself, and files that a browser keeps', async () => {
-  const [node] = await nodesWithConsole()
-  const page = await get(node, '/')
-  expect(page.headers.get('cache-control')).toBe('no-cache')
-  expect(page.headers.get('content-security-policy')).toMatch(
-    /^default-src 'none'; script-src 'self'; style-src 'self';.* frame-ancestors 'none'$/,
-  )
-  const files = await filesOf(node)
-  expect([...files.keys()].filter((path) => path.endsWith('.js')).length).toBeGreaterThan(1)
-  let size = Number(page.headers.get('content-length'))
-  for (const [path, { status, headers }] of files) {
-    expect(status, path).toBe(200)
-    expect(headers.get('content-encoding'), path).toBe('br')
-    expect(headers.get('cache-control'), path).toMatch(/immutable/)
-    size += Number(headers.get('content-length'))
-  }
-  console.log(`the console has ${size} bytes in ${files.size + 1} files`)
-  expect(size).toBeLessThan(SIZE_MAX)
-})
+describe.each(TOPOLOGIES)('$name', (topology) => {
+  const deployment = shareConsole(topology)
 
-it('gives everybody the same text, in whichever compression they take', async () => {
-  const [node] = await nodesWithConsole()
-  const [path = ''] = (await filesOf(node)).keys()
-  const texts = await Promise.all(['br', 'gzip', 'identity'].map(async (encoding) => (await get(node, path, encoding)).text()))
-  expect(new Set(texts).size).toBe(1)
-  expect((await get(node, '/assets/../../package.json')).status).toBe(404)
-  expect((await get(node, '/assets/..%2f..%2fpackage.json')).status).toBe(404)
+  it('S21 hands out a small page that runs nothing but itself, and files that a browser keeps', async () => {
+    const cluster = deployment()
+    const page = await get(cluster, '/')
+    expect(page.headers.get('cache-control')).toBe('no-cache')
+    expect(page.headers.get('content-security-policy')).toMatch(
+      /^default-src 'none'; script-src 'self'; style-src 'self';.* frame-ancestors 'none'$/,
+    )
+    const files = await filesOf(cluster)
+    expect([...files.keys()].filter((path) => path.endsWith('.js')).length).toBeGreaterThan(1)
+    let size = Number(page.headers.get('content-length'))
+    for (const [path, { status, headers }] of files) {
+      expect(status, path).toBe(200)
+      expect(headers.get('content-encoding'), path).toBe('br')
+      expect(headers.get('cache-control'), path).toMatch(/immutable/)
+      size += Number(headers.get('content-length'))
+    }
+    console.log(`the console has ${size} bytes in ${files.size + 1} files`)
+    expect(size).toBeLessThan(SIZE_MAX)
+  })
+
+  it('gives everybody the same text, in whichever compression they take', async () => {
+    const cluster = deployment()
+    const [path = ''] = (await filesOf(cluster)).keys()
+    const texts = await Promise.all(['br', 'gzip', 'identity'].map(async (encoding) => (await get(cluster, path, encoding)).text()))
+    expect(new Set(texts).size).toBe(1)
+    expect((await get(cluster, '/assets/../../package.json')).status).toBe(404)
+    expect((await get(cluster, '/assets/..%2f..%2fpackage.json')).status).toBe(404)
+  })
 })

@@ -1,135 +1,137 @@
 /** The messages of a topic: found, followed, written, and never more than text. */
 import { readFileSync } from 'node:fs'
-import { expect, it } from 'vitest'
-import { client } from '../cluster-support.ts'
-import { nodesWithConsole, visit } from './visit.ts'
+import { describe, expect, it } from 'vitest'
+import { TOPOLOGIES } from '../topologies.ts'
+import { open, shareConsole } from './console-support.ts'
 
-it('shows a message that curl writes while somebody looks', async (context) => {
-  const [node] = await nodesWithConsole()
-  const tm = await client(node)
-  await tm.admin.createTopic('orders', { partitions: 3 })
-  const page = await visit(context, node, '#/topics/orders')
-  await page.getByText('There is nothing here yet.').waitFor()
-  const body = JSON.stringify({ key: 'c1', value: { total: 9007199254740993n.toString() } }).replace(/"(\d+)"/, '$1')
-  const written = await fetch(`http://${node.address}/topics/orders/records`, {
-    method: 'POST',
-    headers: { 'content-type': 'application/json' },
-    body,
+describe.each(TOPOLOGIES)('$name', (topology) => {
+  const deployment = shareConsole(topology)
+
+  it('shows a message that curl writes while somebody looks', async (context) => {
+    const cluster = deployment()
+    await cluster.createTopic('orders', { partitions: 3 })
+    const page = await open(context, cluster, '#/topics/orders')
+    await page.getByText('There is nothing here yet.').waitFor()
+    const body = JSON.stringify({ key: 'c1', value: { total: 9007199254740993n.toString() } }).replace(/"(\d+)"/, '$1')
+    const written = await cluster.fetch('/topics/orders/records', {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body,
+    })
+    expect(written.status).toBe(200)
+    await page.getByRole('button', { name: 'c1 {"total":9007199254740993}' }).click()
+    expect(await page.getByLabel('Value', { exact: true }).textContent()).toBe('{\n  "total": 9007199254740993\n}')
   })
-  expect(written.status).toBe(200)
-  await page.getByRole('button', { name: 'c1 {"total":9007199254740993}' }).click()
-  expect(await page.getByLabel('Value', { exact: true }).textContent()).toBe('{\n  "total": 9007199254740993\n}')
-})
 
-it('reads from the newest back, and finds a text, a place and a time', async (context) => {
-  const [node] = await nodesWithConsole()
-  const tm = await client(node)
-  await tm.admin.createTopic('orders', { partitions: 2 })
-  const startedMs = Date.now() - 1_000_000
-  const producer = tm.producer()
-  const sends = Array.from({ length: 400 }, (_, at) =>
-    producer.send('orders', { key: `k${at}`, value: `value ${at}`, partition: at % 2, timestamp: startedMs + at * 1000 }),
-  )
-  await Promise.all(sends)
-  const page = await visit(context, node, '#/topics/orders')
-  const values = async (): Promise<readonly string[]> => page.locator('.messages .value').allTextContents()
-  const numbered = (from: number, count: number, step: number): string[] =>
-    Array.from({ length: count }, (_, at) => `value ${from + at * step}`)
-  await expect.poll(values).toEqual(numbered(399, 50, -1))
-  await page.getByRole('button', { name: 'More' }).click()
-  await expect.poll(values).toEqual(numbered(399, 100, -1))
+  it('reads from the newest back, and finds a text, a place and a time', async (context) => {
+    const cluster = deployment()
+    const tm = await cluster.connect()
+    await cluster.createTopic('orders', { partitions: 2 })
+    const startedMs = Date.now() - 1_000_000
+    const producer = tm.producer()
+    const sends = Array.from({ length: 400 }, (_, at) =>
+      producer.send('orders', { key: `k${at}`, value: `value ${at}`, partition: at % 2, timestamp: startedMs + at * 1000 }),
+    )
+    await Promise.all(sends)
+    const page = await open(context, cluster, '#/topics/orders')
+    const values = async (): Promise<readonly string[]> => page.locator('.messages .value').allTextContents()
+    const numbered = (from: number, count: number, step: number): string[] =>
+      Array.from({ length: count }, (_, at) => `value ${from + at * step}`)
+    await expect.poll(values).toEqual(numbered(399, 50, -1))
+    await page.getByRole('button', { name: 'More' }).click()
+    await expect.poll(values).toEqual(numbered(399, 100, -1))
 
-  await page.getByRole('searchbox').fill('VALUE 17')
-  await expect.poll(values).toEqual([...numbered(179, 10, -1), 'value 17'])
-  await page.getByRole('searchbox').fill('')
-  await page.getByLabel('Partition').selectOption('1')
-  await page.getByLabel('Order').selectOption('offset')
-  await page.getByLabel('Offset').fill('100')
-  await page.getByLabel('Offset').press('Enter')
-  await expect.poll(values).toEqual(numbered(201, 50, 2))
+    await page.getByRole('searchbox').fill('VALUE 17')
+    await expect.poll(values).toEqual([...numbered(179, 10, -1), 'value 17'])
+    await page.getByRole('searchbox').fill('')
+    await page.getByLabel('Partition').selectOption('1')
+    await page.getByLabel('Order').selectOption('offset')
+    await page.getByLabel('Offset').fill('100')
+    await page.getByLabel('Offset').press('Enter')
+    await expect.poll(values).toEqual(numbered(201, 50, 2))
 
-  const time = new Date(startedMs + 380_500).toISOString().slice(0, 19)
-  await page.goto(`http://${node.address}/#/topics/orders?from=${time}`)
-  await expect.poll(async () => (await values()).at(-1)).toBe('value 399')
-  expect((await values()).length).toBeLessThan(25)
-})
-
-it('S21 shows names, keys, headers and values with markup in them as text', async (context) => {
-  const [node] = await nodesWithConsole()
-  const tm = await client(node)
-  const markup = '<img src=x onerror="document.title=1"><script>document.title=2</script>'
-  await tm.admin.createTopic('orders', { partitions: 1 })
-  await tm.producer().send('orders', { key: markup, value: `{"a": "${markup.replaceAll('"', "'")}"}`, headers: { [markup]: markup } })
-  await tm.admin.groups.resetOffsets(markup, 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
-  const page = await visit(context, node, '#/topics/orders')
-  await page.getByText(markup).first().click()
-  await page.getByLabel('Value', { exact: true }).getByText("<img src=x onerror='document.title=1'>").waitFor()
-  await page.goto(`http://${node.address}/#/groups`)
-  await page.getByRole('link', { name: markup }).click()
-  await page.getByRole('heading', { name: markup }).waitFor()
-  expect(await page.locator('img[src=x]').count()).toBe(0)
-  expect(await page.title()).toBe(`${markup} · tidemark`)
-})
-
-it('opens a message of ten million bytes and goes on answering', async (context) => {
-  const [node] = await nodesWithConsole()
-  const tm = await client(node)
-  await tm.admin.createTopic('pictures', { partitions: 1, configs: { 'max.message.bytes': '16MiB' } })
-  const text = JSON.stringify({ list: Array.from({ length: 500_000 }, (_, at) => `entry ${at} .......`) })
-  expect(text.length).toBeGreaterThan(10_000_000)
-  await tm.producer().send('pictures', { key: 'large', value: text })
-  const page = await visit(context, node, '#/topics/pictures')
-  let loadedBytes = 0
-  page.on('response', (response) => {
-    loadedBytes += Number(response.headers()['content-length'] ?? 0)
+    const time = new Date(startedMs + 380_500).toISOString().slice(0, 19)
+    await page.goto(cluster.url(`/#/topics/orders?from=${time}`))
+    await expect.poll(async () => (await values()).at(-1)).toBe('value 399')
+    expect((await values()).length).toBeLessThan(25)
   })
-  // The longest that the page did not answer to anything.
-  await page.evaluate(() => {
-    const seen = globalThis as unknown as { longestMs: number }
-    seen.longestMs = 0
-    let lastMs = performance.now()
-    setInterval(() => {
-      seen.longestMs = Math.max(seen.longestMs, performance.now() - lastMs)
-      lastMs = performance.now()
-    }, 10)
-  })
-  await page.getByRole('button', { name: 'large' }).click()
-  await page.getByText('This is the beginning.').waitFor()
-  const longestMs = await page.evaluate(() => (globalThis as unknown as { longestMs: number }).longestMs)
-  console.log(`the page stood still for at most ${Math.round(longestMs)} ms`)
-  await page.getByLabel('Show as').selectOption('Hex')
-  await page.getByText('00000000  7b 22 6c 69').waitFor()
-  expect(loadedBytes).toBeLessThan(1_000_000)
-  const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name: 'Save' }).click()])
-  expect(readFileSync(await download.path(), 'utf8') === text).toBe(true)
-})
 
-it('lays out JSON that is cut off, and what is nothing but brackets', async (context) => {
-  const [node] = await nodesWithConsole()
-  const tm = await client(node)
-  await tm.admin.createTopic('orders', { partitions: 1 })
-  await tm.producer().send('orders', { key: 'deep', value: '['.repeat(500_000) })
-  await tm.producer().send('orders', { key: 'long', value: `{"a": "${'word '.repeat(100_000)}"}` })
-  const page = await visit(context, node, '#/topics/orders')
-  const shown = async (key: string): Promise<string> => {
-    await page.getByRole('button', { name: key }).click()
+  it('S21 shows names, keys, headers and values with markup in them as text', async (context) => {
+    const cluster = deployment()
+    const tm = await cluster.connect()
+    const markup = '<img src=x onerror="document.title=1"><script>document.title=2</script>'
+    await cluster.createTopic('orders', { partitions: 1 })
+    await tm.producer().send('orders', { key: markup, value: `{"a": "${markup.replaceAll('"', "'")}"}`, headers: { [markup]: markup } })
+    await tm.admin.groups.resetOffsets(markup, 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+    const page = await open(context, cluster, '#/topics/orders')
+    await page.getByText(markup).first().click()
+    await page.getByLabel('Value', { exact: true }).getByText("<img src=x onerror='document.title=1'>").waitFor()
+    await page.goto(cluster.url('/#/groups'))
+    await page.getByRole('link', { name: markup }).click()
+    await page.getByRole('heading', { name: markup }).waitFor()
+    expect(await page.locator('img[src=x]').count()).toBe(0)
+    expect(await page.title()).toBe(`${markup} · tidemark`)
+  })
+
+  it('opens a message of ten million bytes and goes on answering', async (context) => {
+    const cluster = deployment()
+    const tm = await cluster.connect()
+    await cluster.createTopic('pictures', { partitions: 1, configs: { 'max.message.bytes': '16MiB' } })
+    const text = JSON.stringify({ list: Array.from({ length: 500_000 }, (_, at) => `entry ${at} .......`) })
+    expect(text.length).toBeGreaterThan(10_000_000)
+    await tm.producer().send('pictures', { key: 'large', value: text })
+    const page = await open(context, cluster, '#/topics/pictures')
+    let loadedBytes = 0
+    page.on('response', (response) => {
+      loadedBytes += Number(response.headers()['content-length'] ?? 0)
+    })
+    // The longest that the page did not answer to anything.
+    await page.evaluate(() => {
+      const seen = globalThis as unknown as { longestMs: number }
+      seen.longestMs = 0
+      let lastMs = performance.now()
+      setInterval(() => {
+        seen.longestMs = Math.max(seen.longestMs, performance.now() - lastMs)
+        lastMs = performance.now()
+      }, 10)
+    })
+    await page.getByRole('button', { name: 'large' }).click()
     await page.getByText('This is the beginning.').waitFor()
-    const text = (await page.getByLabel('Value', { exact: true }).textContent()) ?? ''
-    await page.getByRole('button', { name: key }).click()
-    return text
-  }
-  expect((await shown('long')).slice(0, 30)).toBe('{\n  "a": "word word word word ')
-  expect((await shown('deep')).slice(0, 11)).toBe('[\n  [\n    [')
-})
+    const longestMs = await page.evaluate(() => (globalThis as unknown as { longestMs: number }).longestMs)
+    console.log(`the page stood still for at most ${Math.round(longestMs)} ms`)
+    await page.getByLabel('Show as').selectOption('Hex')
+    await page.getByText('00000000  7b 22 6c 69').waitFor()
+    expect(loadedBytes).toBeLessThan(1_000_000)
+    const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('button', { name: 'Save' }).click()])
+    expect(readFileSync(await download.path(), 'utf8') === text).toBe(true)
+  })
 
-it('keeps a long table short: of thousands of partitions only those in sight are in the page', async (context) => {
-  const [node] = await nodesWithConsole()
-  const tm = await client(node)
-  await tm.admin.createTopic('many', { partitions: 3000 })
-  const page = await visit(context, node, '#/topics/many?tab=partitions')
-  const table = page.getByRole('region', { name: 'Partitions' })
-  await table.getByRole('row', { name: /^0 in sync/ }).waitFor()
-  await table.evaluate((box) => box.scrollTo(0, box.scrollHeight))
-  await table.getByRole('row', { name: /^2999 in sync/ }).waitFor()
-  expect(await table.locator('tr').count()).toBeLessThan(100)
+  it('lays out JSON that is cut off, and what is nothing but brackets', async (context) => {
+    const cluster = deployment()
+    const tm = await cluster.connect()
+    await cluster.createTopic('orders', { partitions: 1 })
+    await tm.producer().send('orders', { key: 'deep', value: '['.repeat(500_000) })
+    await tm.producer().send('orders', { key: 'long', value: `{"a": "${'word '.repeat(100_000)}"}` })
+    const page = await open(context, cluster, '#/topics/orders')
+    const shown = async (key: string): Promise<string> => {
+      await page.getByRole('button', { name: key }).click()
+      await page.getByText('This is the beginning.').waitFor()
+      const text = (await page.getByLabel('Value', { exact: true }).textContent()) ?? ''
+      await page.getByRole('button', { name: key }).click()
+      return text
+    }
+    expect((await shown('long')).slice(0, 30)).toBe('{\n  "a": "word word word word ')
+    expect((await shown('deep')).slice(0, 11)).toBe('[\n  [\n    [')
+  })
+
+  it('keeps a long table short: of thousands of partitions only those in sight are in the page', async (context) => {
+    const cluster = deployment()
+    await cluster.createTopic('many', { partitions: 3000 })
+    const page = await open(context, cluster, '#/topics/many?tab=partitions')
+    const table = page.getByRole('region', { name: 'Partitions' })
+    await table.getByRole('row', { name: /^0 in sync/ }).waitFor()
+    await table.evaluate((box) => box.scrollTo(0, box.scrollHeight))
+    await table.getByRole('row', { name: /^2999 in sync/ }).waitFor()
+    expect(await table.locator('tr').count()).toBeLessThan(100)
+  })
 })

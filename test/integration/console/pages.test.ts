@@ -1,8 +1,9 @@
 /** Each page of the console, as somebody finds it. */
-import { expect, it } from 'vitest'
-import { client } from '../cluster-support.ts'
+import { describe, expect, it } from 'vitest'
 import { Receiver } from '../push/push-support.ts'
-import { faultsOf, nodesWithConsole, visit } from './visit.ts'
+import { TOPOLOGIES } from '../topologies.ts'
+import { deployConsole, open } from './console-support.ts'
+import { faultsOf } from './visit.ts'
 
 /** What opens a dialog, and where. */
 const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
@@ -39,50 +40,54 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['#/access', 'clerk'],
   ['#/access/clerk', 'nightly'],
   ['#/access?tab=rules', 'may'],
-  ['#/access?tab=audit', 'The audit is off.'],
 ]
 
-it('opens every page without a fault, in light and dark, on wide and narrow screens, for those who hear it', {
-  timeout: 180_000,
-}, async (context) => {
-  const [node] = await nodesWithConsole(1, { pushAllow: ['127.0.0.1'] })
-  const tm = await client(node)
-  await tm.admin.createTopic('orders', { partitions: 2 })
-  await tm.producer().send('orders', { key: 'c1', value: 'first message', partition: 0 })
-  await tm.producer().send('orders', { key: 'c2', value: 'second', partition: 1 })
-  await tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
-  await tm.admin.schedules.create('nightly', { to: 'orders', cron: '@daily', value: 'close the day' })
-  for await (const job of tm.queue('orders', { group: 'mailers' }).receive({ max: 1 })) {
-    await job.reject('too late')
-    break
-  }
-  const receiver = await Receiver.start()
-  receiver.reply = (_, response) => void response.writeHead(422).end('no total')
-  await tm.admin.push.create('invoices', { topic: 'orders', url: receiver.url, start: 'earliest' })
-  await receiver.count(1)
-  await tm.admin.users.setPassword('clerk', 'a password')
-  await tm.admin.users.createToken('clerk', 'nightly')
-  await tm.admin.rules.add([{ user: 'clerk', operation: 'read', topic: 'orders' }])
-  // The pages are the same in the dark; only their colours are not.
-  const looks = [
-    { colorScheme: 'light', rules: undefined },
-    { colorScheme: 'dark', width: 390, rules: ['color-contrast'] },
-  ] as const
-  const faults: string[] = []
-  for (const { rules, ...look } of looks) {
-    const page = await visit(context, node, '', look)
-    for (const [hash, text] of PAGES) {
-      await page.goto(`http://${node.address}/${hash}`)
-      await page.getByText(text).first().waitFor()
-      faults.push(...(await faultsOf(page, rules)).map((fault) => `${hash} ${look.colorScheme}: ${fault}`))
+describe.each(TOPOLOGIES)('$name', (topology) => {
+  it('opens every page without a fault, in light and dark, on wide and narrow screens, for those who hear it', {
+    timeout: 180_000,
+  }, async (context) => {
+    const cluster = await deployConsole(topology, { settings: { pushAllow: ['127.0.0.1'] } })
+    const { tm } = cluster
+    await cluster.createTopic('orders', { partitions: 2 })
+    await tm.producer().send('orders', { key: 'c1', value: 'first message', partition: 0 })
+    await tm.producer().send('orders', { key: 'c2', value: 'second', partition: 1 })
+    await tm.admin.groups.resetOffsets('billing', 'earliest', { topics: [{ topic: 'orders', partitions: [] }] })
+    await tm.admin.schedules.create('nightly', { to: 'orders', cron: '@daily', value: 'close the day' })
+    for await (const job of tm.queue('orders', { group: 'mailers' }).receive({ max: 1 })) {
+      await job.reject('too late')
+      break
     }
-    for (const [hash, button] of DIALOGS) {
-      await page.goto(`http://${node.address}/${hash}`)
-      await page.getByRole('button', { name: button }).click()
-      await page.getByRole('dialog').waitFor()
-      faults.push(...(await faultsOf(page, rules)).map((fault) => `${button} ${look.colorScheme}: ${fault}`))
-      await page.keyboard.press('Escape')
+    const receiver = await Receiver.start()
+    receiver.reply = (_, response) => void response.writeHead(422).end('no total')
+    await tm.admin.push.create('invoices', { topic: 'orders', url: receiver.url, start: 'earliest' })
+    await receiver.count(1)
+    await tm.admin.users.setPassword('clerk', 'a password')
+    await tm.admin.users.createToken('clerk', 'nightly')
+    await tm.admin.rules.add([{ user: 'clerk', operation: 'read', topic: 'orders' }])
+    // The pages are the same in the dark; only their colours are not.
+    const looks = [
+      { colorScheme: 'light', rules: undefined },
+      { colorScheme: 'dark', width: 390, rules: ['color-contrast'] },
+    ] as const
+    const faults: string[] = []
+    const pages = [...PAGES, ['#/access?tab=audit', cluster.isSecured ? 'create topic orders' : 'The audit is off.'] as const]
+    // Colours do not depend on the topology.
+    for (const { rules, ...look } of cluster.isSecured ? looks.slice(0, 1) : looks) {
+      const page = await open(context, cluster, '', look)
+      for (const [hash, text] of pages) {
+        await page.goto(cluster.url(`/${hash}`))
+        await page.getByText(text).first().waitFor()
+        await expect.poll(() => page.getByRole('alert').allTextContents(), { message: hash }).toEqual([])
+        faults.push(...(await faultsOf(page, rules)).map((fault) => `${hash} ${look.colorScheme}: ${fault}`))
+      }
+      for (const [hash, button] of DIALOGS) {
+        await page.goto(cluster.url(`/${hash}`))
+        await page.getByRole('button', { name: button }).click()
+        await page.getByRole('dialog').waitFor()
+        faults.push(...(await faultsOf(page, rules)).map((fault) => `${button} ${look.colorScheme}: ${fault}`))
+        await page.keyboard.press('Escape')
+      }
     }
-  }
-  expect(faults).toEqual([])
+    expect(faults).toEqual([])
+  })
 })

@@ -1,25 +1,17 @@
 /** Users, tokens and rules from the console, and who did what. */
-import type { Page } from 'playwright-core'
-import { expect, it } from 'vitest'
-import { openConsole } from '../../../cli/console-files.ts'
-import { connect } from '../../../client/index.ts'
-import { ADMIN, guardedNodes, showing } from '../auth/auth-support.ts'
-import { clientAs } from '../auth/client-support.ts'
-import type { TestNode } from '../cluster-support.ts'
-import { nodesWithConsole, visit } from './visit.ts'
+import { describe, expect, it } from 'vitest'
+import { ADMIN, showing } from '../auth/auth-support.ts'
+import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
+import { deployConsole, logIn, open, shareConsole } from './console-support.ts'
+import { visit } from './visit.ts'
 
-async function logIn(page: Page, { user, password }: { readonly user: string; readonly password: string }): Promise<void> {
-  await page.getByLabel('User').fill(user)
-  await page.getByLabel('Password').fill(password)
-  await page.getByRole('button', { name: 'Log in' }).click()
-}
-
-it('creates a user who can log in, a token that is shown once, and rules that say what they mean', { timeout: 60_000 }, async (context) => {
-  const [node] = (await guardedNodes(1)) as [TestNode]
-  await node.start({ openConsole })
-  const tm = await clientAs(ADMIN, [node])
-  await tm.admin.createTopic('orders.eu', { partitions: 1 })
-  const page = await visit(context, node, '#/access', { expected: /401/ })
+it('creates a user who can log in, a token that is shown once, and rules that say what they mean', async (context) => {
+  const cluster = await deployConsole(SECURED_CLUSTER)
+  const tm = cluster.admin
+  await tm.admin.rules.remove([{ user: 'app' }])
+  await tm.admin.users.delete('app')
+  await cluster.createTopic('orders.eu', { partitions: 1 })
+  const page = await visit(context, cluster.entry, '#/access', { expected: /401/ })
   const dialog = page.getByRole('dialog')
   const done = () => dialog.waitFor({ state: 'detached' })
   await logIn(page, ADMIN)
@@ -32,7 +24,7 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
   await page.getByRole('heading', { name: 'billing' }).waitFor()
   const isLetIn = async (password: string): Promise<boolean> => {
     try {
-      await using one = await connect(node.address, { auth: { user: 'billing', password } })
+      await using one = await cluster.connect({ auth: { user: 'billing', password } })
       await one.admin.listTopics()
       return true
     } catch {
@@ -64,8 +56,7 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
   await dialog.getByRole('button', { name: 'Create' }).click()
   await done()
   const token = await page.getByLabel('Token', { exact: true }).inputValue()
-  const statusWith = async (): Promise<number> =>
-    (await fetch(`http://${node.address}/topics/orders.eu/records`, { headers: showing(token) })).status
+  const statusWith = async (): Promise<number> => (await cluster.fetch('/topics/orders.eu/records', { headers: showing(token) })).status
   await expect.poll(statusWith).toBe(200)
   await page.reload()
   await page.getByRole('row', { name: /^nightly / }).waitFor()
@@ -90,32 +81,16 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
   expect(await isLetIn('another')).toBe(false)
 })
 
-it('refuses to say what a rule would come to that there cannot be', async () => {
-  const [node] = await nodesWithConsole()
-  const question = { principal: 'User:billing', operation: 'read', resourceType: 'topic', resourceName: 'orders' }
-  const ask = async (added: object): Promise<{ readonly status: number; readonly text: string }> => {
-    const response = await fetch(`http://${node.address}/tidemark.v1.Access/CheckAccess`, {
-      method: 'POST',
-      headers: { 'content-type': 'application/json' },
-      body: JSON.stringify({ ...question, added: [{ ...question, host: '*', ...added }] }),
-    })
-    return { status: response.status, text: await response.text() }
-  }
-  expect(await ask({})).toMatchObject({ status: 200, text: expect.stringContaining('"allowed":true') })
-  expect(await ask({ operation: 'raed' })).toMatchObject({ status: 400, text: expect.stringContaining('no operation') })
-})
-
-it('shows who did what, newest first, to those who may read it, and finds a text in it', { timeout: 60_000 }, async (context) => {
-  const [node] = (await guardedNodes(1)) as [TestNode]
-  await node.start({ openConsole })
-  const tm = await clientAs(ADMIN, [node])
-  for (const name of ['orders', 'payments']) await tm.admin.createTopic(name, { partitions: 1 })
+it('shows who did what, newest first, to those who may read it, and finds a text in it', async (context) => {
+  const cluster = await deployConsole(SECURED_CLUSTER)
+  const tm = cluster.admin
+  for (const name of ['orders', 'payments']) await cluster.createTopic(name, { partitions: 1 })
   await tm.admin.users.setPassword('guest', 'a password')
   await tm.admin.rules.add([{ user: 'guest', operation: 'describe', cluster: true }])
-  const guest = await clientAs({ user: 'guest', password: 'a password' }, [node])
+  const guest = await cluster.connect({ auth: { user: 'guest', password: 'a password' } })
   await expect(guest.admin.createTopic('mine', { partitions: 1 })).rejects.toThrow()
 
-  const page = await visit(context, node, '#/access?tab=audit', { expected: /401|403/ })
+  const page = await visit(context, cluster.entry, '#/access?tab=audit', { expected: /401|403/ })
   await logIn(page, ADMIN)
   const lines = page.getByRole('list', { name: 'Messages' }).getByRole('listitem')
   await lines.filter({ hasText: /User:admin\s*create topic orders/ }).waitFor()
@@ -133,14 +108,33 @@ it('shows who did what, newest first, to those who may read it, and finds a text
   await page.getByRole('link', { name: 'Rules' }).waitFor()
   await page.getByRole('alert').waitFor()
   expect(await page.getByRole('link', { name: 'Audit' }).count()).toBe(0)
-  await page.goto(`http://${node.address}/#/access`)
+  await page.goto(cluster.url('/#/access'))
   await page.getByRole('row', { name: /^guest / }).waitFor()
   expect(await page.getByRole('button', { name: /New|Remove/ }).count()).toBe(0)
 })
 
-it('says how to turn the audit on where it is off', async (context) => {
-  const [node] = await nodesWithConsole()
-  const page = await visit(context, node, '#/access?tab=audit')
-  await page.getByText('The audit is off.').waitFor()
-  await page.getByText('TIDEMARK_AUDIT=on').waitFor()
+describe.each(TOPOLOGIES)('$name', (topology) => {
+  const deployment = shareConsole(topology, { settings: { audit: 'off' } })
+
+  it('refuses to say what a rule would come to that there cannot be', async () => {
+    const cluster = deployment()
+    const question = { principal: 'User:billing', operation: 'read', resourceType: 'topic', resourceName: 'orders' }
+    const ask = async (added: object): Promise<{ readonly status: number; readonly text: string }> => {
+      const response = await cluster.fetch('/tidemark.v1.Access/CheckAccess', {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body: JSON.stringify({ ...question, added: [{ ...question, host: '*', ...added }] }),
+      })
+      return { status: response.status, text: await response.text() }
+    }
+    expect(await ask({})).toMatchObject({ status: 200, text: expect.stringContaining('"allowed":true') })
+    expect(await ask({ operation: 'raed' })).toMatchObject({ status: 400, text: expect.stringContaining('no operation') })
+  })
+
+  it('says how to turn the audit on where it is off', async (context) => {
+    const cluster = deployment()
+    const page = await open(context, cluster, '#/access?tab=audit')
+    await page.getByText('The audit is off.').waitFor()
+    await page.getByText('TIDEMARK_AUDIT=on').waitFor()
+  })
 })

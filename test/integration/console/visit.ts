@@ -19,8 +19,12 @@ beforeAll(async () => {
   browser = await openBrowser()
 })
 
-afterEach(async () => {
+export async function closePages(): Promise<void> {
   await Promise.all(contexts.splice(0).map((context) => context.close()))
+}
+
+afterEach(async () => {
+  await closePages()
   expect(complaints.splice(0)).toEqual([])
 })
 
@@ -34,7 +38,9 @@ export async function nodesWithConsole(count = 1, settings: Partial<NodeConfig> 
   return nodes as unknown as readonly [TestNode, ...TestNode[]]
 }
 
-interface Look {
+export interface Look {
+  /** The tab starts with this token, as after a log-in. */
+  readonly token?: string | undefined
   readonly colorScheme?: 'light' | 'dark'
   readonly width?: number
   /** Answers that are errors by design: the browser mentions each of them. */
@@ -48,7 +54,7 @@ export async function visit(
   context: TestContext,
   { address, settings }: TestNode,
   hash = '',
-  { colorScheme = 'light', width = 1280, expected, certificate }: Look = {},
+  { colorScheme = 'light', width = 1280, expected, certificate, token }: Look = {},
 ): Promise<Page> {
   if (browser === undefined) return context.skip('needs Chromium or Chrome on the PATH')
   const origin = `${settings.tls === undefined ? 'http' : 'https'}://${address}`
@@ -62,6 +68,8 @@ export async function visit(
   })
   contexts.push(visitor)
   const page = await visitor.newPage()
+  page.setDefaultTimeout(50_000)
+  if (token !== undefined) await page.addInitScript(`sessionStorage.setItem('tidemark-token', ${JSON.stringify(token)})`)
   const complain = (words: string): void => {
     if (expected?.test(words) !== true) complaints.push(`${hash}: ${words}`)
   }
