@@ -41,7 +41,7 @@ export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: re
       if (error === undefined) setState({ value })
       else setState((last) => ({ value: isDenied(error) ? undefined : last.value, error }))
       if (error === undefined || isDenied(error)) showGaps(shown, gaps)
-      const delayMs = pace.next(performance.now() - startedMs, error === undefined ? gaps.length > 0 : !isPermanent(error))
+      const delayMs = error === undefined ? pace.next(performance.now() - startedMs, gaps.length > 0) : pace.next(0, !isPermanent(error))
       if (delayMs !== undefined) timer = setTimeout(again, delayMs)
     }
     const again = (): void => {

@@ -1,7 +1,7 @@
 /** The state of a list of messages: read in pieces from a snapshot of the topic's offsets, and extended by the live view. */
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { numberOf } from '../parts/format.ts'
-import { type Retries, withRetries } from './failures.ts'
+import { isDenied, type Retries, withRetries } from './failures.ts'
 import { followRecords } from './live.ts'
 import { type Range, Reading } from './reading.ts'
 import { type Message, offsetsAt } from './records.ts'
@@ -70,7 +70,8 @@ export function useMessages(topic: Topic, wanted: Wanted): List {
   const update = (signal: AbortSignal, change: (last: ListState) => Partial<ListState>): void => {
     if (!signal.aborted) setList((last) => ({ ...last, ...change(last) }))
   }
-  const fail = (signal: AbortSignal) => (error: Error) => update(signal, () => ({ isReading: false, isDone: true, error }))
+  const fail = (signal: AbortSignal) => (error: Error) =>
+    update(signal, ({ messages }) => ({ messages: isDenied(error) ? [] : messages, isReading: false, isDone: true, error }))
   const read = async ({ reading, signal }: Snapshot): Promise<void> => {
     update(signal, () => ({ isReading: true }))
     await search(reading, { fits, piece: sought === '' ? PIECE : 10 * PIECE }, signal, (found, looked) =>

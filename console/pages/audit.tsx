@@ -39,7 +39,7 @@ async function load(signal: AbortSignal): Promise<State> {
 }
 
 export function Audit({ route }: { readonly route: Route }) {
-  const { value, error } = useLoaded(load, [])
+  const { value, error, reload } = useLoaded(load, [])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const { hasAudit, topic } = value
   return (
@@ -51,7 +51,7 @@ export function Audit({ route }: { readonly route: Route }) {
         </p>
       )}
       <Problem error={error} />
-      {topic !== undefined && <Messages topic={topic} route={route} telling={TELLING} />}
+      {topic !== undefined && <Messages topic={topic} route={route} telling={TELLING} onDenied={reload} />}
       {topic === undefined && hasAudit && <p class="empty">Nobody has done anything yet.</p>}
     </>
   )

@@ -1,5 +1,6 @@
 /** The messages of a topic: the newest first and live, or from some place on; looked through for a text. */
-import { useState } from 'preact/hooks'
+import { useEffect, useState } from 'preact/hooks'
+import { isDenied } from '../api/failures.ts'
 import { LINE_BYTES, type Message } from '../api/records.ts'
 import { useRights } from '../api/session.ts'
 import type { Topic } from '../api/topics.ts'
@@ -23,15 +24,20 @@ interface MessagesProps {
   readonly topic: Topic
   readonly route: Route
   readonly telling?: Telling
+  /** Reading was denied, so the permission for the rest of the page may be gone too. */
+  readonly onDenied: () => void
 }
 
-export function Messages({ topic, route: { query }, telling }: MessagesProps) {
+export function Messages({ topic, route: { query }, telling, onDenied }: MessagesProps) {
   const { name } = topic.about
   const [partition, from, sought] = [query.get('partition') ?? '', query.get('from') ?? '', query.get('q') ?? '']
   const isLive = from === '' && sought === '' && query.get('live') !== 'off'
   const fits = (message: Message): boolean =>
     sought === '' || contains(message, sought) || (telling !== undefined && matches(telling.lineOf(message), sought))
   const list = useMessages(topic, { partition, from, sought, isLive, lineBytes: telling?.bytes ?? LINE_BYTES, fits })
+  useEffect(() => {
+    if (isDenied(list.error)) onDenied()
+  }, [list.error])
   const { canChange } = useRights({ topic: name })
   const [isWriting, setWriting] = useState(false)
   return (

@@ -50,7 +50,7 @@ export function TopicPage({ topic, route }: { readonly topic: string; readonly r
       </Head>
       <Problem error={error} />
       <Tabs tabs={tabs} current={tab} />
-      {tab === 'messages' && <Messages topic={value} route={route} />}
+      {tab === 'messages' && <Messages topic={value} route={route} onDenied={reload} />}
       {tab === 'partitions' && <Partitions partitions={value.partitions} />}
       {tab === 'settings' && <Settings topic={topic} canChange={canChange('alter-configs', 'topic')} />}
       {tab === 'readers' && <Readers topic={topic} />}
