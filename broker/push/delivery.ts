@@ -4,14 +4,14 @@
  *
  * Each is sent at least once, and those of one key one after the other: that, leases, attempts and dead letters are the queue's doing.
  */
-import type { StoredSubscription } from '../../controller/metadata/push.ts'
+import { deletedOwnerOf, type StoredSubscription } from '../../controller/metadata/push.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { type Access, ANONYMOUS, FULL_ACCESS } from '../access/access.ts'
+import type { Access } from '../access/access.ts'
+import { ownerAccess } from '../access/owner-access.ts'
 import type { Broker } from '../broker.ts'
 import { setPaused } from '../group-config.ts'
 import { receiveJobs, type ReceivedJob, settleJobs, type Worker } from '../operations/jobs.ts'
 import { nodeContext } from '../operations/node-context.ts'
-import type { RequestContext } from '../operations/request-context.ts'
 import type { Outcome, Settlement } from '../queues/work.ts'
 import type { Endpoint, Posted } from './endpoint.ts'
 import { Filter } from './filter.ts'
@@ -44,6 +44,8 @@ const LOOKED_AT_MAX = 500
 
 /** The receiver wants no more, ever. */
 const GONE = 410
+
+const PURPOSE = 'push subscriptions'
 
 /** What one node has sent for a subscription. */
 export interface PushProgress {
@@ -85,6 +87,8 @@ export class Delivery {
   readonly #worker: Worker
   /** Records are read with the rights of who has made the subscription. */
   readonly #access: Access
+  /** Set if the owner has been deleted. An ACL for `*` may still allow the name, so the ACLs alone do not stop the delivery. */
+  readonly #ownerDeleted: TidemarkError | undefined
   readonly #closed = new AbortController()
   readonly #running: Promise<void>
   readonly #history: PushHistory
@@ -110,7 +114,10 @@ export class Delivery {
     this.#history = history
     this.#filter = new Filter(filter)
     this.#worker = { topic, group: name, worker: `push-${broker.config.nodeId}-${broker.runtime.random.bytes(6).toString('hex')}` }
-    this.#access = accessOf(broker, subscription)
+    this.#access = ownerAccess(broker.guard, deletedOwnerOf(subscription) ?? subscription.owner, subscription.ownerHost)
+    this.#ownerDeleted = ownerDeleted(broker, subscription)
+    if (this.#ownerDeleted !== undefined)
+      broker.runtime.log.warn('push.blocked', { subscription: name, reason: this.#ownerDeleted.message })
     this.#settler = new Settler((partition, settlements) => this.#tell(partition, settlements))
     this.#running = this.#run()
   }
@@ -173,7 +180,9 @@ export class Delivery {
     const leaseMs = 2 * timeoutMs + SETTLE_MS
     const wanted = { max: Math.max(room, this.#lookAt), leaseMs, attemptsMax, isOrdered: true, fromEnd: false, partitions: this.partitions }
     try {
-      const jobs = await receiveJobs(this.#context(this.#closed.signal), this.#broker, this.#worker, wanted, WAIT_MS)
+      if (this.#ownerDeleted !== undefined) throw this.#ownerDeleted
+      const context = nodeContext(this.#broker, PURPOSE, { access: this.#access, signal: this.#closed.signal })
+      const jobs = await receiveJobs(context, this.#broker, this.#worker, wanted, WAIT_MS)
       this.#trouble = ''
       const nowMs = clock.monotonic()
       this.#inHand += jobs.length
@@ -202,7 +211,10 @@ export class Delivery {
   }
 
   #sendNext(): void {
-    if (this.#closed.signal.aborted || this.#patience.heldUntilMs > this.#broker.runtime.clock.now()) {
+    const { topic, group } = this.#worker
+    // Records that were taken before a revocation must not be sent after it.
+    const isAllowed = this.#access.allows('read', 'topic', topic) && this.#access.allows('read', 'group', group)
+    if (!isAllowed || this.#closed.signal.aborted || this.#patience.heldUntilMs > this.#broker.runtime.clock.now()) {
       this.#giveBack()
       return
     }
@@ -275,9 +287,11 @@ export class Delivery {
 
   /** Never rejects: a record that cannot be settled comes again when its lease ends. */
   async #tell(partition: number, settlements: readonly Settlement[]): Promise<void> {
+    // As the node: what has been sent or given back must be settled even if the owner has just lost its permissions.
+    const context = nodeContext(this.#broker, PURPOSE)
     try {
       for (let at = 0; at < settlements.length; at += TOGETHER_MAX)
-        await settleJobs(this.#context(), this.#broker, this.#worker, partition, settlements.slice(at, at + TOGETHER_MAX))
+        await settleJobs(context, this.#broker, this.#worker, partition, settlements.slice(at, at + TOGETHER_MAX))
     } catch (error) {
       const { code, message } = TidemarkError.from(error)
       this.#broker.runtime.log.debug('push.not-settled', { subscription: this.subscription.name, partition, code, error: message })
@@ -296,10 +310,6 @@ export class Delivery {
     }
   }
 
-  #context(signal?: AbortSignal): RequestContext {
-    return nodeContext(this.#broker, 'push subscriptions', { access: this.#access, ...(signal && { signal }) })
-  }
-
   #wake(): void {
     for (const end of this.#pauses) end()
   }
@@ -315,8 +325,10 @@ export class Delivery {
   }
 }
 
-function accessOf({ guard }: Broker, { owner, ownerHost }: StoredSubscription): Access {
-  if (guard === undefined) return FULL_ACCESS
-  const login = owner === ANONYMOUS ? undefined : { user: owner.replace(/^User:/, ''), credential: undefined, expiresMs: undefined }
-  return guard.control.accessOf(login, ownerHost)
+/** Super users are named in the configuration, so they cannot be deleted. */
+function ownerDeleted({ guard }: Broker, subscription: StoredSubscription): TidemarkError | undefined {
+  const owner = deletedOwnerOf(subscription)
+  if (owner === undefined || guard?.control.isEnforced !== true || guard.control.isAdmin(owner)) return undefined
+  const remedy = `\`tidemark push update ${subscription.name}\` makes the caller the owner`
+  return new TidemarkError('UNAUTHENTICATED', `its owner ${owner} was deleted or has no password or token left; ${remedy}`)
 }

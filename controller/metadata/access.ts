@@ -4,6 +4,7 @@ import { AccessRecord, type MetadataRecord } from '../../protocol/gen/tidemark/v
 import type { AlterAccessRequest } from '../requests.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
+import { markOwners } from './push.ts'
 
 export { AccessRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export type { AccessToken, Acl, Quota, ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -52,7 +53,30 @@ export function alterAccess(image: MetadataImage, { records, removedUsers }: Alt
   const grownBy = records.filter(({ entry, removed }) => !removed && entry !== undefined && !image.access.has(accessKey(entry))).length
   if (grownBy > 0 && image.access.size + grownBy > ACCESS_ENTRIES_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `the cluster keeps at most ${ACCESS_ENTRIES_MAX} credentials, rules and quotas`)
-  return { records: changes.map((value): MetadataRecord => ({ record: { $case: 'access', value } })), response: {} }
+  const marks = image.pushes.size === 0 ? [] : markOwners(image.pushes, deletedUsers(image, changes, gone))
+  return { records: [...changes.map((value): MetadataRecord => ({ record: { $case: 'access', value } })), ...marks], response: {} }
+}
+
+/**
+ * For each principal that is removed or whose credentials change: whether it counts as deleted afterwards. A user without any password or
+ * token does, because Kafka's tools delete a user by removing its passwords and leave its ACLs.
+ */
+function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[], removed: ReadonlySet<string>): Map<string, boolean> {
+  const isCredential = (entry: AccessEntry | undefined) => entry?.$case === 'scram' || entry?.$case === 'token'
+  const isDeleted = new Map([...removed].map((user) => [`User:${user}`, true]))
+  if (!changes.some(({ entry }) => isCredential(entry))) return isDeleted
+  const credentials = new Map([...access].filter(([, entry]) => isCredential(entry)))
+  for (const { entry, removed: isRemoved } of changes) {
+    if (!isCredential(entry)) continue
+    isDeleted.set(`User:${entry.value.user}`, true)
+    if (isRemoved) credentials.delete(accessKey(entry))
+    else credentials.set(accessKey(entry), entry)
+  }
+  for (const entry of credentials.values()) {
+    const principal = `User:${ownerOf(entry)}`
+    if (isDeleted.has(principal)) isDeleted.set(principal, false)
+  }
+  return isDeleted
 }
 
 /** The user whom an entry is about; undefined: it is about others too. */

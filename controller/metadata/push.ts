@@ -25,6 +25,24 @@ export function alterPush({ pushes }: MetadataImage, { name, before, after }: Al
   return { records: [{ record: { $case: 'push', value: { name, subscription: after } } }], response: {} }
 }
 
+/** Precedes the owner of a subscription while that user is deleted. It is part of `owner` because older versions drop new fields. */
+const DELETED = 'Deleted:'
+
+/** The principal of the subscription's owner, if that user is deleted. */
+export function deletedOwnerOf({ owner }: StoredSubscription): string | undefined {
+  return owner.startsWith(DELETED) ? owner.slice(DELETED.length) : undefined
+}
+
+/** Marks the subscriptions of users as deleted (true), or removes the mark (false). `isDeleted` is keyed by principal. */
+export function markOwners(pushes: MetadataImage['pushes'], isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
+  return [...pushes].flatMap(([name, subscription]): MetadataRecord[] => {
+    const principal = deletedOwnerOf(subscription) ?? subscription.owner
+    const owner = isDeleted.get(principal) ? `${DELETED}${principal}` : principal
+    if (!isDeleted.has(principal) || owner === subscription.owner) return []
+    return [{ record: { $case: 'push', value: { name, subscription: { ...subscription, owner } } } }]
+  })
+}
+
 function isSame(one: StoredSubscription | undefined, other: StoredSubscription | undefined): boolean {
   if (one === undefined || other === undefined) return one === other
   return Buffer.compare(StoredSubscription.encode(one).finish(), StoredSubscription.encode(other).finish()) === 0

@@ -1,0 +1,10 @@
+/** The permissions of the user on whose behalf a node runs a schedule or a push subscription. */
+import { type Access, ANONYMOUS, FULL_ACCESS } from './access.ts'
+import type { Guard } from './guard.ts'
+
+/** `host`: the IP address that the owner connected from. The result follows changes of the ACLs. */
+export function ownerAccess(guard: Guard | undefined, principal: string, host: string): Access {
+  if (guard === undefined) return FULL_ACCESS
+  const login = principal === ANONYMOUS ? undefined : { user: principal.replace(/^User:/, ''), credential: undefined, expiresMs: undefined }
+  return guard.control.accessOf(login, host)
+}

@@ -1,0 +1,76 @@
+/** A webhook stops when its owner is deleted or loses a permission. */
+import type { ServerResponse } from 'node:http'
+import { expect, it } from 'vitest'
+import { SECURED_CLUSTER } from '../topologies.ts'
+import { Receiver } from './push-support.ts'
+
+const READ = [
+  { operation: 'read', topic: 'orders' },
+  { operation: 'read', group: 'hook' },
+] as const
+
+async function setUp() {
+  const cluster = await SECURED_CLUSTER.deploy({ settings: { pushAllow: ['127.0.0.1'] } })
+  await cluster.createTopic('orders', { partitions: 1 })
+  const { token } = await cluster.createUser('ann', READ)
+  const receiver = await Receiver.start()
+  const ann = await cluster.connect({ auth: { token } })
+  await ann.admin.push.create('hook', { topic: 'orders', url: receiver.url, concurrency: 2 })
+  const producer = cluster.admin.producer()
+  const { admin } = cluster.admin
+  return {
+    admin,
+    cluster,
+    receiver,
+    send: (value: string) => producer.send('orders', { key: value, value }),
+    trouble: () => expect.poll(async () => (await admin.push.describe('hook')).trouble, { interval: 20 }),
+  }
+}
+
+it('a webhook survives a rotation of credentials, and stops when its owner is deleted although an ACL still allows the name', async () => {
+  const { admin, cluster, receiver, send, trouble } = await setUp()
+  await admin.users.createToken('ann', 'next')
+  await admin.users.deleteToken('ann', 'test')
+  await send('rotated')
+  await receiver.count(1)
+
+  // Without any credential the user is gone, but its ACLs are left.
+  await admin.users.deleteToken('ann', 'next')
+  await trouble().toContain('its owner User:ann was deleted or has no password or token left')
+  await send('without credentials')
+  expect((await admin.push.describe('hook')).owner).toBe('Deleted:User:ann')
+  expect(receiver.bodies).toEqual(['rotated'])
+  await admin.users.setPassword('ann', 'a new password')
+  await receiver.count(2)
+
+  await admin.rules.add(READ.map((grant) => ({ ...grant, user: '*' })))
+  await admin.users.delete('ann')
+  await trouble().toContain('its owner User:ann was deleted')
+  await send('deleted')
+  expect((await admin.push.describe('hook')).owner).toBe('Deleted:User:ann')
+  expect(receiver.bodies).toEqual(['rotated', 'without credentials'])
+
+  await cluster.tm.admin.push.update('hook', {})
+  await receiver.count(3)
+  expect(await admin.push.describe('hook')).toMatchObject({ owner: 'User:app', trouble: undefined })
+})
+
+it('records that were taken before a revocation are not sent after it, and those in flight are not sent twice', async () => {
+  const { admin, cluster, receiver, send, trouble } = await setUp()
+  const held: ServerResponse[] = []
+  receiver.reply = (_, response) => void held.push(response)
+  const values = ['1', '2', '3', '4', '5', '6']
+  await Promise.all(values.map(send))
+  await receiver.count(2)
+  await admin.rules.remove([{ user: 'ann', resource: { topic: 'orders' } }])
+  // Resolves when every node has this later change, and thus the revocation.
+  await cluster.createUser('marker')
+  receiver.reply = (_, response) => void response.end()
+  for (const response of held) response.end()
+  await trouble().toContain('User:ann may not read')
+  expect(receiver.bodies).toHaveLength(2)
+
+  await admin.rules.add([{ ...READ[0], user: 'ann' }])
+  await receiver.count(values.length)
+  expect(receiver.bodies.toSorted()).toEqual(values)
+})
