@@ -3,7 +3,7 @@ import type { Command } from 'commander'
 import type { ScheduleAdmin, ScheduleDescription } from '../client/index.ts'
 import { collect, headersOf, wholeNumber } from './arguments.ts'
 import { type GlobalOptions, withClient } from './context.ts'
-import { printRows } from './output.ts'
+import { note, printRows } from './output.ts'
 
 interface CreateFlags {
   readonly cron: string
@@ -16,12 +16,15 @@ interface CreateFlags {
 }
 
 /** What is done to one schedule. */
-const CHANGES: readonly (readonly [name: string, description: string, method: 'pause' | 'resume' | 'delete' | 'runNow'])[] = [
+const CHANGES: readonly (readonly [name: string, description: string, method: 'pause' | 'resume' | 'delete' | 'runNow' | 'adopt'])[] = [
   ['pause', 'write nothing until it is resumed', 'pause'],
   ['resume', 'go on with the next time from now on', 'resume'],
   ['delete', 'delete a schedule', 'delete'],
   ['run-now', 'write the record now, besides its times', 'runNow'],
+  ['adopt', 'become the owner, so that the schedule writes with your permissions', 'adopt'],
 ]
+
+const NO_OWNER = 'has no owner and writes without a permission check'
 
 export function addSchedule(program: Command): void {
   const schedule = program.command('schedule').description('write a record again and again')
@@ -70,6 +73,12 @@ function list(options: GlobalOptions): Promise<void> {
       schedules.map((one) => rowOf(one, options)),
       options.output,
     )
+    if (options.output !== 'table') return
+    for (const { name, owner, blocked } of schedules) {
+      const problem = blocked === undefined ? undefined : `is blocked: ${blocked}`
+      if (owner !== undefined && problem === undefined) continue
+      note(`schedule ${name} ${problem ?? NO_OWNER}; \`tidemark schedule adopt ${name}\` makes you the owner`)
+    }
   })
 }
 
@@ -79,11 +88,12 @@ function change(options: GlobalOptions, make: (schedules: ScheduleAdmin) => Prom
 
 /** A table shows times as people read them, in the zone of the schedule. */
 function rowOf(
-  { name, topic, cron, zone, paused, next, last, raw }: ScheduleDescription,
+  { name, topic, cron, zone, paused, next, last, raw, owner, blocked, recordHidden }: ScheduleDescription,
   { output }: GlobalOptions,
 ): Record<string, unknown> {
   const value = raw?.toString()
-  if (output !== 'table') return { name, topic, cron, zone, paused, next, last, value }
+  if (output !== 'table') return { name, topic, cron, zone, paused, next, last, value, owner: owner ?? null, blocked, recordHidden }
   const show = (ms: number): string => new Date(ms).toLocaleString('sv-SE', { timeZone: zone })
-  return { name, cron, zone, topic, next: paused ? 'paused' : next && show(next), last: last && show(last) }
+  const state = paused ? 'paused' : blocked && 'blocked'
+  return { name, cron, zone, topic, next: state ?? (next && show(next)), last: last && show(last), owner: owner ?? 'none' }
 }

@@ -33,6 +33,15 @@ export interface ScheduleDescription {
   readonly next: number | undefined
   /** For which time the last record was written. Undefined: none was. */
   readonly last: number | undefined
+  /**
+   * The principal whose permissions the schedule writes with, such as `User:billing`. Undefined: the schedule was created before all nodes
+   * supported owners, and writes without a permission check until it is adopted.
+   */
+  readonly owner: string | undefined
+  /** Why the schedule skips its runs: the owner's permission or credential was revoked. Undefined: it is not blocked. */
+  readonly blocked: string | undefined
+  /** True if `rawKey` and `raw` are null because the caller may not read the topic. */
+  readonly recordHidden: boolean
   /** What is written, as it is stored. */
   readonly rawKey: Buffer | null
   readonly raw: Buffer | null
@@ -47,8 +56,9 @@ export class ScheduleAdmin {
   }
 
   /**
-   * Makes a schedule. Resolves when it is durable. Nothing happens when there is the very same already, so that an application may do this at
-   * each start. Throws `INVALID_SCHEDULE` for a time that never comes, and `SCHEDULE_ALREADY_EXISTS` for another schedule of that name.
+   * Makes a schedule. Resolves when it is durable. It is no error when there is the very same already, so that an application may do this at
+   * each start. The caller becomes the owner, unless the schedule belongs to another user.
+   * Throws `INVALID_SCHEDULE` for a time that never comes, and `SCHEDULE_ALREADY_EXISTS` for another schedule of that name.
    */
   async create<K, V>(
     name: string,
@@ -58,7 +68,18 @@ export class ScheduleAdmin {
     const topic = refOf(to)
     const { key, value, headers, partition } = await encodeRecord(topic, record, this.#client.runtime.clock.now())
     const stored = toRecordMessage({ timestampMs: 0, key, value, headers })
-    const schedule = { name, topic: topic.name, partition, record: stored, cron, zone, paused: false }
+    const schedule = {
+      name,
+      topic: topic.name,
+      partition,
+      record: stored,
+      cron,
+      zone,
+      paused: false,
+      owner: '',
+      blocked: '',
+      recordHidden: false,
+    }
     return descriptionOf((await this.#client.call('createSchedule', { schedule }, { signal })).schedule as Schedule)
   }
 
@@ -87,6 +108,14 @@ export class ScheduleAdmin {
     await this.#change(name, ScheduleAction.RUN_NOW, options)
   }
 
+  /**
+   * Makes the caller the owner: the schedule then writes with the caller's permissions, until the caller's current password or token is
+   * revoked. Throws `UPGRADE_REQUIRED` while a node does not support owners.
+   */
+  async adopt(name: string, options: AdminCall = {}): Promise<void> {
+    await this.#change(name, ScheduleAction.ADOPT, options)
+  }
+
   async #change(name: string, action: ScheduleAction, { signal }: AdminCall): Promise<void> {
     const attempts = new Attempts({ signal })
     const changeId = 1 + Math.floor(this.#client.runtime.random.float() * (Number.MAX_SAFE_INTEGER - 1))
@@ -101,6 +130,31 @@ export class ScheduleAdmin {
   }
 }
 
-function descriptionOf({ name, topic, cron, zone, paused, nextMs, lastMs, record }: Schedule): ScheduleDescription {
-  return { name, topic, cron, zone, paused, next: nextMs, last: lastMs, rawKey: record?.key ?? null, raw: record?.value ?? null }
+function descriptionOf({
+  name,
+  topic,
+  cron,
+  zone,
+  paused,
+  nextMs,
+  lastMs,
+  record,
+  owner,
+  blocked,
+  recordHidden,
+}: Schedule): ScheduleDescription {
+  return {
+    name,
+    topic,
+    cron,
+    zone,
+    paused,
+    next: nextMs,
+    last: lastMs,
+    owner: owner || undefined,
+    blocked: blocked || undefined,
+    recordHidden,
+    rawKey: record?.key ?? null,
+    raw: record?.value ?? null,
+  }
 }

@@ -31,7 +31,7 @@ const digests = new WeakMap<AccessEntry, string>()
 
 export function encodeCaller(access: Access, clientId: string | undefined, version: number): string {
   const { host, login } = access.identity ?? {}
-  const credential = login?.credential && { key: accessKey(login.credential), digest: digestOf(login.credential) }
+  const credential = login?.credential && { key: accessKey(login.credential), digest: credentialDigest(login.credential) }
   const caller =
     access === NODE_ACCESS ? { isNode: true } : { clientId, host, user: login?.user, credential, expiresMs: login?.expiresMs, version }
   return Buffer.from(JSON.stringify(caller)).toString('base64url')
@@ -62,14 +62,15 @@ export async function forwardedAccess(control: AccessControl, view: MetadataView
   await view.waitForVersion(version - 1, { timeoutMs: CATCH_UP_MS })
   if (user === undefined) return control.accessOf(undefined, host)
   const credential = named && view.image.access.get(named.key)
-  if (named === undefined || (credential !== undefined && digestOf(credential) === named.digest))
+  if (named === undefined || (credential !== undefined && credentialDigest(credential) === named.digest))
     return control.accessOf({ user, credential, expiresMs }, host)
   if (view.image.version < version)
     throw new TidemarkError('UNAVAILABLE', `the metadata of this node is too old to know the credential of ${user}`, { outcome: 'failed' })
   throw new TidemarkError('UNAUTHENTICATED', `the credential of ${user} was revoked or replaced`, { outcome: 'failed' })
 }
 
-function digestOf(entry: AccessEntry): string {
+/** Changes when the credential is replaced. Schedules store it, so the way it is computed must not change. */
+export function credentialDigest(entry: AccessEntry): string {
   let digest = digests.get(entry)
   if (digest === undefined) {
     digest = createHash('sha256')

@@ -1,7 +1,8 @@
 /** Schedules: records that are written again and again. */
-import { TidemarkError } from '../../protocol/errors.ts'
+import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { Broker } from '../broker.ts'
-import type { Schedule, ScheduleChange, ScheduleDefinition } from '../schedules/recurring.ts'
+import type { ScheduleChange, ScheduleDefinition, ScheduleDescription } from '../schedules/recurring.ts'
+import { authorizeChange, redacted } from '../schedules/schedule-access.ts'
 import { checkRecord, topicOf, wrong } from './delayed-records.ts'
 import type { RequestContext } from './request-context.ts'
 
@@ -11,27 +12,34 @@ const NAME = /^[a-zA-Z0-9._-]{1,249}$/
 const CRON_LENGTH_MAX = 1000
 const PREVIEWED = 5
 
-/**
- * Makes a schedule, or changes one. Resolves with the schedule as it is when that is durable; undefined: it is deleted. Another node that
- * asks has looked at everything but the state of the schedule.
- */
-export async function changeSchedule(context: RequestContext, broker: Broker, change: ScheduleChange): Promise<Schedule | undefined> {
+/** Creates or changes a schedule. Resolves with the schedule as it is when that is durable; undefined: it is deleted. */
+export async function changeSchedule(
+  context: RequestContext,
+  broker: Broker,
+  request: ScheduleChange,
+): Promise<ScheduleDescription | undefined> {
   broker.checkServing()
+  const { access, isForwarded } = context
   const schedules = broker.lazySchedules.loaded
-  if (context.isForwarded) return schedules.change(change, context)
-  if (change.kind === 'create')
-    return schedules.change({ ...change, definition: await checked(context, broker, change.definition) }, context)
-  const present = (await schedules.list(false)).find(({ name }) => name === change.name)
-  if (present !== undefined) context.access.check('write', 'topic', present.topic)
-  else if (!context.access.allowsSome('write', 'topic')) throw new TidemarkError('TOPIC_AUTHORIZATION_FAILED')
-  return schedules.change(change, context)
+  const change = request.kind === 'create' ? { ...request, definition: await checked(context, broker, request.definition) } : request
+  // The leader authorizes the change. An older leader does not: it trusts the node that forwards the request.
+  if (change.kind !== 'create' && !isForwarded && !allNodesSupport(broker.view.image, 'schedule-owners')) {
+    const present = (await schedules.list(false)).find(({ name }) => name === change.name)
+    authorizeChange(access, change, present)
+    if (change.kind === 'adopt') checkAllNodesSupport(broker.view.image, 'schedule-owners')
+  }
+  const changed = await schedules.change(change, context)
+  return changed && redacted(access, changed)
 }
 
 /** By name. */
-export async function listSchedules({ access, isForwarded }: RequestContext, broker: Broker): Promise<readonly Schedule[]> {
+export async function listSchedules({ access, isForwarded }: RequestContext, broker: Broker): Promise<readonly ScheduleDescription[]> {
   broker.checkServing()
   const all = await broker.lazySchedules.loaded.list(isForwarded)
-  return all.filter(({ topic }) => access.allows('describe', 'topic', topic)).sort((a, b) => (a.name < b.name ? -1 : 1))
+  return all
+    .filter(({ topic }) => access.allows('describe', 'topic', topic))
+    .map((schedule) => redacted(access, schedule))
+    .sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
 /** The next times of a schedule that is not made yet, at most five. Throws `INVALID_SCHEDULE`. */

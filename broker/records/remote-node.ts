@@ -13,7 +13,7 @@ import type { Decided, Peeked, QueueSummary } from '../queues/coordinator.ts'
 import type { JobAnswer } from '../queues/partition-queue.ts'
 import type { QueuePlace } from '../queues/queue-state.ts'
 import type { WorkRequest } from '../queues/work.ts'
-import type { Schedule, ScheduleChange } from '../schedules/recurring.ts'
+import type { ScheduleChange, ScheduleDescription } from '../schedules/recurring.ts'
 import type { DelayRequest } from '../schedules/schedules.ts'
 
 /** The log of a partition. */
@@ -54,9 +54,9 @@ export interface RemoteNode {
   peekQueue(place: QueuePlace, max: number): Promise<Peeked>
   purgeQueue(topic: string, place: QueuePlace, range: PurgedRange): Promise<number>
   delayRecords(request: DelayRequest): Promise<void>
-  changeSchedule(change: ScheduleChange): Promise<Schedule | undefined>
+  changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined>
   /** The schedules that the node coordinates. */
-  listSchedules(): Promise<readonly Schedule[]>
+  listSchedules(): Promise<readonly ScheduleDescription[]>
   /** The node's delivery progress for one webhook, or for all if `name` is empty. */
   listSubscriptions(name: string): Promise<readonly PushDescription[]>
 }

@@ -16,13 +16,16 @@ import { MoveValue, ScheduleValue, WaitingRecordValue } from '../../protocol/gen
 import type { Schedule as ScheduleMessage } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { fromRecordMessage, type RecordContent, toRecordMessage } from '../../protocol/record-message.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
-import type { Schedule } from './recurring.ts'
+import type { Schedule, ScheduleDescription } from './recurring.ts'
 
 const MOVE_KEY_BYTES = 8
 const WAITING_KEY_BYTES = 16
 
 /** No offset is as large. */
 const SCHEDULE_PREFIX = Buffer.alloc(8, 0xff)
+
+/** The fields of a description that are computed for each response, and not stored with it. */
+export const NO_STATUS = { owner: '', blocked: '', isRecordHidden: false } as const
 
 /** A record on its way into its topic. */
 export interface WaitingRecord extends RecordContent {
@@ -58,8 +61,9 @@ export function encodeWaiting(offset: number, dueMs: number, { topicId, partitio
 export function encodeSchedule(name: string, schedule: Schedule | undefined): EncodedRecord {
   const key = Buffer.concat([SCHEDULE_PREFIX, Buffer.from(name)])
   if (schedule === undefined) return { key, value: null }
-  const { changeId } = schedule
-  return { key, value: asBuffer(ScheduleValue.encode({ schedule: toScheduleMessage(schedule), changeId }).finish()) }
+  const { changeId, owner } = schedule
+  const message = toScheduleMessage({ ...schedule, ...NO_STATUS })
+  return { key, value: asBuffer(ScheduleValue.encode({ schedule: message, changeId, owner }).finish()) }
 }
 
 export function encodeMove(offset: number, { offsets, ...move }: Move): EncodedRecord {
@@ -92,18 +96,29 @@ export function decodeMove(value: Buffer): Move {
 }
 
 export function decodeSchedule(value: Buffer): Schedule {
-  const { schedule, changeId } = decoded(() => ScheduleValue.decode(value))
+  const { schedule, changeId, owner } = decoded(() => ScheduleValue.decode(value))
   if (schedule === undefined) throw unreadable('a schedule without content')
-  return { ...fromScheduleMessage(schedule), changeId }
+  const { blocked: _blocked, isRecordHidden: _hidden, ...stored } = fromScheduleMessage(schedule)
+  return { ...stored, changeId, owner }
 }
 
-export function toScheduleMessage({ name, topic, partition, cron, zone, isPaused, nextMs, lastMs, ...record }: Schedule): ScheduleMessage {
-  return { name, topic, partition, cron, zone, paused: isPaused, nextMs, lastMs, record: toRecordMessage({ ...record, timestampMs: 0 }) }
+export function toScheduleMessage(schedule: ScheduleDescription): ScheduleMessage {
+  const { name, topic, partition, cron, zone, isPaused: paused, nextMs, lastMs, owner, blocked, isRecordHidden: recordHidden } = schedule
+  const record = recordHidden ? undefined : toRecordMessage({ ...schedule, timestampMs: 0 })
+  return { name, topic, partition, cron, zone, paused, nextMs, lastMs, record, owner, blocked, recordHidden }
 }
 
-export function fromScheduleMessage({ record, paused, partition, nextMs, lastMs, ...schedule }: ScheduleMessage): Schedule {
+export function fromScheduleMessage({
+  record,
+  paused,
+  recordHidden,
+  partition,
+  nextMs,
+  lastMs,
+  ...schedule
+}: ScheduleMessage): ScheduleDescription {
   const { key, value, headers } = fromRecordMessage(record)
-  return { ...schedule, partition, nextMs, lastMs, key, value, headers, isPaused: paused, changeId: 0 }
+  return { ...schedule, partition, nextMs, lastMs, key, value, headers, isPaused: paused, isRecordHidden: recordHidden }
 }
 
 function decoded<Message>(decode: () => Message): Message {

@@ -1,12 +1,25 @@
 /**
  * The schedules of one partition of `__scheduled`. When the time of one has come, its record is kept as a delayed one that is due, in the same
  * batch as the next time: so no time is lost or comes twice, whatever fails. Times that were missed while nobody led are made up once.
+ * A run that the owner is not permitted to write is skipped.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { Access } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import { Alarm } from './alarm.ts'
-import { afterChange, afterRun, type NextRun, recordOf, type Schedule, type ScheduleChange, type ScheduleStep } from './recurring.ts'
+import {
+  afterChange,
+  afterRun,
+  afterSkip,
+  type NextRun,
+  recordOf,
+  type Schedule,
+  type ScheduleChange,
+  type ScheduleDescription,
+  type ScheduleStep,
+} from './recurring.ts'
+import { authorizeChange, authorizeRun, describeSchedule, ownerFor, whyBlocked } from './schedule-access.ts'
 import { encodeSchedule, type WaitingRecord } from './schedule-records.ts'
 
 /** In one partition of `__scheduled`. */
@@ -32,6 +45,9 @@ export class ScheduleRunner {
   readonly #host: RunnerHost
   readonly #alarm: Alarm
   #schedules = new Map<string, Schedule>()
+  /** The names of the schedules that were logged as blocked. */
+  readonly #blocked = new Set<string>()
+  readonly #unsubscribe: () => void
   #isAtWork = false
 
   constructor(broker: Broker, host: RunnerHost) {
@@ -42,27 +58,35 @@ export class ScheduleRunner {
       () => host.nowMs(),
       () => void this.#runDue(),
     )
+    this.#unsubscribe = broker.view.subscribe((_, { changedAccess }) => {
+      if (changedAccess.length > 0) for (const schedule of this.#schedules.values()) this.#logStatus(schedule)
+    })
   }
 
   /** What the log has. */
   begin(schedules: Map<string, Schedule>): void {
     this.#schedules = schedules
+    for (const schedule of schedules.values()) this.#logStatus(schedule)
+    const count = [...schedules.values()].filter(({ owner }) => owner === undefined).length
+    if (count > 0 && this.#broker.guard !== undefined)
+      this.#broker.runtime.log.warn('schedules.without-owner', { count, hint: '`tidemark schedule list`, `tidemark schedule adopt`' })
     this.#lookAhead()
   }
 
   /** Throws while the log is being read. */
-  present(): Iterable<Schedule> {
+  present(): Iterable<ScheduleDescription> {
     this.#host.checkActive()
-    return this.#schedules.values()
+    return this.#schedules.values().map((schedule) => describeSchedule(this.#broker, schedule))
   }
 
   /** Resolves with the schedule as it is when that is committed; undefined: it is deleted. */
-  async change(change: ScheduleChange): Promise<Schedule | undefined> {
+  async change(change: ScheduleChange, access: Access): Promise<ScheduleDescription | undefined> {
     const { nextRun } = await loadCron()
     this.#host.checkActive()
     const present = this.#schedules.get(change.name)
-    const step = afterChange(present, change, this.#host.nowMs(), nextRun)
-    if (step === undefined) return present
+    authorizeChange(access, change, present)
+    const step = afterChange(present, change, this.#host.nowMs(), nextRun, ownerFor(this.#broker, change, access))
+    if (step === undefined) return present && describeSchedule(this.#broker, present)
     if (present === undefined && this.#schedules.size >= SCHEDULES_MAX)
       throw new TidemarkError('LIMIT_EXCEEDED', `there are ${this.#schedules.size} schedules beside this one, no more are kept`, {
         outcome: 'failed',
@@ -70,11 +94,12 @@ export class ScheduleRunner {
     if (step.runMs !== undefined && this.#topicIdOf(present) === undefined)
       throw new TidemarkError('UNKNOWN_TOPIC', `topic ${present?.topic} of the schedule does not exist`, { outcome: 'failed' })
     await this.#take(change.name, step)
-    return step.schedule
+    return step.schedule && describeSchedule(this.#broker, step.schedule)
   }
 
   close(): void {
     this.#alarm.cancel()
+    this.#unsubscribe()
   }
 
   /** Never rejects. */
@@ -98,7 +123,8 @@ export class ScheduleRunner {
   async #run(schedule: Schedule, nowMs: number, nextRun: NextRun): Promise<void> {
     const { name, topic } = schedule
     if (this.#topicIdOf(schedule) === undefined) this.#broker.runtime.log.warn('schedule.no-topic', { schedule: name, topic })
-    await this.#take(name, afterRun(schedule, nowMs, nextRun))
+    const after = authorizeRun(this.#broker, schedule) ? afterRun : afterSkip
+    await this.#take(name, after(schedule, nowMs, nextRun))
   }
 
   /** Resolves when the step is committed. */
@@ -109,10 +135,28 @@ export class ScheduleRunner {
         ? undefined
         : { ...recordOf(schedule, topicId, runMs), dueMs: runMs }
     const committed = this.#host.writeSchedule(encodeSchedule(name, schedule), run)
-    if (schedule === undefined) this.#schedules.delete(name)
-    else this.#schedules.set(name, schedule)
+    if (schedule === undefined) {
+      this.#schedules.delete(name)
+      this.#blocked.delete(name)
+    } else {
+      this.#schedules.set(name, schedule)
+      this.#logStatus(schedule)
+    }
     this.#lookAhead()
     await committed
+  }
+
+  /** Logs when a schedule becomes blocked, and when that ends. */
+  #logStatus(schedule: Schedule): void {
+    const { log } = this.#broker.runtime
+    const { name, topic, owner } = schedule
+    const reason = whyBlocked(this.#broker, schedule)
+    if (reason === undefined) {
+      if (this.#blocked.delete(name)) log.info('schedule.unblocked', { schedule: name, topic, owner: owner?.principal })
+    } else if (!this.#blocked.has(name)) {
+      this.#blocked.add(name)
+      log.warn('schedule.blocked', { schedule: name, topic, owner: owner?.principal, reason })
+    }
   }
 
   #topicIdOf(schedule: Schedule | undefined): string | undefined {

@@ -10,7 +10,8 @@ import type { Broker } from '../broker.ts'
 import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Partition } from '../partition.ts'
 import { type Caller, THIS_NODE } from '../records/router.ts'
-import type { Schedule, ScheduleChange } from './recurring.ts'
+import type { ScheduleChange, ScheduleDescription } from './recurring.ts'
+import { authorizeChange } from './schedule-access.ts'
 import { type KeptRecord, ScheduleShard } from './schedule-shard.ts'
 
 /** Made with the first delayed record; fixed from then on. Producers are spread over their leaders. */
@@ -86,10 +87,13 @@ export class Schedules {
   }
 
   /** Resolves with the schedule as it is then; undefined: it is deleted. */
-  async change(change: ScheduleChange, caller: Caller): Promise<Schedule | undefined> {
+  async change(change: ScheduleChange, caller: Caller): Promise<ScheduleDescription | undefined> {
     if (change.kind === 'create') await this.#ensureTopic()
     const partition = this.topic.partitionOf(change.name)?.number
-    if (partition === undefined) throw new TidemarkError('UNKNOWN_SCHEDULE', 'there are no schedules yet', { outcome: 'failed' })
+    if (partition === undefined) {
+      authorizeChange(caller.access, change, undefined)
+      throw new TidemarkError('UNKNOWN_SCHEDULE', 'there are no schedules yet', { outcome: 'failed' })
+    }
     return this.#broker.router.toLeader(
       caller,
       { topic: SCHEDULED_TOPIC, partition },
@@ -97,17 +101,17 @@ export class Schedules {
         kind: 'write',
         timeoutMs: FORWARD_TIMEOUT_MS,
         retryMs: this.#broker.router.failoverMs,
-        local: () => this.#shardOf(partition).recurring.change(change),
+        local: () => this.#shardOf(partition).recurring.change(change, caller.access),
         remote: (node) => node.changeSchedule(change),
       },
     )
   }
 
   /** All schedules, whatever the caller may see. `isOwn`: those that this node keeps. */
-  async list(isOwn: boolean): Promise<readonly Schedule[]> {
+  async list(isOwn: boolean): Promise<readonly ScheduleDescription[]> {
     if (isOwn) return this.#own()
     const { router } = this.#broker
-    const listAt = (nodeId: number): Promise<readonly Schedule[]> =>
+    const listAt = (nodeId: number): Promise<readonly ScheduleDescription[]> =>
       router.toNode(THIS_NODE, nodeId, {
         kind: 'read',
         timeoutMs: FORWARD_TIMEOUT_MS,
@@ -132,7 +136,7 @@ export class Schedules {
     await Promise.all(this.#shards.values().map(({ loaded }) => loaded))
   }
 
-  #own(): readonly Schedule[] {
+  #own(): readonly ScheduleDescription[] {
     const { nodeId } = this.#broker.config
     const partitions = this.topic.metadata?.partitions ?? []
     return partitions.flatMap(({ leader }, place) => (leader === nodeId ? [...this.#shardOf(place).recurring.present()] : []))

@@ -23,17 +23,27 @@ const COLUMNS: readonly Column<Schedule>[] = [
   {
     title: 'Next',
     value: ({ nextMs }) => numberOf(nextMs),
-    cell: ({ nextMs, paused }) => (paused ? <State mood="idle">paused</State> : nextMs === undefined ? 'never' : time(nextMs)),
+    cell: ({ nextMs, paused, blocked }) => {
+      if (paused) return <State mood="idle">paused</State>
+      if (blocked) return <State mood="bad">blocked</State>
+      return nextMs === undefined ? 'never' : time(nextMs)
+    },
   },
+  { title: 'Owner', value: ({ owner }) => owner, cell: ({ owner }) => owner || <State mood="warn">no owner</State> },
 ]
 
-type Change = 'run' | 'pause' | 'resume' | 'delete'
+type Change = 'run' | 'pause' | 'resume' | 'adopt' | 'delete'
 
 /** What each change is called, and what it does. */
 const CHANGES: Readonly<Record<Change, { readonly action: string; readonly word: string; readonly text: string }>> = {
   run: { action: 'SCHEDULE_ACTION_RUN_NOW', word: 'Write now', text: 'Its record is written once, besides its times.' },
   pause: { action: 'SCHEDULE_ACTION_PAUSE', word: 'Pause', text: 'Nothing is written until it is resumed.' },
   resume: { action: 'SCHEDULE_ACTION_RESUME', word: 'Resume', text: 'It goes on with its next time. What was missed is not made up.' },
+  adopt: {
+    action: 'SCHEDULE_ACTION_ADOPT',
+    word: 'Adopt',
+    text: 'You become the owner. The schedule writes with your permissions, and stops if the password or token that you are using now is changed or revoked.',
+  },
   delete: { action: 'SCHEDULE_ACTION_DELETE', word: 'Delete', text: 'It writes nothing any more. Records that it has written stay.' },
 }
 
@@ -47,7 +57,7 @@ export function Schedules({ sought }: { readonly sought: string }) {
     title: 'Change',
     value: () => undefined,
     cell: (schedule) =>
-      (['run', schedule.paused ? 'resume' : 'pause', 'delete'] as const).map((change) => (
+      (['run', schedule.paused ? 'resume' : 'pause', 'adopt', 'delete'] as const).map((change) => (
         <>
           <button type="button" class="small" onClick={() => setWanted({ schedule, change })}>
             {CHANGES[change].word} …
@@ -59,6 +69,16 @@ export function Schedules({ sought }: { readonly sought: string }) {
   return (
     <>
       <Problem error={error} />
+      {value.schedules
+        .filter(({ blocked }) => blocked)
+        .map(({ name, blocked }) => (
+          <p class="notice bad" key={name}>
+            Schedule {name} skips its runs: {blocked}.
+          </p>
+        ))}
+      {value.schedules.some(({ owner }) => !owner) && (
+        <p class="notice">Schedules without an owner write without a permission check. Adopt them to give them one.</p>
+      )}
       {mayChange && (
         <div class="bar">
           <button type="button" onClick={() => setCreating(true)}>

@@ -17,7 +17,7 @@ import type { JobAnswer } from '../../queues/partition-queue.ts'
 import type { QueuePlace } from '../../queues/queue-state.ts'
 import type { WorkRequest } from '../../queues/work.ts'
 import type { PushDescription } from '../../operations/push.ts'
-import type { Schedule, ScheduleChange } from '../../schedules/recurring.ts'
+import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './log-codec.ts'
 
@@ -62,7 +62,7 @@ export class GrpcRemoteNode implements RemoteNode {
     await this.#call(SchedulesService.delayRecords, encodeDelayRequest(request))
   }
 
-  async changeSchedule(change: ScheduleChange): Promise<Schedule | undefined> {
+  async changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined> {
     const [{ SchedulesService }, { decodeChanged, encodeCreation, encodeScheduleChange }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/schedules.ts'),
       import('./schedules-codec.ts'),
@@ -82,7 +82,7 @@ export class GrpcRemoteNode implements RemoteNode {
     return decodeSubscriptions(await this.#call(PushService.listSubscriptions, { name }))
   }
 
-  async listSchedules(): Promise<readonly Schedule[]> {
+  async listSchedules(): Promise<readonly ScheduleDescription[]> {
     const [{ SchedulesService }, { decodeSchedules }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/schedules.ts'),
       import('./schedules-codec.ts'),

@@ -12,8 +12,8 @@ import {
 import { topicIdOf } from '../../../protocol/ids.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
 import type { DelayedRecord, DelayRecordsRequest as WantedDelay } from '../../operations/delayed-records.ts'
-import type { Schedule, ScheduleChange, ScheduleDefinition } from '../../schedules/recurring.ts'
-import { fromScheduleMessage, toScheduleMessage } from '../../schedules/schedule-records.ts'
+import type { ScheduleChange, ScheduleDefinition, ScheduleDescription } from '../../schedules/recurring.ts'
+import { fromScheduleMessage, NO_STATUS, toScheduleMessage } from '../../schedules/schedule-records.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 
 /** Throws `INVALID_REQUEST` when something is missing. */
@@ -55,8 +55,8 @@ function decodeDelayed({ record, partition, due }: DelayedRecordMessage, at: num
 
 export function decodeCreation({ schedule }: CreateScheduleRequest): ScheduleChange {
   if (schedule === undefined) throw new TidemarkError('INVALID_REQUEST', 'there is no schedule in the request', { outcome: 'failed' })
-  const { isPaused: _paused, nextMs: _next, lastMs: _last, changeId: _change, ...definition } = fromScheduleMessage(schedule)
-  return { kind: 'create', name: definition.name, definition }
+  const { name, topic, partition, key, value, headers, cron, zone } = fromScheduleMessage(schedule)
+  return { kind: 'create', name, definition: { name, topic, partition, key, value, headers, cron, zone } }
 }
 
 const KINDS = {
@@ -64,6 +64,7 @@ const KINDS = {
   [ScheduleAction.RESUME]: 'resume',
   [ScheduleAction.DELETE]: 'delete',
   [ScheduleAction.RUN_NOW]: 'run-now',
+  [ScheduleAction.ADOPT]: 'adopt',
 } as const
 
 const ACTIONS = {
@@ -71,6 +72,7 @@ const ACTIONS = {
   resume: ScheduleAction.RESUME,
   delete: ScheduleAction.DELETE,
   'run-now': ScheduleAction.RUN_NOW,
+  adopt: ScheduleAction.ADOPT,
 }
 
 export function decodeScheduleChange({ name, action, changeId }: ChangeScheduleRequest): ScheduleChange {
@@ -84,22 +86,22 @@ export function encodeScheduleChange(change: Exclude<ScheduleChange, { kind: 'cr
 }
 
 export function encodeCreation(definition: ScheduleDefinition): CreateScheduleRequest {
-  return { schedule: toScheduleMessage({ ...definition, isPaused: false, nextMs: undefined, lastMs: undefined, changeId: 0 }) }
+  return { schedule: toScheduleMessage({ ...definition, isPaused: false, nextMs: undefined, lastMs: undefined, ...NO_STATUS }) }
 }
 
-export function decodeSchedules({ schedules }: ListSchedulesResponse): readonly Schedule[] {
+export function decodeSchedules({ schedules }: ListSchedulesResponse): readonly ScheduleDescription[] {
   return schedules.map(fromScheduleMessage)
 }
 
 /** Undefined: it was deleted. */
-export function decodeChanged({ schedule }: ChangeScheduleResponse): Schedule | undefined {
+export function decodeChanged({ schedule }: ChangeScheduleResponse): ScheduleDescription | undefined {
   return schedule && fromScheduleMessage(schedule)
 }
 
-export function encodeSchedules(schedules: readonly Schedule[]): ListSchedulesResponse {
+export function encodeSchedules(schedules: readonly ScheduleDescription[]): ListSchedulesResponse {
   return { schedules: schedules.map(toScheduleMessage) }
 }
 
-export function encodeChanged(schedule: Schedule | undefined): ChangeScheduleResponse {
+export function encodeChanged(schedule: ScheduleDescription | undefined): ChangeScheduleResponse {
   return { schedule: schedule && toScheduleMessage(schedule) }
 }

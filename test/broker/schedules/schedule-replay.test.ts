@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
-import { decodeKey, encodeMove, encodeWaiting, moveKey } from '../../../broker/schedules/schedule-records.ts'
+import { afterRun, type Schedule } from '../../../broker/schedules/recurring.ts'
+import { decodeKey, encodeMove, encodeSchedule, encodeWaiting, moveKey } from '../../../broker/schedules/schedule-records.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
 
 const RECORD = { topicId: 'A'.repeat(22), partition: undefined, timestampMs: 7, key: null, value: null, headers: [] }
@@ -17,6 +18,16 @@ it('what has ended waits no more, and neither does what is being moved', () => {
   expect([...moves]).toEqual([[2000, MOVE]])
   expect(waiting.take(5000, 4)).toEqual([1999, 1998, 1997, 1996])
   expect(waiting.take(5000, 5000).slice(-3)).toEqual([6, 4, 0])
+})
+
+it('the last record of a schedule, which is all that compaction keeps, has its owner', () => {
+  const owner = { principal: 'User:ann', host: '10.0.0.7', credentialKey: 'key', credentialDigest: 'digest' }
+  const definition = { name: 's', topic: 't', partition: undefined, key: null, value: null, headers: [], cron: '@daily', zone: 'UTC' }
+  const created: Schedule = { ...definition, isPaused: false, nextMs: 1, lastMs: undefined, changeId: 0, owner }
+  const { key, value } = encodeSchedule('s', afterRun(created, 1, () => 2).schedule)
+  const replay = new ScheduleReplay()
+  replay.apply(key, value)
+  expect(replay.finish().schedules.get('s')).toEqual({ ...created, lastMs: 1, nextMs: 2 })
 })
 
 it('a key that no version has written is refused', () => {

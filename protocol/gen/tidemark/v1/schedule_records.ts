@@ -36,6 +36,20 @@ export interface ScheduleValue {
     | undefined;
   /** The number of the last request that wrote its record beside its times. */
   changeId: number;
+  /** Absent: the schedule has no owner. */
+  owner: ScheduleOwnerValue | undefined;
+}
+
+/** The user whose permissions a schedule writes with. */
+export interface ScheduleOwnerValue {
+  /** Such as User:billing. */
+  principal: string;
+  /** The IP address that the owner connected from, for ACLs that name a host. */
+  host: string;
+  /** The metadata key of the password or token that the owner authenticated with. Empty: the cluster does not store the credential. */
+  credentialKey: string;
+  /** A digest of that metadata entry, which changes when the credential is replaced. */
+  credentialDigest: string;
 }
 
 function createBaseWaitingRecordValue(): WaitingRecordValue {
@@ -237,7 +251,7 @@ export const MoveValue: MessageFns<MoveValue> = {
 };
 
 function createBaseScheduleValue(): ScheduleValue {
-  return { schedule: undefined, changeId: 0 };
+  return { schedule: undefined, changeId: 0, owner: undefined };
 }
 
 export const ScheduleValue: MessageFns<ScheduleValue> = {
@@ -247,6 +261,9 @@ export const ScheduleValue: MessageFns<ScheduleValue> = {
     }
     if (message.changeId !== 0) {
       writer.uint32(16).uint64(message.changeId);
+    }
+    if (message.owner !== undefined) {
+      ScheduleOwnerValue.encode(message.owner, writer.uint32(26).fork()).join();
     }
     return writer;
   },
@@ -280,6 +297,14 @@ export const ScheduleValue: MessageFns<ScheduleValue> = {
             message.changeId = longToNumber(reader.uint64());
             continue;
           }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.owner = ScheduleOwnerValue.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -301,6 +326,100 @@ export const ScheduleValue: MessageFns<ScheduleValue> = {
       ? Schedule.fromPartial(object.schedule)
       : undefined;
     message.changeId = object.changeId ?? 0;
+    message.owner = (object.owner !== undefined && object.owner !== null)
+      ? ScheduleOwnerValue.fromPartial(object.owner)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseScheduleOwnerValue(): ScheduleOwnerValue {
+  return { principal: "", host: "", credentialKey: "", credentialDigest: "" };
+}
+
+export const ScheduleOwnerValue: MessageFns<ScheduleOwnerValue> = {
+  encode(message: ScheduleOwnerValue, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.principal !== "") {
+      writer.uint32(10).string(message.principal);
+    }
+    if (message.host !== "") {
+      writer.uint32(18).string(message.host);
+    }
+    if (message.credentialKey !== "") {
+      writer.uint32(26).string(message.credentialKey);
+    }
+    if (message.credentialDigest !== "") {
+      writer.uint32(34).string(message.credentialDigest);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ScheduleOwnerValue {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseScheduleOwnerValue();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.principal = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.host = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.credentialKey = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.credentialDigest = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ScheduleOwnerValue>, I>>(base?: I): ScheduleOwnerValue {
+    return ScheduleOwnerValue.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ScheduleOwnerValue>, I>>(object: I): ScheduleOwnerValue {
+    const message = createBaseScheduleOwnerValue();
+    message.principal = object.principal ?? "";
+    message.host = object.host ?? "";
+    message.credentialKey = object.credentialKey ?? "";
+    message.credentialDigest = object.credentialDigest ?? "";
     return message;
   },
 };

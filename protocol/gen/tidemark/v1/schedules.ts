@@ -20,6 +20,8 @@ export const ScheduleAction = {
   DELETE: 3,
   /** RUN_NOW - Writes the record now, besides its times. */
   RUN_NOW: 4,
+  /** ADOPT - Makes the caller the owner. */
+  ADOPT: 5,
 } as const;
 
 export type ScheduleAction = typeof ScheduleAction[keyof typeof ScheduleAction];
@@ -30,6 +32,7 @@ export namespace ScheduleAction {
   export type RESUME = typeof ScheduleAction.RESUME;
   export type DELETE = typeof ScheduleAction.DELETE;
   export type RUN_NOW = typeof ScheduleAction.RUN_NOW;
+  export type ADOPT = typeof ScheduleAction.ADOPT;
 }
 
 /** Records for one topic. Either all of them are kept, or none. */
@@ -95,12 +98,23 @@ export interface Schedule {
     | number
     | undefined;
   /** For which time the last record was written. Absent: none was. */
-  lastMs?: number | undefined;
+  lastMs?:
+    | number
+    | undefined;
+  /**
+   * The principal whose permissions the schedule writes with, such as User:billing. Empty: the schedule was created before all nodes
+   * supported owners, and writes without a permission check until it is adopted.
+   */
+  owner: string;
+  /** Why the schedule skips its runs: the owner's permission or credential was revoked. Empty: it is not blocked. */
+  blocked: string;
+  /** `record` is omitted because the caller may not read the topic. */
+  recordHidden: boolean;
 }
 
 /** A schedule to make. */
 export interface CreateScheduleRequest {
-  /** `paused`, `next_ms` and `last_ms` are ignored. */
+  /** `paused` and the fields after it are ignored. The caller becomes the owner. */
   schedule: Schedule | undefined;
 }
 
@@ -435,6 +449,9 @@ function createBaseSchedule(): Schedule {
     paused: false,
     nextMs: undefined,
     lastMs: undefined,
+    owner: "",
+    blocked: "",
+    recordHidden: false,
   };
 }
 
@@ -466,6 +483,15 @@ export const Schedule: MessageFns<Schedule> = {
     }
     if (message.lastMs !== undefined) {
       writer.uint32(72).uint64(message.lastMs);
+    }
+    if (message.owner !== "") {
+      writer.uint32(82).string(message.owner);
+    }
+    if (message.blocked !== "") {
+      writer.uint32(90).string(message.blocked);
+    }
+    if (message.recordHidden !== false) {
+      writer.uint32(96).bool(message.recordHidden);
     }
     return writer;
   },
@@ -555,6 +581,30 @@ export const Schedule: MessageFns<Schedule> = {
             message.lastMs = longToNumber(reader.uint64());
             continue;
           }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.owner = reader.string();
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.blocked = reader.string();
+            continue;
+          }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.recordHidden = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -583,6 +633,9 @@ export const Schedule: MessageFns<Schedule> = {
     message.paused = object.paused ?? false;
     message.nextMs = object.nextMs ?? undefined;
     message.lastMs = object.lastMs ?? undefined;
+    message.owner = object.owner ?? "";
+    message.blocked = object.blocked ?? "";
+    message.recordHidden = object.recordHidden ?? false;
     return message;
   },
 };
@@ -1120,7 +1173,7 @@ export const SchedulesService = {
       Buffer.from(ListSchedulesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListSchedulesResponse => ListSchedulesResponse.decode(value),
   },
-  /** Pauses, resumes or deletes a schedule, or writes its record now. */
+  /** Pauses, resumes, adopts or deletes a schedule, or writes its record now. */
   changeSchedule: {
     path: "/tidemark.v1.Schedules/ChangeSchedule" as const,
     requestStream: false as const,
@@ -1153,7 +1206,7 @@ export interface SchedulesServer extends UntypedServiceImplementation {
   createSchedule: handleUnaryCall<CreateScheduleRequest, CreateScheduleResponse>;
   /** The schedules of all topics that the caller may see, by name. */
   listSchedules: handleUnaryCall<ListSchedulesRequest, ListSchedulesResponse>;
-  /** Pauses, resumes or deletes a schedule, or writes its record now. */
+  /** Pauses, resumes, adopts or deletes a schedule, or writes its record now. */
   changeSchedule: handleUnaryCall<ChangeScheduleRequest, ChangeScheduleResponse>;
   /** When a schedule would come that is not made yet. */
   previewSchedule: handleUnaryCall<PreviewScheduleRequest, PreviewScheduleResponse>;

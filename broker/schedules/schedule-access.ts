@@ -1,0 +1,85 @@
+/**
+ * Authorization of schedules. A schedule may write what its owner could still write with the credential that was used to create or adopt
+ * it, except that it outlives the expiry of that credential.
+ */
+import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
+import { accessKey } from '../../controller/metadata/access.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Access } from '../access/access.ts'
+import { credentialDigest } from '../access/forwarded-caller.ts'
+import { ownerAccess } from '../access/owner-access.ts'
+import { indirectRefusal } from '../access/topic-visibility.ts'
+import type { Broker } from '../broker.ts'
+import type { Schedule, ScheduleChange, ScheduleDescription, ScheduleOwner } from './recurring.ts'
+
+type Node = Pick<Broker, 'guard' | 'view'>
+
+/** An `Access` remembers its refusals, so a blocked schedule is audited once per change of the ACLs and not once per run. */
+const accesses = new WeakMap<ScheduleOwner, Access>()
+
+/**
+ * The caller as an owner. Undefined while a node does not support owners: it would drop the owner as soon as it ran the schedule. Throws
+ * `UPGRADE_REQUIRED` for an adoption in that case.
+ */
+export function ownerFor({ view }: Node, { kind }: ScheduleChange, { principal, identity }: Access): ScheduleOwner | undefined {
+  if (kind === 'adopt') checkAllNodesSupport(view.image, 'schedule-owners')
+  if (!allNodesSupport(view.image, 'schedule-owners')) return undefined
+  const credential = identity?.login?.credential
+  return {
+    principal,
+    host: identity?.host ?? '',
+    credentialKey: credential === undefined ? '' : accessKey(credential),
+    credentialDigest: credential === undefined ? '' : credentialDigest(credential),
+  }
+}
+
+/** Throws unless the caller may write to the schedule's topic. The error names the topic only if the caller may describe it. */
+export function authorizeChange(access: Access, change: ScheduleChange, present: Pick<Schedule, 'topic'> | undefined): void {
+  if (change.kind === 'create') {
+    access.check('write', 'topic', change.definition.topic)
+    return
+  }
+  const alias = `the topic of schedule ${JSON.stringify(change.name)}`
+  const refusal = present && indirectRefusal(access, 'write', present.topic, alias)
+  if (refusal !== undefined) throw refusal
+  // The same error as for a schedule that exists.
+  if (present === undefined && !access.allowsSome('write', 'topic'))
+    throw new TidemarkError('TOPIC_AUTHORIZATION_FAILED', `${access.principal} may not write ${alias}`, { outcome: 'failed' })
+}
+
+/** Whether a run that is due may be written. A missing permission is audited, also where ACLs are not enforced yet. */
+export function authorizeRun(node: Node, schedule: Schedule): boolean {
+  const { owner, topic } = schedule
+  return owner === undefined || (!isRevoked(node, owner) && accessOf(node, owner).refusal('write', 'topic', topic) === undefined)
+}
+
+/** Why the schedule's runs are skipped. Undefined: they are not. */
+export function whyBlocked(node: Node, { owner, topic }: Schedule): string | undefined {
+  if (owner === undefined) return undefined
+  if (isRevoked(node, owner)) return `its owner ${owner.principal} was deleted, or the password or token it was set up with was revoked`
+  return accessOf(node, owner).allows('write', 'topic', topic) ? undefined : `its owner ${owner.principal} may not write to topic ${topic}`
+}
+
+export function describeSchedule(node: Node, schedule: Schedule): ScheduleDescription {
+  const { changeId: _changeId, owner, ...described } = schedule
+  return { ...described, owner: owner?.principal ?? '', blocked: whyBlocked(node, schedule) ?? '', isRecordHidden: false }
+}
+
+/** Removes key, value and headers unless the caller may read the topic. */
+export function redacted(access: Access, schedule: ScheduleDescription): ScheduleDescription {
+  return access.allows('read', 'topic', schedule.topic)
+    ? schedule
+    : { ...schedule, key: null, value: null, headers: [], isRecordHidden: true }
+}
+
+function isRevoked({ guard, view }: Node, owner: ScheduleOwner): boolean {
+  if (owner.credentialKey === '' || guard?.control.isEnforced !== true) return false
+  const credential = view.image.access.get(owner.credentialKey)
+  return credential === undefined || credentialDigest(credential) !== owner.credentialDigest
+}
+
+function accessOf({ guard }: Node, owner: ScheduleOwner): Access {
+  const access = accesses.get(owner) ?? ownerAccess(guard, owner.principal, owner.host)
+  accesses.set(owner, access)
+  return access
+}
