@@ -157,14 +157,16 @@ class AuditRun {
   }
 
   /** Waits for the record, so that records of different nodes keep their order and a duplicate shows at the next step. */
-  async play([call, request, record, servedBy]: Step): Promise<void> {
+  async play([call, request, record, servedBy]: Step, isApplied = (_response: string) => true): Promise<boolean> {
     const cluster = this.#cluster
     const node = await this.#nodeFor(servedBy)
     const response = call.includes('/')
       ? (await callGrpc(cluster, node, call, request)).text
       : await callKafka(cluster, node, call, request)
+    if (!isApplied(response)) return false
     this.#expected.push(`User:${cluster.user?.name ?? 'ANONYMOUS'} ${record}`)
     await expect.poll(() => this.#read(), { interval: 20, message: `${call} returned ${response}` }).toEqual(this.#expected)
+    return true
   }
 
   /** Skips the records of the setup: they end with the creation of the topic `begin`. */
@@ -228,11 +230,13 @@ it('records reassignments, leader elections and changes of the quorum', async ()
     ['Cluster/ElectLeaders', { topics: [{ topic: 'begin' }] }, 'elect-leaders topic begin'],
     ['ElectLeaders', { topicPartitions: [{ topic: 'begin', partitions: [0] }], timeoutMs: 30_000 }, 'elect-leaders topic begin'],
   ]
-  for (const election of elections) {
+  // The controller also elects preferred leaders by itself. If it is faster, the request changes nothing and is repeated.
+  const wasNeeded = (response: string): boolean => !/ELECTION_NOT_NEEDED|"errorCode":84/.test(response)
+  for (let election = elections.shift(); election !== undefined; ) {
     const { leader, replicas: before = [] } = (await partition()) ?? {}
     const replicas = [...before.filter((nodeId) => nodeId !== leader), leader]
     await run.play(['Cluster/Reassign', { partitions: [{ topic: 'begin', replicas }] }, 'reassign topic begin'])
-    await run.play(election)
+    if (await run.play(election, wasNeeded)) election = elections.shift()
     await expect.poll(partition).toMatchObject({ leader: replicas[0] })
   }
   const { leaderId } = await admin.cluster.describeQuorum()
