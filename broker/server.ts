@@ -367,7 +367,7 @@ class Node implements RunningNode {
       createGroups: async (partitions) => {
         await this.#keepLags()
         const { createCoordinator } = await import('./groups/coordinator.ts')
-        return createCoordinator({ config, runtime: this.#runtime, time: this.#time, cluster, partitions })
+        return createCoordinator({ config, runtime: this.#runtime, time: this.#time, cluster, partitions, acls: this.#guard?.control })
       },
       createQueues: async (broker) => {
         await this.#keepLags()
