@@ -7,6 +7,7 @@ import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import { CLUSTER_NAME } from '../access/access.ts'
 import { onlyAllowed } from '../access/only-allowed.ts'
+import { visibleTo } from '../access/topic-visibility.ts'
 import type { Broker } from '../broker.ts'
 import type { Partition } from '../partition.ts'
 import type { RequestContext } from './request-context.ts'
@@ -232,8 +233,14 @@ export async function describeLogs(
 ): Promise<PartitionLogDescription[]> {
   broker.checkServing()
   await broker.catchUp.knowing(topics)
-  const wanted = topics.length === 0 ? broker.partitions.all() : topics.flatMap((topic) => broker.partitions.ofTopic(topic))
-  return wanted.filter(({ topic }) => access.allows('describe', 'topic', topic)).map(describePartition)
+  const isVisible = visibleTo(access)
+  if (topics.length === 0)
+    return broker.partitions
+      .all()
+      .filter(({ topic }) => isVisible(topic))
+      .map(describePartition)
+  // Filtered first: `ofTopic` throws for an unknown topic, which would reveal whether a hidden one exists.
+  return topics.filter(isVisible).flatMap((topic) => broker.partitions.ofTopic(topic).map(describePartition))
 }
 
 export interface DataDirDescription {

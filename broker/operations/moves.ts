@@ -31,7 +31,10 @@ export async function reassign(context: RequestContext, broker: Broker, request:
 export async function listReassignments(context: RequestContext, broker: Broker, request: Empty): Promise<ListReassignmentsResponse> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
-  return broker.controller.ask('listReassignments', request, context)
+  const response = await broker.controller.ask('listReassignments', request, context)
+  // A caller who may move any partition has to see every move, for example to know when a node is drained.
+  if (context.access.allows('alter', 'cluster', CLUSTER_NAME)) return response
+  return { ...response, partitions: response.partitions.filter(({ topic }) => context.access.allows('describe', 'topic', topic)) }
 }
 
 export async function alterNodes(context: RequestContext, broker: Broker, request: AlterNodesRequest): Promise<AlterNodesResponse> {

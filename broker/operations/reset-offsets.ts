@@ -10,7 +10,7 @@ import type { LogPosition } from '../groups/lag.ts'
 import { resetOffsets as decideReset } from '../groups/offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../groups/partition-keys.ts'
 import { holdersOf } from '../groups/readers.ts'
-import type { TopicView } from '../groups/topic-view.ts'
+import { filteredTopics, type TopicView } from '../groups/topic-view.ts'
 import { partitionsOf } from './group-lag.ts'
 import { checkKnown, fetchOffsets, PARTITIONS_PER_REQUEST_MAX, type TopicSelection } from './groups.ts'
 import { checkRoom } from './heartbeat.ts'
@@ -120,7 +120,12 @@ async function select(
   { group, topics: selection, target }: ResetOffsetsRequest,
   state: GroupState | undefined,
 ): Promise<Selected[]> {
-  const { topics } = broker.groups
+  // Topics that the caller may neither read nor describe are treated as absent, so that the results reveal nothing about them.
+  const { access } = context
+  const topics = filteredTopics(
+    broker.groups.topics,
+    (topic) => access.allows('read', 'topic', topic) || access.allows('describe', 'topic', topic),
+  )
   if (target.kind === 'offsets') {
     checkCount('partitions', target.partitions.length, PARTITIONS_PER_REQUEST_MAX)
     const selected = target.partitions.map(({ topic, partition, offset }) => placeOf(topics, topic, partition, offset))

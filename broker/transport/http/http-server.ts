@@ -110,8 +110,7 @@ async function answer(broker: Broker | undefined, exchange: Exchange): Promise<v
     }
     case '/healthz': {
       const health = broker === undefined ? undefined : nodeHealth(contextOf(exchange, broker, FULL_ACCESS), broker)
-      const body = healthBody(health)
-      const told = broker === undefined || (await mayDescribe(broker, exchange)) ? body : { status: body.status }
+      const told = broker === undefined || health === undefined ? healthBody(undefined) : await healthFor(broker, exchange, health)
       reply(exchange, health?.isHealthy === true ? 200 : 503, 'application/json', `${JSON.stringify(told)}\n`)
       return
     }
@@ -136,12 +135,21 @@ async function answerMetrics(broker: Broker, exchange: Exchange): Promise<void> 
   reply(exchange, 200, METRICS_CONTENT_TYPE, await renderMetrics(contextOf(exchange, broker, access), broker))
 }
 
-async function mayDescribe(broker: Broker, exchange: Exchange): Promise<boolean> {
+/** Details require `describe` on the cluster. A reason that names a partition also requires `describe` on its topic. */
+async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth): Promise<Readonly<Record<string, unknown>>> {
+  let access: Access
   try {
-    return (await accessOf(broker, exchange)).allows('describe', 'cluster', CLUSTER_NAME)
+    access = await accessOf(broker, exchange)
   } catch {
-    return false
+    return { status: healthBody(health).status }
   }
+  if (!access.allows('describe', 'cluster', CLUSTER_NAME)) return { status: healthBody(health).status }
+  const reasons = health.reasons.map(({ code, message }) => {
+    const topics = [...message.matchAll(/([\w.-]+)-\d+\b/g)].map(([, topic = '']) => topic)
+    const isHidden = topics.some((topic) => broker.view.image.topics.has(topic) && !access.allows('describe', 'topic', topic))
+    return { code, message: isHidden ? `the details name a topic that ${access.principal} may not describe` : message }
+  })
+  return healthBody({ ...health, reasons })
 }
 
 function refuse(exchange: Exchange, error: TidemarkError): void {

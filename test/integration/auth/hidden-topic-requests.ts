@@ -1,0 +1,119 @@
+/** Requests for every gRPC call, Kafka API and HTTP route, each addressed to a topic and a group. */
+import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
+import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
+import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
+import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
+import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
+import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
+import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
+import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import type { Method } from './auth-support.ts'
+
+export interface Target {
+  /** Undefined: the request names no topic, which usually selects all of them. */
+  readonly topic?: string
+  /** URL-safe base64. */
+  readonly topicId?: string
+  /** Also the name of a push subscription and of a schedule. */
+  readonly group: string
+  /** The URL for a new push subscription. */
+  readonly url: string
+}
+
+const CONTRACT: Readonly<Record<string, unknown>> = {
+  ...access,
+  ...cluster,
+  ...groups,
+  ...log,
+  ...push,
+  ...queues,
+  ...quotas,
+  ...schedules,
+}
+
+/** `call` as in `Log/Fetch`. */
+export function grpcRequest(call: string, target: Target): [Method<object, unknown>, object] {
+  const [service, name] = call.split('/') as [string, string]
+  const method = Object.values(CONTRACT[`${service}Service`] as Record<string, Method<object, unknown>>).find(({ path }) =>
+    path.endsWith(`.${call}`),
+  )
+  const type = CONTRACT[`${name.replace('Stream', '')}Request`] as { fromPartial(partial: object): object }
+  return [method as Method<object, unknown>, type.fromPartial(grpcFields(name, target))]
+}
+
+/** `fromPartial` ignores the fields that a message does not have. */
+function grpcFields(name: string, { topic, topicId, group, url }: Target): object {
+  const names = topic === undefined ? [] : [topic]
+  const place = { topic, topicId: Buffer.from(topicId ?? '', 'base64url'), partition: 0, maxBytes: 1e6 }
+  const resource = { scope: 0, name: topic }
+  const common = {
+    ...place,
+    group,
+    groups: [group],
+    name: group,
+    names,
+    all: topic === undefined,
+    topics: /^(DescribeTopics|DescribeLogs|Heartbeat)$/.test(name) ? names : names.map(() => ({ topic, name: topic })),
+    partitions: topic === undefined && topicId === undefined ? [] : [place],
+    resources: [{ ...resource, resource }],
+    worker: 'sweep',
+    maxJobs: 1,
+    cron: '@yearly',
+    schedule: { name: 'sweep', topic, cron: '@yearly', record: {} },
+    subscription: { name: group, topic, url },
+    target: { $case: 'position', value: 1 },
+    dryRun: true,
+  }
+  const special: Readonly<Record<string, object>> = {
+    Heartbeat: { group: 'sweep', memberId: 'sweep', topicPattern: '.*' },
+    PurgeQueues: { partitions: [] },
+    ChangeSchedule: { action: 1 },
+    AlterQuorum: { action: 2, nodeId: 99 },
+    CreateToken: { user: 'sweep' },
+    CheckAccess: { principal: 'User:sweep', operation: 'read', resourceType: 'topic', resourceName: topic },
+  }
+  return { ...common, ...special[name] }
+}
+
+/** The codec ignores the fields that a request does not have. */
+export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Target): object {
+  const position = { partition: 0, partitionIndex: 0, fetchOffset: 0, partitionMaxBytes: 1e6, timestamp: -1, acknowledgementBatches: [] }
+  const partitions = /^(DescribeLogDirs|ElectLeaders|DescribeShareGroupOffsets)$/.test(api) ? [0] : [position]
+  const entry = { name: topic ?? '', topic: topic ?? '', topicName: topic ?? '', topicId, partitions, partitionIndexes: [0], count: 2 }
+  const selectsAll = /^(Metadata|OffsetFetch|DescribeLogDirs|ListPartitionReassignments|DescribeShareGroupOffsets)$/.test(api)
+  const topics = selectsAll && topic === undefined && topicId === NO_ID ? null : [entry]
+  const common = {
+    groupId: group,
+    key: group,
+    coordinatorKeys: [group],
+    groupsNames: [group],
+    groupIds: [group],
+    groups: /^(OffsetFetch|DescribeShareGroupOffsets)$/.test(api) ? [{ groupId: group, topics }] : [group],
+    memberId: 'sweep',
+    memberEpoch: 1,
+    topics,
+    topicData: [{ name: entry.name, topicId, partitionData: [{ index: 0, records: [] }] }],
+    topicPartitions: api === 'ElectLeaders' ? [entry] : null,
+    subscribedTopicNames: topic === undefined ? null : [topic],
+    resources: [{ resourceType: 2, resourceName: entry.name, configs: [] }],
+    acks: 1,
+    endpointType: 1,
+    timeoutMs: 10_000,
+    maxBytes: 1e6,
+    maxRecords: 1,
+  }
+  const special: Readonly<Record<string, object>> = {
+    DeleteTopics: { topics: [{ name: topic ?? null, topicId }] },
+    DescribeAcls: { resourceTypeFilter: 1, patternTypeFilter: 1, operation: 1, permissionType: 1 },
+  }
+  return { ...common, ...special[api] }
+}
+
+/** `path` with `{topic}` as in the route table. */
+export function httpRequest(method: string, path: string, { topic = 'orders', group }: Target): [string, RequestInit] {
+  const url = path.replace('{topic}', topic)
+  if (method === 'GET') return [url.startsWith('/console/') ? `${url}?${new URLSearchParams({ topic, group }).toString()}` : url, {}]
+  const body = path.endsWith('/records') ? { value: 'sweep' } : path.endsWith('/receive') ? { group } : { receipts: [] }
+  return [url, { method, body: JSON.stringify(body) }]
+}
