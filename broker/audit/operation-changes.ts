@@ -1,9 +1,14 @@
 /** Audit records for the administrative operations that do not go through the controller with their caller (see `audited.ts`). */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { PurgeResult } from '../operations/describe-queues.ts'
-import type { ResetOffsetsRequest, ResetOffsetsResult } from '../operations/reset-offsets.ts'
+import type { ResetOffsetsRequest } from '../operations/reset-offsets.ts'
 import type { ScheduleChange } from '../schedules/recurring.ts'
 import { afterFailure, type Change, type ChangeDescriber } from './audited.ts'
+
+interface TopicResult {
+  readonly topic: string
+  readonly error: TidemarkError | undefined
+}
 
 /** The key, value and headers of the scheduled record are never recorded. */
 export const SCHEDULE_CHANGE: ChangeDescriber<ScheduleChange, unknown> = {
@@ -27,17 +32,28 @@ export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly top
   },
 }
 
-export const OFFSET_RESET: ChangeDescriber<ResetOffsetsRequest, readonly ResetOffsetsResult[]> = {
+export const OFFSET_RESET: ChangeDescriber<ResetOffsetsRequest, readonly TopicResult[]> = {
   requested: ({ group, isDryRun }) => (isDryRun ? undefined : { action: 'reset-offsets', type: 'group', name: group }),
-  applied(requested, results) {
-    const topics = new Set(results.flatMap(({ topic, error }) => (error === undefined ? [topic] : [])))
-    return topics.size === 0 ? undefined : { ...requested, details: `of ${[...topics].join(', ')}` }
-  },
+  applied: withChangedTopics,
+}
+
+export const OFFSET_DELETION: ChangeDescriber<{ readonly group: string }, readonly TopicResult[]> = {
+  requested: ({ group }) => ({ action: 'delete-offsets', type: 'group', name: group }),
+  applied: withChangedTopics,
+}
+
+export const GROUP_DELETION: ChangeDescriber<{ readonly group: string }, void> = {
+  requested: ({ group }) => ({ action: 'delete', type: 'group', name: group }),
 }
 
 /** For the operations whose request is the name of a push subscription. */
 export function subscriptionAction(action: 'pause' | 'resume' | 'test'): ChangeDescriber<string, unknown> {
   return { requested: (name) => ({ action, type: 'push', name }) }
+}
+
+function withChangedTopics(requested: Change, results: readonly TopicResult[]): Change | undefined {
+  const topics = new Set(results.flatMap(({ topic, error }) => (error === undefined ? [topic] : [])))
+  return topics.size === 0 ? undefined : { ...requested, details: `of ${[...topics].join(', ')}` }
 }
 
 /** The change, marked as uncertain, if one of its parts failed but may have been applied. */

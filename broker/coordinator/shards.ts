@@ -244,6 +244,7 @@ export class Shards<Kept extends Entity<StateRecord>, StateRecord> {
       return new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node is about to coordinate ${kind.noun} ${key}`, { retryAfterMs: 50 })
     const node = view.image.nodes.get(leader)
     return new TidemarkError('NOT_COORDINATOR', `node ${leader} coordinates ${kind.noun} ${key}`, {
+      outcome: 'failed',
       // Which of several addresses the client can reach is not known here; the client asks.
       leader: node && node.alternatives.length === 0 ? { nodeId: leader, leaderEpoch, host: node.host, port: node.port } : undefined,
     })

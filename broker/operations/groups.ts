@@ -6,6 +6,8 @@ import { validateGroupId } from '../../protocol/names.ts'
 import type { Access, AclOperation } from '../access/access.ts'
 import { onlyAllowed } from '../access/only-allowed.ts'
 import { indirectRefusal, type TopicFilter, visibleTo } from '../access/topic-visibility.ts'
+import { audited } from '../audit/audited.ts'
+import { GROUP_DELETION, OFFSET_DELETION } from '../audit/operation-changes.ts'
 import type { Broker } from '../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type GroupState, type Member, pendingOf, type StoredOffset } from '../groups/group-state.ts'
@@ -281,41 +283,45 @@ export async function listGroups({ access }: RequestContext, broker: Broker, sta
   return { groups, loadingPartitions: broker.groups.loadingPartitions() }
 }
 
+interface GroupDeletion {
+  readonly group: string
+  readonly asOfVersion: number | undefined
+}
+
 /** One result per group, in order. A group that was changed after its `asOfVersion` is not deleted. */
-export async function deleteGroups(
-  context: RequestContext,
-  broker: Broker,
-  groups: readonly { readonly group: string; readonly asOfVersion: number | undefined }[],
-): Promise<GroupResult[]> {
+export async function deleteGroups(context: RequestContext, broker: Broker, groups: readonly GroupDeletion[]): Promise<GroupResult[]> {
   broker.checkServing()
   checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
   return Promise.all(
-    groups.map(async ({ group, asOfVersion }) => {
-      try {
-        context.access.check('delete', 'group', group)
-        validateGroupId(group)
-        const shard = broker.groups.presentShardOf(group)
-        shard.checkActive()
-        checkKnown(shard.entities.get(group), group)
-        let knownVersion = asOfVersion
-        await shard.changeInPieces(group, (live) => {
-          live.checkUnchanged(knownVersion)
-          // The pieces after the first find the group as this deletion has changed it.
-          knownVersion = undefined
-          live.classic.checkNobody()
-          return deleteGroup(live.state)
-        })
-        broker.audit?.changed(context, { action: 'delete', type: 'group', name: group })
-        return { group, error: undefined }
-      } catch (error) {
-        return { group, error: TidemarkError.from(error) }
-      }
-    }),
+    groups.map((wanted) =>
+      deleteOneGroup(context, broker, wanted).then(
+        () => ({ group: wanted.group, error: undefined }),
+        (error: unknown) => ({ group: wanted.group, error: TidemarkError.from(error) }),
+      ),
+    ),
   )
 }
 
+const deleteOneGroup = audited(async (context: RequestContext, broker: Broker, { group, asOfVersion }: GroupDeletion): Promise<void> => {
+  context.access.check('delete', 'group', group)
+  validateGroupId(group)
+  const shard = broker.groups.presentShardOf(group)
+  shard.checkActive()
+  checkKnown(shard.entities.get(group), group)
+  let knownVersion = asOfVersion
+  await shard.changeInPieces(group, (live) => {
+    live.checkUnchanged(knownVersion)
+    // The pieces after the first find the group as this deletion has changed it.
+    knownVersion = undefined
+    live.classic.checkNobody()
+    return deleteGroup(live.state)
+  })
+}, GROUP_DELETION)
+
 /** One result per offset that was there, and per topic that could not be worked on. */
-export async function deleteOffsets(
+export const deleteOffsets = audited(deleteSelectedOffsets, OFFSET_DELETION)
+
+async function deleteSelectedOffsets(
   context: RequestContext,
   broker: Broker,
   { group, topics: selection, asOfVersion }: DeleteOffsetsRequest,
@@ -325,7 +331,7 @@ export async function deleteOffsets(
   access.check('delete', 'group', group)
   validateGroupId(group)
   const shard = broker.groups.presentShardOf(group)
-  const deleted = await shard.change(group, (live) => {
+  return shard.change(group, (live) => {
     live.checkUnchanged(asOfVersion)
     checkKnown(live, group)
     const { state } = live
@@ -357,10 +363,6 @@ export async function deleteOffsets(
     })
     return { records, answer: () => results }
   })
-  const ofTopics = new Set(deleted.flatMap(({ topic, error }) => (error === undefined ? [topic] : [])))
-  if (ofTopics.size > 0)
-    broker.audit?.changed(context, { action: 'delete-offsets', type: 'group', name: group, details: `of ${[...ofTopics].join(', ')}` })
-  return deleted
 }
 
 /** Throws `GROUP_ID_NOT_FOUND`. */
