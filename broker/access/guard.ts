@@ -222,7 +222,7 @@ export class Guard {
   async identify(peer: string, authorization: string | undefined, relay?: string): Promise<Access> {
     this.#checkPrivacy(relay ?? peer, authorization)
     const certified = relay === undefined ? this.#certificates.get(peer) : undefined
-    const shown = `${hostOf(peer)} ${certified?.user ?? ''} ${authorization ?? ''}`
+    const shown = JSON.stringify([hostOf(peer), certified?.user, authorization])
     const key = createHash('sha256').update(shown).digest('base64')
     const known = this.#callers.get(key)
     if (known !== undefined && (known.login === undefined || this.control.endOf(known.login) === undefined)) return known.access

@@ -50,7 +50,7 @@ export function pathOf({ url = '/' }: http.IncomingMessage): string {
   return url.split('?')[0] ?? '/'
 }
 
-/** Who asks, by `Authorization` by the certificate of the connection, or as a relaying node describes the caller. Rejects with `UNAUTHENTICATED`. */
+/** Authenticates the caller by `Authorization`, by its certificate, or as a relaying node describes it. Rejects with `UNAUTHENTICATED`. */
 export async function accessOf({ guard }: Broker, { request, peer }: Exchange): Promise<Access> {
   if (guard === undefined) return FULL_ACCESS
   const { authorization, [CALLER_HEADER]: caller } = request.headers
