@@ -46,6 +46,7 @@ export type {
   ResetResult,
   ResetTarget,
 } from './group-descriptions.ts'
+export { JsonNumber } from './lossless-json.ts'
 export type { Producer } from './producer/producer.ts'
 export type { CreatePushOptions, PushAdmin, PushAttempt, PushDescription, PushSettings, UpdatePushOptions } from './push-admin.ts'
 export type { ScheduleAdmin, ScheduleDescription, ScheduleOptions } from './schedule-admin.ts'
@@ -60,6 +61,7 @@ export {
   bytesCodec,
   type Codec,
   json,
+  type JsonOptions,
   type ReadTopic,
   type StandardSchema,
   stringCodec,

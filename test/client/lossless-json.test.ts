@@ -1,7 +1,6 @@
 /** The `lossless` option of the JSON codec. */
 import { expect, it } from 'vitest'
-import { json, type StandardSchema } from '../../client/index.ts'
-import { JsonNumber } from '../../client/lossless-json.ts'
+import { json, JsonNumber, type StandardSchema } from '../../client/index.ts'
 import { fc } from '../../scripts/properties.ts'
 
 const codec = json({ lossless: true })
