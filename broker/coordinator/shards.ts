@@ -239,9 +239,10 @@ export class Shards<Kept extends Entity<StateRecord>, StateRecord> {
 
   #elsewhere(key: string, { number, metadata: { leader, leaderEpoch } }: KeyPlace): TidemarkError {
     const { nodeId, view, topic, kind } = this.#parts
-    if (leader < 0) return new TidemarkError('COORDINATOR_NOT_AVAILABLE', `${topic.name}-${number} has no leader`, { retryAfterMs: 50 })
+    const soon = { retryAfterMs: 50, outcome: 'failed' } as const
+    if (leader < 0) return new TidemarkError('COORDINATOR_NOT_AVAILABLE', `${topic.name}-${number} has no leader`, soon)
     if (leader === nodeId)
-      return new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node is about to coordinate ${kind.noun} ${key}`, { retryAfterMs: 50 })
+      return new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node is about to coordinate ${kind.noun} ${key}`, soon)
     const node = view.image.nodes.get(leader)
     return new TidemarkError('NOT_COORDINATOR', `node ${leader} coordinates ${kind.noun} ${key}`, {
       outcome: 'failed',
