@@ -153,6 +153,11 @@ export class Deployment {
     await eventually(async () => expect(await leaders()).not.toContain(nodeId))
   }
 
+  /** Lets the default user read an internal topic, which wildcard ACLs do not cover. */
+  async allowReading(topic: string): Promise<void> {
+    if (this.user !== undefined) await this.admin.admin.rules.add([{ user: this.user.name, operation: 'read', topic }])
+  }
+
   async leaderOf(topic: string, partition = 0): Promise<TestNode> {
     const { leader } = (await this.admin.admin.describeTopic(topic)).partitions[partition] ?? {}
     const node = this.nodes.find(({ nodeId }) => nodeId === leader)

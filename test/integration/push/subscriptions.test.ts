@@ -25,6 +25,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const cluster = await deploy({ settings: ALLOW_RECEIVERS })
     await webhookOn(cluster)
     const receiver = await Receiver.start()
+    await cluster.allowReading('__consumer_offsets')
     const good = { name: 'billing', topic: 'orders', url: receiver.url }
     const refusals = {
       'no topic named "nothing"': { topic: 'nothing' },

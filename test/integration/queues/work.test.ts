@@ -33,6 +33,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   let cluster: Deployment
   beforeAll(async () => {
     cluster = await deploy({ shared: true })
+    await cluster.allowReading('__queue_state')
     return () => cluster.close()
   })
 
