@@ -480,6 +480,8 @@ export class PartitionQueue {
     if (this.#calls.length === 0) return
     const { partition, purgatory, clock, timers } = this.#parts
     try {
+      // Nothing was parked during the round, so a deletion or a failover in that time has woken nobody.
+      partition.checkLeadership(undefined)
       const deadlineMs = Math.max(...this.#calls.map(({ atMs }) => atMs))
       // No record ends the wait of a paused group, but the loss of the partition or of a right does.
       this.#parked = purgatory.park([partition], this.#isPaused ? Number.POSITIVE_INFINITY : 1, deadlineMs, () => {

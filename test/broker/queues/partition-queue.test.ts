@@ -172,3 +172,22 @@ it('workers need not wait for the coordinator when another node leads the partit
   await time.advance(10)
   expect(answer).toMatchObject({ code: 'NOT_LEADER' })
 })
+
+it.each(['UNKNOWN_TOPIC', 'NOT_LEADER'] as const)('a waiting worker gets %s at once when that happens during a round', async (code) => {
+  const time = new VirtualTime()
+  let isGone = false
+  const queue = queueWith(time, {
+    isPaused: false,
+    checkLeadership: () => {
+      if (isGone) throw new TidemarkError(code)
+    },
+    decide: ({ calls }) => {
+      isGone = true
+      return Promise.resolve({ answers: calls.map(() => ({ lost: [], leased: [] })), ...NO_MORE })
+    },
+  })
+  const answers: (JobAnswer | TidemarkError)[] = []
+  queue.ask(requestAt(time), (answer) => answers.push(answer))
+  await time.advance(10)
+  expect(answers).toMatchObject([{ code }])
+})
