@@ -176,8 +176,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       [4, 'ready', ''],
     ])
     expect(peeked.jobs.map(({ record }) => String(record?.value))).toEqual(['1', '2', '3', '4'])
-    const metrics = await (await via(cluster, await cluster.leaderOf(topic)).fetch('/metrics')).text()
-    expect(metrics).toContain(`tidemark_queue_ready{group="mailers",topic="${topic}",partition="0"} 7`)
+    // Only the coordinator of the queue reports it.
+    const pages = await Promise.all(cluster.nodes.map(async (node) => (await via(cluster, node).fetch('/metrics')).text()))
+    const gauge = `tidemark_queue_ready{group="mailers",topic="${topic}",partition="0"} 7`
+    expect(pages.filter((page) => page.includes(gauge))).toHaveLength(1)
     const purged = await callGrpc(entry, QueuesService.purgeQueues, { group: 'mailers', topic, partitions: [] })
     expect(purged.partitions).toMatchObject([{ partition: 0, error: undefined, purged: 8 }])
     expect((await described()).queues).toMatchObject([{ ...counts, startOffset: 2, ready: 0, delayed: 0, leased: 1 }])
