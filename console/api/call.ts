@@ -62,10 +62,13 @@ export interface CallOptions {
 /** What a node answers instead, or the browser when there is no node. */
 export class CallError extends Error {
   readonly code: string
+  /** Whether a change can have taken effect, if the node has stated it. */
+  readonly outcome: 'failed' | 'indeterminate' | undefined
 
-  constructor(code: string, message: string) {
+  constructor(code: string, message: string, outcome?: CallError['outcome']) {
     super(message)
     this.code = code
+    this.outcome = outcome
   }
 
   get isForbidden(): boolean {
@@ -150,8 +153,8 @@ async function errorOf(response: Response): Promise<CallError> {
   const text = await response.text()
   try {
     const answer = JSON.parse(text)
-    const { code, message } = answer.details?.[0]?.debug ?? answer
-    return new CallError(String(code), String(message))
+    const { code, message, outcome } = answer.details?.[0]?.debug ?? answer
+    return new CallError(String(code), String(message), outcome)
   } catch {
     return new CallError(String(response.status), text.trim() || response.statusText)
   }

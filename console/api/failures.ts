@@ -1,22 +1,13 @@
 /** Classifies failed requests, and retries reads. */
 import { CallError } from './call.ts'
 
-/** A failed write for which the node has stated whether it can have taken effect. */
-export class WriteError extends CallError {
-  readonly isIndeterminate: boolean
-
-  constructor(code: string, message: string, isIndeterminate: boolean) {
-    super(code, message)
-    this.isIndeterminate = isIndeterminate
-  }
-}
-
 /** Errors that can occur after a change was applied. A number is the status of a proxy. */
 const INDETERMINATE = /^(UNAVAILABLE|REQUEST_TIMED_OUT|SHUTTING_DOWN|INTERNAL|CANCELLED|NOT_ENOUGH_REPLICAS_AFTER_APPEND|5\d\d)$/
 
 /** Whether a change that failed with this error may have been applied all the same. */
 export function isIndeterminate(error: Error | undefined): boolean {
-  return error instanceof WriteError ? error.isIndeterminate : error instanceof CallError && INDETERMINATE.test(error.code)
+  if (!(error instanceof CallError)) return false
+  return error.outcome === undefined ? INDETERMINATE.test(error.code) : error.outcome === 'indeterminate'
 }
 
 export function isDenied(error: unknown): boolean {

@@ -1,6 +1,5 @@
 /** Records as the node has them in JSON, and as the console shows them. */
 import { ask, call, checked } from './call.ts'
-import { WriteError } from './failures.ts'
 
 /** A key, a value or a header. */
 export interface Content {
@@ -128,15 +127,8 @@ export interface NewRecord {
   readonly partition?: number
 }
 
-/** The statuses whose body can have an `outcome`. */
-const WRITE_FAILURES = [400, 403, 404, 409, 413, 429, 499, 500, 503, 504]
-
 export async function writeRecords(topic: string, records: readonly NewRecord[]): Promise<void> {
-  const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ records }) }
-  const response = await ask(recordsOf(topic), init, WRITE_FAILURES)
-  if (response.ok) return
-  const { code = response.status, message = 'The write failed.', outcome } = await response.json().catch(() => ({}))
-  throw new WriteError(String(code), message, outcome === undefined ? response.status >= 500 : outcome === 'indeterminate')
+  await ask(recordsOf(topic), { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ records }) })
 }
 
 function recordsOf(topic: string): string {

@@ -13,20 +13,16 @@ import { Figure, Head, Loading, type Mood, Problem, State, Tabs } from '../parts
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { Pause } from './pause.tsx'
-import { sumOf } from './queues.tsx'
+import { queuePartitionsOf, sumOf } from './queues.tsx'
 
 interface QueueName {
   readonly topic: string
   readonly group: string
 }
 
-async function partitionsOf({ topic, group }: QueueName, signal: AbortSignal): Promise<readonly Json<QueueDescription>[]> {
-  return (await call('Queues', 'describeQueues', { topic, group }, { signal })).queues
-}
-
 export function QueuePage({ topic, group, route }: QueueName & { readonly route: Route }) {
   const name = { topic, group }
-  const { value, error, reload } = useLoaded((signal) => partitionsOf(name, signal), [name], 2000)
+  const { value, error, reload } = useLoaded((signal) => queuePartitionsOf(name, signal), [name], 2000)
   const { canChange } = useRights(name)
   const [isPurging, setPurging] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
@@ -160,13 +156,16 @@ function Jobs({ name, partitions }: JobsProps) {
   const { value, error } = useLoaded(load, [name, numbers])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
-    <Table
-      label="Next jobs"
-      columns={JOBS}
-      rows={value}
-      keyOf={({ partition, about }) => `${partition} ${about.offset}`}
-      empty="All work is done."
-    />
+    <>
+      <Problem error={error} />
+      <Table
+        label="Next jobs"
+        columns={JOBS}
+        rows={value}
+        keyOf={({ partition, about }) => `${partition} ${about.offset}`}
+        empty="All work is done."
+      />
+    </>
   )
 }
 
@@ -189,6 +188,7 @@ function DeadLetters({ name, canChange }: { readonly name: QueueName; readonly c
   const choices = [...(reasons.length > 1 ? [[undefined, value] as const] : []), ...reasons]
   return (
     <>
+      <Problem error={error} />
       {canChange && value.length > 0 && (
         <ul class="reasons" aria-label="Reasons">
           {choices.map(([reason, letters]) => (

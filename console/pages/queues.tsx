@@ -21,9 +21,18 @@ export interface Queue {
   readonly isPaused: boolean
 }
 
-export async function queuesOf(signal: AbortSignal): Promise<readonly Queue[]> {
-  const { queues } = await call('Queues', 'describeQueues', {}, { signal })
+/** The partitions of one queue, or of all. */
+export async function queuePartitionsOf(
+  name: { readonly topic?: string; readonly group?: string },
+  signal: AbortSignal,
+): Promise<readonly Json<QueueDescription>[]> {
+  const { queues } = await call('Queues', 'describeQueues', name, { signal })
   if (queues.some(({ error }) => error)) reportGap(signal, 'Ready jobs are not fully counted in partitions whose leader is unavailable.')
+  return queues
+}
+
+export async function queuesOf(signal: AbortSignal): Promise<readonly Queue[]> {
+  const queues = await queuePartitionsOf({}, signal)
   return [...Map.groupBy(queues, ({ topic, group }) => `${topic}\n${group}`).values()].map(sumOf)
 }
 
