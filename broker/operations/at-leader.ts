@@ -9,7 +9,7 @@ import type { Broker } from '../broker.ts'
 import type { JobAnswer } from '../queues/partition-queue.ts'
 import type { PeekRequest } from '../records/remote-node.ts'
 import { type PeekedJob, peekJobs } from './describe-queues.ts'
-import { release, send } from './jobs.ts'
+import { releaseJobs, routeWork } from './jobs.ts'
 import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from './logs.ts'
 import { workPermissions, type WorkRequest } from './queues.ts'
 import type { RequestContext } from './request-context.ts'
@@ -43,15 +43,15 @@ export async function workAtLeader(context: RequestContext, broker: Broker, requ
   const isLongPoll = request.maxJobs > 0 && request.settlements.length === 0 && !request.retryNow
   const untilMs = startedMs + (isLongPoll ? Math.min(request.maxWaitMs, broker.config.limits.fetchMaxWaitMs) : 0)
   let sentMs = startedMs
-  let answer = await send(context, broker, request)
+  let answer = await routeWork(context, broker, request)
   // A forwarded request waits only for a short time, so a long poll takes several.
   const hasWaited = (): boolean => clock.monotonic() - sentMs >= WAITED_MIN_MS
   while (answer.jobs.length === 0 && hasWaited() && !context.signal.aborted && clock.monotonic() < untilMs) {
     sentMs = clock.monotonic()
-    const next = await send(context, broker, { ...request, maxWaitMs: Math.max(0, Math.ceil(untilMs - sentMs)) })
+    const next = await routeWork(context, broker, { ...request, maxWaitMs: Math.max(0, Math.ceil(untilMs - sentMs)) })
     answer = { ...next, waitedMs: next.waitedMs + sentMs - startedMs }
   }
-  if (context.signal.aborted) await release(broker, request, request.partition, answer.jobs)
+  if (context.signal.aborted) await releaseJobs(broker, request, request.partition, answer.jobs)
   return answer
 }
 

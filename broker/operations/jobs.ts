@@ -107,7 +107,7 @@ function jobSource({ access, clientId }: Caller, broker: Broker, worker: Worker,
       const answer = await route({ access, clientId, signal }, broker, { ...worker, partition }, request, { retryMs })
       return { answer, sentMs }
     },
-    release: (partition, jobs) => release(broker, worker, partition, jobs).catch(() => {}),
+    release: (partition, jobs) => releaseJobs(broker, worker, partition, jobs).catch(() => {}),
   }
 }
 
@@ -131,7 +131,9 @@ export async function settleJobs(
 /** Jobs of all partitions that wait to be tried again can be taken at once. */
 export async function retryNow(context: RequestContext, broker: Broker, worker: Worker): Promise<void> {
   const partitions = await partitionsOf(context, broker, worker)
-  await Promise.all(partitions.map((partition) => send(context, broker, requestOf(worker, partition, { ...NOTHING, retryNow: true }, 0))))
+  await Promise.all(
+    partitions.map((partition) => routeWork(context, broker, requestOf(worker, partition, { ...NOTHING, retryNow: true }, 0))),
+  )
 }
 
 /** A group that has not worked on the topic yet begins here, and leaves out what was written before. */
@@ -139,8 +141,8 @@ export async function beginAtEnd(context: RequestContext, broker: Broker, worker
   const wanted = { ...NOTHING, max: 1, isOrdered: true, fromEnd: true }
   const begun = (await partitionsOf(context, broker, worker)).map(async (partition) => {
     // As the node: a caller that is over its quota would not get as far as the queue.
-    const { jobs } = await send({ access: NODE_ACCESS, signal: context.signal }, broker, requestOf(worker, partition, wanted, 0))
-    await release(broker, worker, partition, jobs)
+    const { jobs } = await routeWork({ access: NODE_ACCESS, signal: context.signal }, broker, requestOf(worker, partition, wanted, 0))
+    await releaseJobs(broker, worker, partition, jobs)
   })
   await Promise.all(begun)
 }
@@ -165,13 +167,14 @@ function requestOf(worker: Worker, partition: number, wanted: JobsWanted, maxWai
 }
 
 /** Returns jobs that no worker has seen, without counting an attempt. The node does it: the caller may have lost its permission. */
-export async function release(broker: Broker, worker: Worker, partition: number, jobs: readonly TakenJob[]): Promise<void> {
+export async function releaseJobs(broker: Broker, worker: Worker, partition: number, jobs: readonly TakenJob[]): Promise<void> {
   if (jobs.length === 0) return
   const settlements = jobs.map(({ attempt, record }) => ({ offset: record.offset, attempt, outcome: { kind: 'return' as const } }))
-  await send({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NOTHING, 0), settlements })
+  await routeWork({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NOTHING, 0), settlements })
 }
 
-export function send(caller: Caller, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
+/** Sends one request to the leader of its partition, and retries it through a failover. */
+export function routeWork(caller: Caller, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
   return route(caller, broker, request, () => request, { retryMs: broker.router.failoverMs })
 }
 

@@ -26,6 +26,7 @@ import type { RequestContext } from './request-context.ts'
 const METADATA_WAIT_MAX_MS = 300_000
 
 export interface ClusterDescription {
+  readonly featureLevel: number
   readonly clusterId: string
   /** -1: none, as far as this node knows. */
   readonly controllerId: number
@@ -71,6 +72,7 @@ export async function describeCluster(context: RequestContext, broker: Broker): 
   const image = broker.view.image
   return {
     clusterId: image.clusterId,
+    featureLevel: image.featureLevel,
     controllerId: broker.controllerId(),
     nodes: [...image.nodes.values()].sort((a, b) => a.nodeId - b.nodeId).map(addressedFor(broker, context)),
     metadataVersion: image.version,

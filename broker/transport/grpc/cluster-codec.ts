@@ -18,8 +18,8 @@ import type {
 import type { ConfigDescription } from '../../operations/configs.ts'
 import type { ClusterDescription, DescribedTopic, TopicDescriptions } from '../../operations/topics.ts'
 
-export function encodeCluster({ nodes, ...cluster }: ClusterDescription, featureLevel: number): DescribeClusterResponse {
-  return { ...cluster, featureLevel, nodes: nodes.map(encodeNode) }
+export function encodeCluster({ nodes, ...cluster }: ClusterDescription): DescribeClusterResponse {
+  return { ...cluster, nodes: nodes.map(encodeNode) }
 }
 
 export function encodeTopics({ metadataVersion, topics, nodes }: TopicDescriptions): DescribeTopicsResponse {

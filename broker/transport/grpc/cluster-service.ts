@@ -17,7 +17,7 @@ export function createClusterService(broker: Broker): ClusterServer {
     handle(CODECS[call].decodeRequest, operation, CODECS[call].encodeResponse, version)
   const version = (): number => broker.view.image.version
   return {
-    describeCluster: handle(same, describeCluster, (cluster) => encodeCluster(cluster, broker.view.image.featureLevel)),
+    describeCluster: handle(same, describeCluster, encodeCluster),
     describeTopics: handle(same, describeTopics, encodeTopics),
     createTopics: pass('createTopics', createTopics, version),
     deleteTopics: pass('deleteTopics', deleteTopics, version),

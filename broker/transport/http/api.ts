@@ -4,6 +4,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import { stillStarting } from '../grpc/status.ts'
+import { ContractCalls } from './contract-calls.ts'
 import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, contextOf, type Exchange, pathOf, replyError, replyJson } from './exchange.ts'
@@ -14,7 +15,6 @@ import { answerOrigin } from './origins.ts'
 import { receive, settle } from './queue-jobs.ts'
 import { readRecords } from './record-reads.ts'
 import { writeRecords } from './record-writes.ts'
-import { RoutedContractCalls } from './routed-calls.ts'
 
 interface Route {
   readonly method: string
@@ -41,7 +41,7 @@ const FOR_ANOTHER_NODE = /^\/nodes\/(\d{1,10})(\/(?!nodes\/).*)$/
 export class Api {
   readonly #node: HttpNode
   readonly #contract = new Contract()
-  #calls: RoutedContractCalls | undefined
+  #calls: ContractCalls | undefined
   #console: Console | undefined
   #gateway: NodeGateway | undefined
 
@@ -84,7 +84,7 @@ export class Api {
       return
     }
     if (path.startsWith('/tidemark.v1.') && request.method === 'POST') {
-      this.#calls ??= new RoutedContractCalls(broker, this.#contract)
+      this.#calls ??= new ContractCalls(broker, this.#contract)
       await this.#calls.answer(exchange)
       return
     }

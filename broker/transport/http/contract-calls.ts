@@ -21,6 +21,7 @@ import { addServices, type ServiceHost } from '../grpc/services.ts'
 import { accessOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
 import { parseJson } from './json.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
+import { addRoutedCalls } from './routed-calls.ts'
 import { connectStatusOf, errorBody } from './status.ts'
 
 const PREFIX = '/tidemark.v1.'
@@ -45,6 +46,7 @@ export class ContractCalls implements ServiceHost {
     this.#broker = broker
     this.#contract = contract
     addServices(this, () => broker)
+    addRoutedCalls(this, broker)
   }
 
   addService(service: grpc.ServiceDefinition, implementation: grpc.UntypedServiceImplementation): void {

@@ -3,7 +3,6 @@
  * HTTP the node routes these calls itself.
  */
 import type * as grpc from '@grpc/grpc-js'
-import type { Contract } from '../../../protocol/contract.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { QueuesService, type WorkRequest } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { logService } from '../../../protocol/log-codec.ts'
@@ -15,25 +14,22 @@ import { handlersFor, same } from '../grpc/calls.ts'
 import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-codec.ts'
 import { decodeWorkRequest, encodePeekedJobs, encodeWorkAnswer } from '../grpc/queue-codec.ts'
 import { decodable } from '../grpc/requests.ts'
-import { ContractCalls } from './contract-calls.ts'
+import type { ServiceHost } from '../grpc/services.ts'
 
-export class RoutedContractCalls extends ContractCalls {
-  constructor(broker: Broker, contract: Contract) {
-    super(broker, contract)
-    const handle = handlersFor(broker)
-    const handlers: grpc.UntypedServiceImplementation = {
-      listOffsets: handle(decodeListOffsetsRequest, listOffsetsAtLeaders, encodeListOffsetsResults),
-      peekJobs: handle(same, (...call) => peekJobsAtLeader(...call).catch(TidemarkError.from), encodePeekedJobs),
-      work: handle(
-        same<WorkRequest>,
-        (context, _, message) => runWork(context, broker, message).catch(TidemarkError.from),
-        (answer, { correlationId }) => encodeWorkAnswer(correlationId, answer),
-      ),
-    }
-    const { peekJobs, work } = QueuesService
-    // Replaces the handlers that the base class has registered for these paths.
-    this.addService(decodable({ listOffsets: logService.listOffsets, peekJobs, work }), handlers)
+/** Replaces the handlers that `addServices` has registered for these calls. */
+export function addRoutedCalls(host: ServiceHost, broker: Broker): void {
+  const handle = handlersFor(broker)
+  const handlers: grpc.UntypedServiceImplementation = {
+    listOffsets: handle(decodeListOffsetsRequest, listOffsetsAtLeaders, encodeListOffsetsResults),
+    peekJobs: handle(same, (...call) => peekJobsAtLeader(...call).catch(TidemarkError.from), encodePeekedJobs),
+    work: handle(
+      same<WorkRequest>,
+      (context, _, message) => runWork(context, broker, message).catch(TidemarkError.from),
+      (answer, { correlationId }) => encodeWorkAnswer(correlationId, answer),
+    ),
   }
+  const { peekJobs, work } = QueuesService
+  host.addService(decodable({ listOffsets: logService.listOffsets, peekJobs, work }), handlers)
 }
 
 /** An invalid request is a rejection too: as over gRPC, its error goes into the response. */
