@@ -1,6 +1,6 @@
 /**
  * The state that `make.ts` stores for users, ACLs, tokens, quotas, queues, dead letters, delayed records, schedules and webhooks. The clients
- * may be those of any version since version-2. Everything that depends on time is due one hour after the fixture is stored.
+ * may be those of any version since version-1-extended. Everything that depends on time is due one hour after the fixture is stored.
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -9,7 +9,7 @@ const ROOT = join(import.meta.dirname, '../..')
 /** The commit that each folder was made from. */
 const COMMITS = {
   'version-1': '7fc2becfdcb585e2bd19910ce695fd2912e319a3',
-  'version-2': '89e77ffc4fc99507e2b62a29649b498ac4156317',
+  'version-1-extended': '89e77ffc4fc99507e2b62a29649b498ac4156317',
 } as const
 
 const SOURCES = ['broker', 'cli', 'client', 'controller', 'log', 'protocol', 'runtime', 'package.json']

@@ -147,9 +147,9 @@ async function expectNothingLost(upgrade: Upgrade): Promise<void> {
   for (const [name, values] of load.received) if (name.startsWith('HTTP reader')) expect(values.toSorted(), name).toEqual(stored.toSorted())
 }
 
-it('upgrades three secured nodes from version-2 under load and loses nothing', { timeout: 600_000 }, async (context) => {
+it('upgrades three secured nodes from version-1-extended under load and loses nothing', { timeout: 600_000 }, async (context) => {
   const directory = await place.directory()
-  const previous = extractVersion(context, 'version-2', directory)
+  const previous = extractVersion(context, 'version-1-extended', directory)
   const oldLibrary: { connect: typeof connect } = await import(join(previous, 'client/index.ts'))
   const cluster = await startCluster(directory, previous)
   const libraries = { old: connectWith(oldLibrary.connect, cluster), new: connectWith(connect, cluster) }

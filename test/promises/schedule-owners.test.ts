@@ -14,7 +14,7 @@ const NAMES = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
 
 it('older schedules keep running without an owner, are adopted after the upgrade, and do not stop an older node', async (context) => {
   const directory = await place.directory()
-  const previous = extractVersion(context, 'version-2', directory)
+  const previous = extractVersion(context, 'version-1-extended', directory)
   const { adminPasswordFile, clusterSecretFile } = await writeSecrets(directory)
   const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
     TIDEMARK_AUTH_MODE: 'required',
