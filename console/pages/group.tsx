@@ -36,12 +36,12 @@ const PARTITIONS: readonly Column<Json<GroupPartition>>[] = [
     value: ({ lagRecords }) => numberOf(lagRecords),
     cell: ({ lagRecords, error }) => (error ? '–' : count(lagRecords)),
   },
-  { title: 'Behind by', isNumber: true, value: ({ lagMs }) => numberOf(lagMs), cell: ({ lagMs }) => span(lagMs) },
+  { title: 'Behind by', isNumber: true, value: ({ lagMs }) => numberOf(lagMs), cell: ({ lagMs, error }) => (error ? '–' : span(lagMs)) },
   {
     title: 'Stands still',
     isNumber: true,
     value: ({ noProgressMs }) => numberOf(noProgressMs),
-    cell: ({ noProgressMs }) => span(noProgressMs),
+    cell: ({ noProgressMs, error }) => (error ? '–' : span(noProgressMs)),
   },
   { title: 'Member', value: ({ memberId }) => memberId, cell: ({ memberId }) => <code class="cut">{memberId || '–'}</code> },
 ]

@@ -130,7 +130,14 @@ function ListEnd({ list, sought }: { readonly list: List; readonly sought: strin
 function From({ from }: { readonly from: string }) {
   const kind = from === '' || from === 'earliest' ? from : /^\d+$/.test(from) ? 'offset' : 'time'
   const [chosen, setChosen] = useState(kind)
+  // What is being typed has to outlast the renders that new messages cause.
+  const [draft, setDraft] = useState<string>()
+  const commit = (value: string): void => {
+    setQuery({ from: value })
+    setDraft(undefined)
+  }
   const choose = (next: string): void => {
+    setDraft(undefined)
     setChosen(next)
     if (next === '' || next === 'earliest') setQuery({ from: next })
   }
@@ -148,8 +155,9 @@ function From({ from }: { readonly from: string }) {
           min="0"
           aria-label="Offset"
           placeholder="Offset"
-          value={kind === 'offset' ? from : ''}
-          onChange={({ currentTarget }) => setQuery({ from: currentTarget.value })}
+          value={draft ?? (kind === 'offset' ? from : '')}
+          onInput={({ currentTarget }) => setDraft(currentTarget.value)}
+          onChange={({ currentTarget }) => commit(currentTarget.value)}
         />
       )}
       {chosen === 'time' && (
@@ -157,8 +165,9 @@ function From({ from }: { readonly from: string }) {
           type="datetime-local"
           step="1"
           aria-label="Time"
-          value={kind === 'time' ? from : ''}
-          onChange={({ currentTarget }) => setQuery({ from: currentTarget.value })}
+          value={draft ?? (kind === 'time' ? from : '')}
+          onInput={({ currentTarget }) => setDraft(currentTarget.value)}
+          onChange={({ currentTarget }) => commit(currentTarget.value)}
         />
       )}
     </>

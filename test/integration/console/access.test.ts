@@ -67,6 +67,14 @@ describe('three secured nodes', () => {
   })
 })
 
+it('cancels the drain of a node', async (context) => {
+  const cluster = await deployConsole(SECURED_CLUSTER)
+  const page = await open(context, cluster, '#/cluster')
+  await page.getByRole('button', { name: 'Fill again' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Fill' }).click()
+  await expect.poll(() => page.getByRole('button', { name: 'Drain …' }).count()).toBe(3)
+})
+
 describe.each(TOPOLOGIES)('$name', (topology) => {
   it('offers no change where it is read-only, and is not there where it is off', async (context) => {
     const readOnly = await deployConsole(topology, { settings: { console: 'read-only' } })

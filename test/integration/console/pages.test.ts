@@ -64,6 +64,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await tm.admin.users.setPassword('clerk', 'a password')
     await tm.admin.users.createToken('clerk', 'nightly')
     await tm.admin.rules.add([{ user: 'clerk', operation: 'read', topic: 'orders' }])
+    if (cluster.isSecured) await cluster.admin.admin.rules.add([{ user: 'app', operation: 'read', topic: '__audit' }])
     // The pages are the same in the dark; only their colours are not.
     const looks = [
       { colorScheme: 'light', rules: undefined },
