@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { StartedProcess } from '../started-process.ts'
 import type { ClientSettings } from './client-process.ts'
+import { isHttpProcess } from './history.ts'
 import type { Place } from './network.ts'
 
 const DIRECTORY = dirname(fileURLToPath(import.meta.url))
@@ -24,7 +25,7 @@ export class ChaosClient extends StartedProcess {
     this.#life++
     const settings: ClientSettings = { ...this.#settings, life: this.#life }
     const { through, environment } = this.#place
-    const program = join(DIRECTORY, settings.library === undefined ? 'client.ts' : 'kafka-client.ts')
+    const program = join(DIRECTORY, programOf(settings))
     // It lives no longer than we do: its standard input ends with us.
     this.spawn(
       [...through, process.execPath, '--disable-warning=ExperimentalWarning', program, JSON.stringify(settings)],
@@ -32,4 +33,9 @@ export class ChaosClient extends StartedProcess {
       'pipe',
     )
   }
+}
+
+function programOf({ name, library }: ClientSettings): string {
+  if (isHttpProcess(name)) return 'http-client.ts'
+  return library === undefined ? 'client.ts' : 'kafka-client.ts'
 }

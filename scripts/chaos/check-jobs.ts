@@ -1,12 +1,16 @@
 /** Each record is done by a worker of the queue. None is with two of them, or comes again when its acknowledgement was answered. */
 import type { Anomaly } from './anomalies.ts'
-import type { At, Entry } from './history.ts'
+import type { At, Entry, HttpLease } from './history.ts'
 
 /** A job as a worker was given it. */
 interface Given {
   readonly process: string
   readonly at: At
   readonly attempt: number
+  readonly receivedMs: number
+  readonly lease: HttpLease | undefined
+  /** False if an HTTP worker retried the job, or was told that its acknowledgement had no effect. */
+  mayBeFinished: boolean
   /** When its acknowledgement was answered. */
   doneMs: number | undefined
 }
@@ -18,14 +22,19 @@ export function checkJobs(history: readonly Entry[]): Anomaly[] {
   const byPlace = new Map<string, Given[]>()
   for (const entry of history) {
     if (entry.op === 'final') {
-      for (const [offset] of entry.records)
-        if (!byPlace.has(`${entry.partition}@${offset}`))
-          anomalies.push({ kind: 'lost-job', what: `no worker was given ${entry.partition}@${offset}` })
+      for (const [offset] of entry.records) {
+        const place = `${entry.partition}@${offset}`
+        const deliveries = byPlace.get(place)
+        if (deliveries === undefined) anomalies.push({ kind: 'lost-job', what: `no worker was given ${place}` })
+        else if (!deliveries.some(({ mayBeFinished }) => mayBeFinished))
+          anomalies.push({ kind: 'lost-job', what: `no worker finished ${place}, and it was not delivered again` })
+      }
     }
     if (entry.op !== 'job') continue
     const id = `${entry.process} ${entry.id}`
     if (entry.type === 'invoke') {
-      const given: Given = { process: entry.process, at: entry.at, attempt: entry.attempt, doneMs: undefined }
+      const { process, at, attempt, lease, t: receivedMs } = entry
+      const given: Given = { process, at, attempt, receivedMs, lease, mayBeFinished: lease?.isRetried !== true, doneMs: undefined }
       const place = entry.at.join('@')
       const others = byPlace.get(place) ?? []
       anomalies.push(...others.flatMap((other) => conflictOf(other, given)))
@@ -38,14 +47,34 @@ export function checkJobs(history: readonly Entry[]): Anomaly[] {
       const later = byPlace.get(done.at.join('@'))?.find(({ attempt }) => attempt > done.attempt)
       if (later !== undefined)
         anomalies.push({ kind: 'double-lease', what: `${nameOf(later)} had been given when ${nameOf(done)} was done` })
+    } else if (entry.type === 'fail') {
+      const failed = byId.get(id)
+      if (failed?.lease !== undefined) failed.mayBeFinished = false
     }
   }
   return anomalies
 }
 
 function conflictOf(other: Given, given: Given): Anomaly[] {
-  if (other.doneMs !== undefined) return [{ kind: 'repeated-job', what: `${nameOf(other)} was done, and then ${nameOf(given)} was given` }]
-  return other.attempt === given.attempt ? [{ kind: 'double-lease', what: `there is ${nameOf(other)} and ${nameOf(given)}` }] : []
+  if (other.doneMs !== undefined && !isDelayedResponse(given, other))
+    return [{ kind: 'repeated-job', what: `${nameOf(other)} was done, and then ${nameOf(given)} was given` }]
+  if (other.attempt === given.attempt) return [{ kind: 'double-lease', what: `there is ${nameOf(other)} and ${nameOf(given)}` }]
+  const [earlier, later] = other.attempt < given.attempt ? [other, given] : [given, other]
+  const { lease } = earlier
+  if (lease === undefined || lease.isRetried) return []
+  const remainingMs = lease.requestedMs + lease.leaseMs - later.receivedMs
+  if (remainingMs <= 0) return []
+  return [
+    {
+      kind: 'double-lease',
+      what: `${nameOf(later)} was delivered ${Math.ceil(remainingMs)} ms before the lease of ${nameOf(earlier)} expired`,
+    },
+  ]
+}
+
+/** An HTTP response can be held up in the network until a later attempt has finished the job. The library drops such a job by itself. */
+function isDelayedResponse({ lease, attempt }: Given, finished: Given): boolean {
+  return lease !== undefined && attempt < finished.attempt && lease.requestedMs < finished.receivedMs
 }
 
 function nameOf({ process, at, attempt }: Given): string {

@@ -46,7 +46,7 @@ class Due {
   #count = 0
 
   take(entry: Entry): void {
-    if (entry.op !== 'send' || entry.type !== 'ok') return
+    if (entry.op !== 'send' || entry.type !== 'ok' || entry.at === undefined) return
     const [partition, offset] = entry.at
     this.#acknowledged.push({ t: entry.t, partition, end: offset + 1 })
   }

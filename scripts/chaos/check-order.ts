@@ -26,20 +26,21 @@ function checkRealTime(sends: Sends): Anomaly[] {
   return anomalies
 }
 
-/** What one idempotent producer sends to a partition stands in the order of its sends. */
+/** What one idempotent producer sends to a partition stands in the order of its sends. Over HTTP, that holds within a request. */
 function checkProducers(sends: Sends): Anomaly[] {
   const anomalies: Anomaly[] = []
   for (const list of acknowledgedByPartition(sends).values()) {
     const last = new Map<string, Send>()
     for (const send of list) {
       if (!send.isIdempotent) continue
-      const before = last.get(send.process)
+      const sequence = `${send.process} ${send.request}`
+      const before = last.get(sequence)
       if (before !== undefined && offsetOf(before) >= offsetOf(send))
         anomalies.push({
           kind: 'int-nonmonotonic-send',
           what: `${send.value} was sent after ${before.value} and stands at ${send.at?.join('@')}, before ${before.at?.join('@')}`,
         })
-      last.set(send.process, send)
+      last.set(sequence, send)
     }
   }
   return anomalies

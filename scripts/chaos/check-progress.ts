@@ -38,7 +38,7 @@ function checkHealing(history: readonly Entry[], sends: Sends, stallMs: number):
 }
 
 /** Groups, and readers that lived to see it, have got to the end of every partition. */
-function checkDrained(history: readonly Entry[]): Anomaly[] {
+export function checkDrained(history: readonly Entry[]): Anomaly[] {
   const drainedMs = history.find(({ op }) => op === 'drained')?.t
   if (drainedMs === undefined) return []
   const ends = new Map<number, number>()

@@ -27,13 +27,17 @@ export function checkRecords(history: readonly Entry[], sends: Sends): RecordsCh
     else values.set(offset, value)
   }
   for (const entry of history) {
+    if (entry.op === 'webhook') see(seen, ...entry.at, entry.value)
     if (entry.op !== 'poll' && entry.op !== 'final') continue
     for (const [offset, value] of entry.records) {
       see(seen, entry.partition, offset, value)
       if (entry.op === 'final') see(final, entry.partition, offset, value)
     }
   }
-  for (const { at, value } of sends.all) if (at !== undefined) see(seen, at[0], at[1], value)
+  for (const { at, value, outcome } of sends.all) {
+    if (at !== undefined) see(seen, at[0], at[1], value)
+    else if (outcome === 'ok') anomalies.push({ kind: 'lost-write', what: `${value} was acknowledged in an upload, and is not in the log` })
+  }
   const tolerated = checkValues(seen, sends, anomalies)
   for (const [partition, values] of seen) checkThere(partition, values, final.get(partition) ?? new Map(), sends, anomalies)
   const finalCount = [...final.values()].reduce((sum, { size }) => sum + size, 0)

@@ -5,6 +5,7 @@ import { checkCommits } from './check-commits.ts'
 import { checkEnds } from './check-ends.ts'
 import { checkErrors } from './check-errors.ts'
 import { checkGroups } from './check-groups.ts'
+import { checkHttp, type HttpCounts } from './check-http.ts'
 import { checkJobs } from './check-jobs.ts'
 import { checkKafkaCommits } from './check-kafka-commits.ts'
 import { checkKept } from './check-kept.ts'
@@ -13,7 +14,7 @@ import { checkLooks } from './check-looks.ts'
 import { checkOrder } from './check-order.ts'
 import { checkProgress } from './check-progress.ts'
 import { checkRecords } from './check-records.ts'
-import type { Entry } from './history.ts'
+import { type Entry, splitHistory } from './history.ts'
 import { type Send, sendsOf } from './sends.ts'
 
 export interface Checked {
@@ -36,14 +37,18 @@ export interface Checked {
   readonly cuts: number
   /** Changes of topics that were acknowledged. */
   readonly changes: number
+  /** The HTTP clients and the webhook. The counts above exclude them. */
+  readonly http: HttpCounts
   readonly entries: number
 }
 
 /** Longer than three sessions, and than it takes to notice a half-open connection, 30 s to the next ping and 10 s for its answer, on a machine that has other work as well. */
 export const STALL_MS = 60_000
 
-/** `history` in the order of time. */
-export function check(history: readonly Entry[], stallMs = STALL_MS): Checked {
+/** `entries` in the order of time. */
+export function check(entries: readonly Entry[], stallMs = STALL_MS): Checked {
+  const { main: history, http: httpHistory } = splitHistory(entries)
+  const http = checkHttp(httpHistory)
   const sends = sendsOf(history)
   const records = checkRecords(history, sends)
   const kept = checkKept(history)
@@ -63,6 +68,7 @@ export function check(history: readonly Entry[], stallMs = STALL_MS): Checked {
       ...checkLag(history, stallMs),
       ...checkErrors(history),
       ...checkEnds(history),
+      ...http.anomalies,
     ],
     acknowledged: count('ok'),
     failed: count('fail'),
@@ -76,6 +82,7 @@ export function check(history: readonly Entry[], stallMs = STALL_MS): Checked {
     putsLeft: kept.left,
     cuts: history.reduce((sum, entry) => sum + (entry.op === 'kept' && entry.start > 0 ? 1 : 0), 0),
     changes: history.reduce((sum, entry) => sum + (entry.op === 'change' && entry.type === 'ok' ? 1 : 0), 0),
-    entries: history.length,
+    http: http.counts,
+    entries: entries.length,
   }
 }

@@ -4,7 +4,7 @@ import { HistoryFile, type Happened, type KafkaLibrary } from './history.ts'
 
 /** What a process is told. */
 export interface ClientSettings {
-  readonly role: 'producer' | 'worker' | 'reader' | 'member' | 'keeper' | 'registrar' | 'observer'
+  readonly role: 'producer' | 'worker' | 'reader' | 'member' | 'keeper' | 'registrar' | 'observer' | 'receiver'
   /** Which of its kind, from 0 on: they differ. */
   readonly index: number
   readonly name: string
@@ -21,6 +21,10 @@ export interface ClientSettings {
   readonly recordsPerSecond: number
   /** Of one that speaks Kafka's protocol. */
   readonly library?: KafkaLibrary
+  /** Host and port of the webhook receiver. */
+  readonly webhookAddress?: string
+  /** Undefined: the client is anonymous. */
+  readonly token?: string
 }
 
 export interface Life {
@@ -70,10 +74,15 @@ export async function lead(settings: ClientSettings, start: Happened, work: (lif
 }
 
 /** As long as nobody answers it is tried again: a client may be started in the middle of anything. */
-async function reach({ addresses, name }: ClientSettings, signal: AbortSignal): Promise<Tidemark> {
+async function reach({ addresses, name, token }: ClientSettings, signal: AbortSignal): Promise<Tidemark> {
   for (;;) {
     try {
-      return await connect([...addresses], { clientId: name, connectTimeout: '30s', signal })
+      return await connect([...addresses], {
+        clientId: name,
+        connectTimeout: '30s',
+        signal,
+        ...(token !== undefined && { auth: { token } }),
+      })
     } catch (error) {
       if (signal.aborted || !TidemarkError.from(error).retriable) throw error
     }

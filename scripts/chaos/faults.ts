@@ -7,7 +7,7 @@ import { between, type Chance } from '../random.ts'
 import type { ChaosClient } from './chaos-client.ts'
 import type { Begun, Fault, Scene } from './fault.ts'
 import { NETWORK_FAULTS } from './network-faults.ts'
-import { TOPIC } from './topics.ts'
+import { HTTP_TOPIC, TOPIC } from './topics.ts'
 import { nameOfNode, SESSION_MS, until, type World } from './world.ts'
 
 const kill = ({ world, victim }: Scene): Promise<Begun | undefined> => killNodes(world, [victim])
@@ -90,7 +90,7 @@ async function restartAll({ world }: Scene): Promise<Begun> {
 /** The replicas of some partitions change places, or one goes. */
 async function reassign({ world, chance }: Scene): Promise<Begun | undefined> {
   const { cluster } = world.admin.admin
-  const partitions = (await world.partitions()).filter(({ topic }) => topic === TOPIC && chance() < 0.5)
+  const partitions = (await world.partitions()).filter(({ topic }) => (topic === TOPIC || topic === HTTP_TOPIC) && chance() < 0.5)
   const shuffled = (): number[] =>
     world.brokerIds
       .map((nodeId) => ({ nodeId, rank: chance() }))
@@ -98,7 +98,7 @@ async function reassign({ world, chance }: Scene): Promise<Begun | undefined> {
       .map(({ nodeId }) => nodeId)
   // At once: where no controller answers, each waits until its time is up.
   const changes = await Promise.allSettled(
-    partitions.map(({ partition }) => cluster.reassign(TOPIC, partition, shuffled().slice(0, chance() < 0.5 ? 2 : 3))),
+    partitions.map(({ topic, partition }) => cluster.reassign(topic, partition, shuffled().slice(0, chance() < 0.5 ? 2 : 3))),
   )
   const count = changes.filter(({ status }) => status === 'fulfilled').length
   return count === 0 ? undefined : { target: `${count} partitions` }
@@ -127,8 +127,11 @@ function pauseClients({ world, chance }: Scene): Begun | undefined {
   return hit(victims.map(({ name }) => name))
 }
 
+/** Not the HTTP readers, which have to keep their cursors for the whole run, or the webhook receiver, which has to keep its port. */
 function someClients(world: World, chance: Chance): readonly ChaosClient[] {
-  return world.clientsOf('producer', 'worker', 'reader', 'member', 'keeper', 'registrar').filter(() => chance() < 0.3)
+  return world
+    .clientsOf('producer', 'worker', 'reader', 'member', 'keeper', 'registrar', 'http-writer', 'http-worker')
+    .filter(() => chance() < 0.3)
 }
 
 /** How long faults last until all is healed, or the next ones come. Longer than a session more often than not. */

@@ -49,17 +49,20 @@ export class Followers {
 /** The same while they go on, from the histories that they are writing. */
 export class LiveFollowers {
   readonly #directory: string
+  readonly #names: RegExp
   readonly #followers = new Followers()
   /** Of each history, how many bytes were taken. */
   readonly #taken = new Map<string, number>()
 
-  constructor(directory: string) {
+  /** `names` selects the history files. */
+  constructor(directory: string, names = /^(reader|member)-/) {
     this.#directory = directory
+    this.#names = names
   }
 
   /** Those that have not got to `ends` yet. */
   behind(ends: ReadonlyMap<number, number>): readonly Follower[] {
-    for (const name of readdirSync(this.#directory).sort(byLife)) if (/^(reader|member)-/.test(name)) this.#take(name)
+    for (const name of readdirSync(this.#directory).sort(byLife)) if (this.#names.test(name)) this.#take(name)
     return [...this.#followers.all].filter((follower) => [...ends].some(([partition, end]) => (follower.ends.get(partition) ?? 0) < end))
   }
 

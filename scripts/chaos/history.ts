@@ -25,17 +25,55 @@ export const KAFKA_LIBRARIES = ['kafkajs', 'platformatic'] as const
 /** A member of this library goes on where it was when it joins again: what it begins with is not what a node has said to be committed. */
 export const GOES_ON: KafkaLibrary = 'kafkajs'
 
+/** What the response to an NDJSON upload reports for one partition. */
+export interface UploadedSpan {
+  readonly partition: number
+  readonly records: number
+  readonly firstOffset: number
+  readonly lastOffset: number
+}
+
+/** The lease of a job that was received over HTTP. */
+export interface HttpLease {
+  /** When the request was sent. The lease lasts at least `leaseMs` from then. */
+  readonly requestedMs: number
+  readonly leaseMs: number
+  /** The worker ends the lease early with a retry instead of acknowledging the job. */
+  readonly isRetried: boolean
+}
+
 export type Happened =
   | { readonly op: 'start'; readonly role: 'producer'; readonly idempotent: boolean; readonly library?: KafkaLibrary }
-  | { readonly op: 'start'; readonly role: 'worker' | 'reader' | 'keeper' | 'registrar' | 'observer' | 'nemesis' }
+  | { readonly op: 'start'; readonly role: 'worker' | 'reader' | 'keeper' | 'registrar' | 'observer' | 'receiver' | 'nemesis' }
   | { readonly op: 'start'; readonly role: 'member'; readonly group: string; readonly library?: KafkaLibrary }
   /** It was told to stop, and did so in order. */
   | { readonly op: 'stop' }
   /** It ended, and should not have. */
   | { readonly op: 'die'; readonly error: string }
-  | { readonly op: 'send'; readonly type: 'invoke'; readonly id: number; readonly value: string }
-  | { readonly op: 'send'; readonly type: 'ok'; readonly id: number; readonly at: At }
+  /** The records of one HTTP request share its `request` number, and its `ifMatch` if it is a conditional write. */
+  | {
+      readonly op: 'send'
+      readonly type: 'invoke'
+      readonly id: number
+      readonly value: string
+      readonly request?: number
+      readonly ifMatch?: At
+    }
+  /** A line of an NDJSON upload has no `at`: the response only has the summary in `uploaded`. */
+  | { readonly op: 'send'; readonly type: 'ok'; readonly id: number; readonly at?: At }
   | { readonly op: 'send'; readonly type: Ending; readonly id: number; readonly error: string }
+  | { readonly op: 'uploaded'; readonly request: number; readonly spans: readonly UploadedSpan[] }
+  /** An HTTP error response, or an `error` event in an SSE stream with status 200. */
+  | {
+      readonly op: 'http-error'
+      readonly path: string
+      readonly status: number
+      readonly error: string
+      readonly message: string
+      readonly retriable: boolean
+    }
+  /** The webhook receiver accepts a delivery. */
+  | { readonly op: 'webhook'; readonly at: At; readonly key: string; readonly value: string }
   /** Records that were handed to the application together. `epoch`: of a member, that in which it has the partition; of a Kafka consumer, the generation. */
   | { readonly op: 'poll'; readonly partition: number; readonly epoch?: number; readonly records: readonly Seen[] }
   /** A member was given a partition, and goes on at the offset. */
@@ -49,7 +87,14 @@ export type Happened =
   | { readonly op: 'commit'; readonly type: 'ok'; readonly id: number }
   | { readonly op: 'commit'; readonly type: Ending; readonly id: number; readonly error: string }
   /** A worker was given a job; `ok`: its acknowledgement was answered. */
-  | { readonly op: 'job'; readonly type: 'invoke'; readonly id: number; readonly at: At; readonly attempt: number }
+  | {
+      readonly op: 'job'
+      readonly type: 'invoke'
+      readonly id: number
+      readonly at: At
+      readonly attempt: number
+      readonly lease?: HttpLease
+    }
   | { readonly op: 'job'; readonly type: 'ok'; readonly id: number }
   | { readonly op: 'job'; readonly type: Ending; readonly id: number; readonly error: string }
   /** An observer asks where partitions begin or end, or what a group has committed. */
@@ -146,6 +191,19 @@ export function readHistory(directory: string): Entry[] {
     if (last !== '' && !isCut(last)) throw new Error(`${name} has a last line without an end that is a whole one`)
   }
   return entries.sort((a, b) => a.t - b.t)
+}
+
+/** Whether a process uses the HTTP topic. Its name says so. */
+export function isHttpProcess(name: string): boolean {
+  return name.startsWith('http-')
+}
+
+/** Entries do not name their topic, so those of the HTTP topic are checked separately. Both parts have the `drained` mark. */
+export function splitHistory(history: readonly Entry[]): { readonly main: readonly Entry[]; readonly http: readonly Entry[] } {
+  return {
+    main: history.filter(({ process }) => !isHttpProcess(process)),
+    http: history.filter(({ process, op }) => isHttpProcess(process) || op === 'drained'),
+  }
 }
 
 function isCut(line: string): boolean {

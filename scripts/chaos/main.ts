@@ -2,27 +2,30 @@
  * Chaos: three nodes as processes, clients as processes, faults from a seed; the history of it all is checked.
  *
  *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
- *     [--network namespaces] [--roles split] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--rate 40]
+ *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
  *
  * `--network proxy`, the default, needs no rights; `namespaces` has real packets, and needs root.
  * `--roles split`: three controllers that are no brokers, beside three brokers that are no controllers.
+ * `--auth`: the nodes enforce ACLs, and the HTTP clients authenticate with a token.
  * Ends when so many minutes and so many faults are over. Prints a table, writes `result.json` beside the histories, and ends with 1 if there is an anomaly.
  */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { connect } from '../../client/index.ts'
+import { connect, type Tidemark } from '../../client/index.ts'
+import { type Authentication, prepareAuthentication } from './authentication.ts'
 import { sleep } from './client-process.ts'
 import { clockFile, mountSmallDisk, movableClock, unmountSmallDisk } from './disk-faults.ts'
 import { FAULTS, heal } from './faults.ts'
 import { noteFigures } from '../figures.ts'
 import { countOf, flagsOf, knownOf } from '../flags.ts'
 import { HistoryFile, KAFKA_LIBRARIES, type Latest, type Seen } from './history.ts'
+import { drainHttpTopic, growHttpTopic } from './http-topic.ts'
 import { NamespaceNetwork } from './namespaces.ts'
 import { Nemesis } from './nemesis.ts'
 import { ProxyNetwork } from './proxy-network.ts'
 import { faultsOf, judge, print } from './report.ts'
-import { LATEST_TOPIC, PASSING_PREFIX, PASSING_SETTING, TOPIC } from './topics.ts'
+import { CREW, HTTP_TOPIC, LATEST_TOPIC, PASSING_PREFIX, PASSING_SETTING, TOPIC } from './topics.ts'
 import { nameOfNode, until, World } from './world.ts'
 
 const { values: flags } = flagsOf({
@@ -34,12 +37,14 @@ const { values: flags } = flagsOf({
     out: { type: 'string' },
     network: { type: 'string', default: 'proxy' },
     roles: { type: 'string', default: 'combined' },
+    auth: { type: 'boolean', default: false },
     producers: { type: 'string', default: '5' },
     readers: { type: 'string', default: '3' },
     members: { type: 'string', default: '3' },
     workers: { type: 'string', default: '3' },
     kafka: { type: 'string', default: '2' },
     libraries: { type: 'string', default: KAFKA_LIBRARIES.join() },
+    http: { type: 'string', default: '2' },
     rate: { type: 'string', default: '40' },
   },
 })
@@ -50,8 +55,12 @@ const CONTROLLERS = 3
 const FINAL_RETRY_MS = 10_000
 const FINAL_TRIES = 6
 
+/** The end offset of each partition. */
+type Ends = ReadonlyMap<number, number>
+
 const seed = countOf('seed', flags.seed)
 const faultCount = countOf('faults', flags.faults)
+const httpClients = countOf('http', flags.http)
 const minutes = countOf('minutes', flags.minutes) || (faultCount > 0 ? 0 : 5)
 knownOf('network', [flags.network], ['proxy', 'namespaces'])
 knownOf('roles', [flags.roles], ['combined', 'split'])
@@ -98,17 +107,17 @@ async function run(): Promise<void> {
     workers: countOf('workers', flags.workers),
     kafka: countOf('kafka', flags.kafka),
     libraries: KAFKA_LIBRARIES.filter((library) => libraries.includes(library)),
+    http: httpClients,
     recordsPerSecond: countOf('rate', flags.rate),
     controllers: flags.roles === 'split' ? CONTROLLERS : 0,
   }
-  const world = await World.begin(directory, network, crowd, environment)
+  const auth = flags.auth ? prepareAuthentication(directory) : undefined
+  const world = await World.begin(directory, network, crowd, environment, auth)
   try {
-    const nemesis = new Nemesis(world, { seed, kinds, minutes, faults: faultCount, patienceMs: PATIENCE_MS })
-    const trouble = await nemesis.whole()
-    if (trouble !== undefined) throw new Error(`it does not even begin: ${trouble}`)
-    await checkNetwork(world)
-    await nemesis.run((text) => console.log(`${Math.round((performance.now() - startedMs) / 1000)} s, ${text}`))
-    await finish(world)
+    const log = (text: string): void => console.log(`${Math.round((performance.now() - startedMs) / 1000)} s, ${text}`)
+    await injectFaults(world, log)
+    await finish(world, auth)
+    log('all clients have finished')
   } finally {
     await world.end()
     if (isMounted) unmountSmallDisk(directory)
@@ -135,6 +144,17 @@ async function run(): Promise<void> {
   } else if (!isMounted) rmSync(join(directory, 'nodes'), { recursive: true, force: true })
 }
 
+async function injectFaults(world: World, log: (text: string) => void): Promise<void> {
+  const nemesis = new Nemesis(world, { seed, kinds, minutes, faults: faultCount, patienceMs: PATIENCE_MS })
+  const trouble = await nemesis.whole()
+  if (trouble !== undefined) throw new Error(`it does not even begin: ${trouble}`)
+  await checkNetwork(world)
+  const done = new AbortController()
+  const growth = httpClients > 0 ? growHttpTopic(world, () => nemesis.count, done.signal) : undefined
+  await nemesis.run(log).finally(() => done.abort())
+  await growth
+}
+
 /** A run in which nothing went through the network would prove nothing. */
 async function checkNetwork(world: World): Promise<void> {
   const names = [...world.nodeIds.map(nameOfNode), ...world.clients.map(({ name }) => name)]
@@ -143,8 +163,9 @@ async function checkNetwork(world: World): Promise<void> {
 }
 
 /** All is well; producers stop, groups and readers come to the end, and everything is read again. */
-async function finish(world: World): Promise<void> {
+async function finish(world: World, auth: Authentication | undefined): Promise<void> {
   heal(world)
+  const httpDrained = httpClients > 0 ? finishHttp(world) : undefined
   await Promise.all(world.clientsOf('producer', 'keeper', 'registrar').map((client) => client.stop('SIGTERM')))
   const ends = await untilKnown(() => world.highWatermarks())
   await until(async () => {
@@ -153,19 +174,28 @@ async function finish(world: World): Promise<void> {
       [...ends].every(([partition, end]) => end === 0 || offsets.some((one) => one.partition === partition && Number(one.offset) >= end)),
     )
   }, PATIENCE_MS)
-  if (countOf('workers', flags.workers) > 0) await until(() => world.isWorkedOff(), PATIENCE_MS)
+  if (countOf('workers', flags.workers) > 0) await until(() => world.isWorkedOff(TOPIC, CREW), PATIENCE_MS)
+  const httpEnds = await httpDrained
   world.nemesis.write({ op: 'drained' })
   await Promise.all(world.clients.map((client) => client.stop('SIGTERM')))
   let why: unknown
   for (let attempt = 1; attempt <= FINAL_TRIES; attempt++) {
     try {
-      return await readAll(world, attempt, ends)
+      return await readAll(world, auth, attempt, ends, httpEnds)
     } catch (error) {
       why = error
       await sleep(FINAL_RETRY_MS)
     }
   }
   world.nemesis.write({ op: 'not whole', what: `in the end not everything could be read: ${String(why)}` })
+}
+
+/** Resolves with the end offsets of the HTTP topic. */
+async function finishHttp(world: World): Promise<Ends> {
+  await Promise.all(world.clientsOf('http-writer').map((client) => client.stop('SIGTERM')))
+  const ends = await untilKnown(() => world.highWatermarks(HTTP_TOPIC))
+  await drainHttpTopic(world, ends, PATIENCE_MS)
+  return ends
 }
 
 async function untilKnown<T>(ask: () => Promise<T>): Promise<T> {
@@ -181,16 +211,19 @@ async function untilKnown<T>(ask: () => Promise<T>): Promise<T> {
 }
 
 /** By a client that knows nothing yet. Rejects also when it does not get as far as everybody knew. */
-async function readAll(world: World, attempt: number, ends: ReadonlyMap<number, number>): Promise<void> {
+async function readAll(
+  world: World,
+  auth: Authentication | undefined,
+  attempt: number,
+  ends: Ends,
+  httpEnds: Ends | undefined,
+): Promise<void> {
   const history = new HistoryFile(world.histories, `final.${attempt}`)
-  const tm = await connect(world.cluster.addresses)
-  const reached = new Map<number, number>()
+  const httpHistory = new HistoryFile(world.histories, `http-final.${attempt}`)
+  const tm = await connect(world.cluster.addresses, auth && { auth: auth.admin })
   try {
-    for await (const { partition, messages } of tm.consumer(TOPIC, { start: 'earliest', end: 'now' }).batches()) {
-      const records = messages.map(({ offset, value }): Seen => [Number(offset), String(value)])
-      history.write({ op: 'final', partition, records })
-      reached.set(partition, (records.at(-1)?.[0] ?? -1) + 1)
-    }
+    await readTopic(tm, TOPIC, ends, history)
+    if (httpEnds !== undefined) await readTopic(tm, HTTP_TOPIC, httpEnds, httpHistory)
     for await (const { partition, messages } of tm.consumer(LATEST_TOPIC, { start: 'earliest', end: 'now' }).batches()) {
       const records = messages.map(({ offset, key, value }): Latest => [Number(offset), String(key), String(value).trimEnd()])
       history.write({ op: 'latest', partition, records })
@@ -200,9 +233,19 @@ async function readAll(world: World, attempt: number, ends: ReadonlyMap<number, 
   } finally {
     await tm.close()
     history.close()
+    httpHistory.close()
+  }
+}
+
+async function readTopic(tm: Tidemark, topic: string, ends: Ends, history: HistoryFile): Promise<void> {
+  const reached = new Map<number, number>()
+  for await (const { partition, messages } of tm.consumer(topic, { start: 'earliest', end: 'now' }).batches()) {
+    const records = messages.map(({ offset, value }): Seen => [Number(offset), String(value)])
+    history.write({ op: 'final', partition, records })
+    reached.set(partition, (records.at(-1)?.[0] ?? -1) + 1)
   }
   const short = [...ends].filter(([partition, end]) => (reached.get(partition) ?? 0) < end)
-  if (short.length > 0) throw new Error(`partitions ${short.map(([partition]) => partition).join()} end too early`)
+  if (short.length > 0) throw new Error(`partitions ${short.map(([partition]) => partition).join()} of ${topic} end too early`)
 }
 
 await run()

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import Table from 'cli-table3'
 import { ANOMALIES } from './anomalies.ts'
 import { check, type Checked } from './checker.ts'
-import { readHistory } from './history.ts'
+import { readHistory, splitHistory } from './history.ts'
 import { type KindMetrics, measure } from './metrics.ts'
 import { sendsOf } from './sends.ts'
 
@@ -17,7 +17,7 @@ export interface Result {
 export function judge(directory: string, about: Readonly<Record<string, unknown>>): Result {
   const history = readHistory(join(directory, 'history'))
   const checked = check(history)
-  const kinds = measure(history, sendsOf(history))
+  const kinds = measure(history, sendsOf(splitHistory(history).main))
   const { anomalies, ...counts } = checked
   const result = {
     ...about,
@@ -62,7 +62,7 @@ export function print({ checked, kinds }: Result, skipped: ReadonlyMap<string, s
   console.log(table.toString())
   for (const [kind, why] of skipped) console.log(`skipped: ${kind}, ${why}`)
   const { acknowledged, failed, indeterminate, checked: read, delivered, commits, toleratedCopies, anomalies } = checked
-  const { jobs, puts, putsLeft, cuts, changes } = checked
+  const { jobs, puts, putsLeft, cuts, changes, http } = checked
   console.log(`${faultsOf(kinds)} faults`)
   console.log(`sends: ${acknowledged} acknowledged, ${failed} failed, ${indeterminate} open`)
   console.log(
@@ -71,6 +71,12 @@ export function print({ checked, kinds }: Result, skipped: ReadonlyMap<string, s
   console.log(`commits of groups: ${commits}; jobs that workers have done: ${jobs}`)
   console.log(
     `compacted topic: ${puts} values acknowledged, ${putsLeft} records left; retention by size looked at ${cuts} times; ${changes} changes of topics`,
+  )
+  console.log(
+    `HTTP writes: ${http.acknowledged} records acknowledged (${http.conditional} with if-match), ${http.failed} failed, ${http.indeterminate} indeterminate, in ${http.partitions} partitions`,
+  )
+  console.log(
+    `HTTP consumers: ${http.delivered} records read, ${http.jobs} jobs acknowledged, ${http.webhooks} webhook deliveries; ${http.errorResponses} error responses in all`,
   )
   for (const { kind, what } of anomalies.slice(0, SHOWN_MAX)) console.log(`ANOMALY ${kind}: ${what}`)
   console.log(`anomalies: ${anomalies.length}`)

@@ -5,11 +5,14 @@ export interface Send {
   readonly process: string
   readonly isIdempotent: boolean
   readonly value: string
+  /** Of an HTTP write. */
+  readonly request: number | undefined
+  readonly ifMatch: At | undefined
   readonly invokedMs: number
   /** `info` also when the process ended before it knew. */
   readonly outcome: 'ok' | 'fail' | 'info'
   readonly endedMs: number
-  /** When it was acknowledged. */
+  /** When it was acknowledged. For a line of an upload, its position in the final log, if it is there. */
   readonly at: At | undefined
   readonly error: string
 }
@@ -25,6 +28,7 @@ export function sendsOf(history: readonly Entry[]): Sends {
   const isIdempotent = new Map<string, boolean>()
   const open = new Map<string, { -readonly [Field in keyof Send]: Send[Field] }>()
   const all: Send[] = []
+  let positions: ReadonlyMap<string, At> | undefined
   for (const entry of history) {
     const { process } = entry
     if (entry.op === 'start' && entry.role === 'producer') isIdempotent.set(process, entry.idempotent)
@@ -35,6 +39,8 @@ export function sendsOf(history: readonly Entry[]): Sends {
         process,
         isIdempotent: isIdempotent.get(process) ?? true,
         value: entry.value,
+        request: entry.request,
+        ifMatch: entry.ifMatch,
         invokedMs: entry.t,
         outcome: 'info' as const,
         endedMs: Number.POSITIVE_INFINITY,
@@ -50,8 +56,17 @@ export function sendsOf(history: readonly Entry[]): Sends {
     open.delete(name)
     send.outcome = entry.type
     send.endedMs = entry.t
-    if (entry.type === 'ok') send.at = entry.at
+    if (entry.type === 'ok') send.at = entry.at ?? (positions ??= finalPositions(history)).get(send.value)
     else send.error = entry.error
   }
   return { all, byValue: new Map(all.map((send) => [send.value, send])) }
+}
+
+/** The position of each value in the final log. */
+export function finalPositions(history: readonly Entry[]): ReadonlyMap<string, At> {
+  const positions = new Map<string, At>()
+  for (const entry of history)
+    if (entry.op === 'final')
+      for (const [offset, value] of entry.records) if (!positions.has(value)) positions.set(value, [entry.partition, offset])
+  return positions
 }

@@ -28,3 +28,10 @@ export const KEPT_RECORD_BYTES_MAX = KEPT_VALUE_BYTES + 200
 export const PASSING_PREFIX = 'chaos-passing-'
 /** Each change gives it another value. */
 export const PASSING_SETTING = 'retention.ms'
+
+/** The topic of the HTTP clients and the webhook. It starts with this many partitions, and grows during a run. */
+export const HTTP_TOPIC = 'chaos-http'
+export const HTTP_PARTITIONS = 2
+/** The groups that consume it as a queue. */
+export const HTTP_WORKERS = 'http-workers'
+export const WEBHOOK = 'webhook'

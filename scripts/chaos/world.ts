@@ -3,13 +3,24 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect, type PartitionDescription, type Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../cluster-process.ts'
-import type { NodeProcess } from '../node-process.ts'
+import { freePort, type NodeProcess } from '../node-process.ts'
 import type { StartedProcess } from '../started-process.ts'
+import { type Authentication, grantAccess } from './authentication.ts'
 import { ChaosClient } from './chaos-client.ts'
 import { type ClientSettings, sleep } from './client-process.ts'
-import { HistoryFile, type KafkaLibrary } from './history.ts'
-import type { Network } from './network.ts'
-import { CREW, LATEST_CONFIGS, LATEST_TOPIC, PARTITIONS, PASSING_PREFIX, RECENT_CONFIGS, RECENT_TOPIC, TOPIC } from './topics.ts'
+import { HistoryFile, isHttpProcess, type KafkaLibrary } from './history.ts'
+import type { Network, Place } from './network.ts'
+import {
+  HTTP_PARTITIONS,
+  HTTP_TOPIC,
+  LATEST_CONFIGS,
+  LATEST_TOPIC,
+  PARTITIONS,
+  PASSING_PREFIX,
+  RECENT_CONFIGS,
+  RECENT_TOPIC,
+  TOPIC,
+} from './topics.ts'
 
 export const GROUPS = ['by-hand', 'auto'] as const
 export const SESSION_MS = 2000
@@ -17,6 +28,8 @@ export const REPLICAS = 3
 
 /** So much of what a process said last is kept with its end. */
 const SAID_MAX = 4000
+
+const RECEIVER = 'http-receiver-1'
 
 const NODE_SETTINGS = {
   TIDEMARK_SESSION_TIMEOUT: `${SESSION_MS}ms`,
@@ -40,6 +53,8 @@ export interface Crowd {
   /** Producers, and members of a group, of each library for Kafka's protocol. */
   readonly kafka: number
   readonly libraries: readonly KafkaLibrary[]
+  /** HTTP writers, worker processes and readers of each kind. If there are any, there is also a webhook. */
+  readonly http: number
   /** Of each producer. */
   readonly recordsPerSecond: number
   /** Nodes that are nothing else, behind the brokers; 0: the brokers are the controllers. */
@@ -75,6 +90,7 @@ export class World {
     network: Network,
     crowd: Crowd,
     environment: (nodeId: number) => Readonly<Record<string, string>>,
+    auth: Authentication | undefined,
   ): Promise<World> {
     const histories = join(directory, 'history')
     const nemesis = new HistoryFile(histories, 'nemesis.1')
@@ -86,7 +102,9 @@ export class World {
     mkdirSync(join(directory, 'logs'), { recursive: true })
     const places = await Promise.all(Array.from({ length: REPLICAS + crowd.controllers }, (_, at) => network.place(nameOfNode(at + 1))))
     const hosts = places.map(({ host }) => host)
-    const cluster = await ClusterProcess.prepare(join(directory, 'nodes'), hosts, NODE_SETTINGS)
+    const receiver = crowd.http > 0 ? await placeReceiver(network) : undefined
+    const settings = { ...NODE_SETTINGS, ...auth?.settings, ...(receiver && { TIDEMARK_PUSH_ALLOW: receiver.address }) }
+    const cluster = await ClusterProcess.prepare(join(directory, 'nodes'), hosts, settings)
     if (crowd.controllers > 0) splitRoles(cluster)
     for (const [at, node] of cluster.nodes.entries()) {
       network.listens(nameOfNode(at + 1), node.port)
@@ -98,23 +116,17 @@ export class World {
       for (const node of cluster.nodes) node.signal('SIGKILL')
     })
     await Promise.all(cluster.nodes.map((node) => node.start()))
-    const admin = await connect(cluster.addresses, { clientId: 'nemesis', requestTimeout: '5s' })
-    const create = (name: string, partitions: number, configs: Readonly<Record<string, string>>): Promise<unknown> =>
-      admin.admin.createTopic(name, { partitions, replicas: REPLICAS, configs })
-    await create(TOPIC, PARTITIONS, { 'segment.bytes': '1MiB' })
-    await create(LATEST_TOPIC, 2, LATEST_CONFIGS)
-    await create(RECENT_TOPIC, 1, RECENT_CONFIGS)
+    const admin = await connect(cluster.addresses, { clientId: 'nemesis', requestTimeout: '5s', ...(auth && { auth: auth.admin }) })
+    const token = auth && (await grantAccess(admin))
+    await createTopics(admin, crowd)
     const groups = [...GROUPS, ...(crowd.kafka > 0 ? crowd.libraries : [])]
+    const shared = { addresses: cluster.addresses, topic: TOPIC, groups, history: histories, recordsPerSecond: crowd.recordsPerSecond }
     const clients = await Promise.all(
       rolesOf(crowd).map(async (one) => {
-        const shared = {
-          addresses: cluster.addresses,
-          topic: TOPIC,
-          groups,
-          history: histories,
-          recordsPerSecond: crowd.recordsPerSecond,
-        }
-        return new ChaosClient({ ...one, ...shared }, await network.place(one.name))
+        const own = { ...one, ...shared, ...(token !== undefined && isHttpProcess(one.name) && { token }) }
+        if (one.name === RECEIVER && receiver !== undefined)
+          return new ChaosClient({ ...own, webhookAddress: receiver.address }, receiver.place)
+        return new ChaosClient(own, await network.place(one.name))
       }),
     )
     for (const client of clients) {
@@ -175,15 +187,17 @@ export class World {
       : `${bad.topic}-${bad.partition}: leader ${bad.leader}, in sync ${bad.isr.join()} of ${bad.replicas.join()}`
   }
 
-  async highWatermarks(): Promise<Map<number, number>> {
-    const offsets = await this.admin.admin.offsets(TOPIC)
+  async highWatermarks(topic = TOPIC): Promise<Map<number, number>> {
+    const offsets = await this.admin.admin.offsets(topic)
     return new Map(offsets.map(({ partition, highWatermark }) => [partition, Number(highWatermark)]))
   }
 
   /** Workers have done everything there is. */
-  async isWorkedOff(): Promise<boolean> {
-    const [ends, queues] = await Promise.all([this.highWatermarks(), this.admin.admin.queues.describe({ topic: TOPIC, group: CREW })])
-    return [...ends].every(([partition, end]) => queues.some((one) => one.partition === partition && Number(one.startOffset) >= end))
+  async isWorkedOff(topic: string, group: string): Promise<boolean> {
+    const [ends, queues] = await Promise.all([this.highWatermarks(topic), this.admin.admin.queues.describe({ topic, group })])
+    return [...ends].every(
+      ([partition, end]) => end === 0 || queues.some((one) => one.partition === partition && Number(one.startOffset) >= end),
+    )
   }
 
   clientsOf(...kinds: readonly string[]): readonly ChaosClient[] {
@@ -205,6 +219,22 @@ export function nameOfNode(nodeId: number): string {
   return `node-${nodeId}`
 }
 
+async function createTopics({ admin }: Tidemark, crowd: Crowd): Promise<void> {
+  const create = (name: string, partitions: number, configs: Readonly<Record<string, string>>): Promise<unknown> =>
+    admin.createTopic(name, { partitions, replicas: REPLICAS, configs })
+  await create(TOPIC, PARTITIONS, { 'segment.bytes': '1MiB' })
+  await create(LATEST_TOPIC, 2, LATEST_CONFIGS)
+  await create(RECENT_TOPIC, 1, RECENT_CONFIGS)
+  if (crowd.http > 0) await create(HTTP_TOPIC, HTTP_PARTITIONS, {})
+}
+
+/** The nodes reach the webhook receiver through the network, so its faults affect deliveries too. */
+async function placeReceiver(network: Network): Promise<{ readonly place: Place; readonly address: string }> {
+  const [place, port] = await Promise.all([network.place(RECEIVER), freePort()])
+  network.listens(RECEIVER, port)
+  return { place, address: `${place.host}:${port}` }
+}
+
 /** Counts from the next start on. */
 function splitRoles({ nodes }: ClusterProcess): void {
   const voters = nodes.map(({ address }, at) => `${at + 1}@${address}`).slice(REPLICAS)
@@ -218,7 +248,7 @@ function splitRoles({ nodes }: ClusterProcess): void {
 
 type Role = Pick<ClientSettings, 'role' | 'index' | 'name' | 'group' | 'library'>
 
-function rolesOf({ producers, readers, members, workers, kafka, libraries }: Crowd): Role[] {
+function rolesOf({ producers, readers, members, workers, kafka, libraries, http }: Crowd): Role[] {
   const many = (count: number, role: Role['role'], name: string, more: Partial<Role> = {}): Role[] =>
     Array.from({ length: count }, (_, index) => ({ role, index, name: `${name}-${index + 1}`, group: '', ...more }))
   return [
@@ -233,6 +263,10 @@ function rolesOf({ producers, readers, members, workers, kafka, libraries }: Cro
     ...many(1, 'keeper', 'keeper'),
     ...many(1, 'registrar', 'registrar'),
     ...many(1, 'observer', 'observer'),
+    ...many(http, 'producer', 'http-writer'),
+    ...many(2 * http, 'reader', 'http-reader'),
+    ...many(http, 'worker', 'http-worker'),
+    ...many(Math.min(http, 1), 'receiver', 'http-receiver'),
   ]
 }
 

@@ -6,7 +6,10 @@ import { afterEach, describe, expect, it } from 'vitest'
 import { ANOMALIES, type AnomalyKind } from '../../scripts/chaos/anomalies.ts'
 import { check } from '../../scripts/chaos/checker.ts'
 import { HistoryFile, readHistory } from '../../scripts/chaos/history.ts'
+import { PLANTED_HTTP, VALID_HTTP } from './planted-http.ts'
 import { begun, clean, PLANTED } from './planted.ts'
+
+const ALL_PLANTED = { ...PLANTED, ...PLANTED_HTTP }
 
 describe('a history', () => {
   it('without a mistake has no anomaly, whatever failed, was repeated or was killed in it', () => {
@@ -16,11 +19,11 @@ describe('a history', () => {
   })
 
   it('is planted for every anomaly there is', () => {
-    expect(Object.values(PLANTED).every((plants) => plants.length > 0)).toBe(true)
-    expect(Object.keys(PLANTED).sort()).toEqual(Object.keys(ANOMALIES).sort())
+    expect(Object.values(ALL_PLANTED).every((plants) => plants.length > 0)).toBe(true)
+    expect(Object.keys(ALL_PLANTED).sort()).toEqual(Object.keys(ANOMALIES).sort())
   })
 
-  for (const [kind, plants] of Object.entries(PLANTED) as [AnomalyKind, (typeof PLANTED)[AnomalyKind]][])
+  for (const [kind, plants] of Object.entries(PLANTED) as [AnomalyKind, (typeof ALL_PLANTED)['stall']][])
     for (const [index, plant] of plants.entries())
       it(`with ${kind} (${index + 1}: ${ANOMALIES[kind]}) is told apart by exactly that`, () => {
         const found = check(plant().entries).anomalies
@@ -31,6 +34,19 @@ describe('a history', () => {
     const { anomalies } = check(begun().sent('p.1', 'a', [0, 0]).entries)
     expect(anomalies.map(({ kind }) => kind)).toEqual(['unseen'])
   })
+})
+
+describe('a history of HTTP clients', () => {
+  it.each(Object.entries(VALID_HTTP))('has no anomaly with %s', (_, history) => {
+    expect(check(history().entries).anomalies).toEqual([])
+  })
+
+  for (const [kind, plants] of Object.entries(PLANTED_HTTP))
+    for (const [index, plant] of plants.entries())
+      it(`with a planted ${kind} (${index + 1}) has exactly that anomaly`, () => {
+        const found = check(plant().entries).anomalies
+        expect(new Set(found.map((anomaly) => anomaly.kind)), JSON.stringify(found)).toEqual(new Set([kind]))
+      })
 })
 
 describe('history files', () => {

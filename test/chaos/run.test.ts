@@ -5,7 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
+import type { HttpCounts } from '../../scripts/chaos/check-http.ts'
 import { NamespaceNetwork } from '../../scripts/chaos/namespaces.ts'
+import { HTTP_PARTITIONS } from '../../scripts/chaos/topics.ts'
 import { root } from '../../scripts/tools.ts'
 
 /** Without what needs to be root, or a library; and without what takes three nodes longest. */
@@ -14,12 +16,13 @@ const KINDS = [
   'cut-clients,blips,slow-network,reset,half-open,cut-after-bytes,reassign,replace,damage,client-kill,client-pause',
 ].join()
 const PACKET_KINDS = 'kill,isolate,split,one-way,not-transitive,blips,slow-network,reset,half-open,loss,duplicate,link-down'
-const CROWD = ['--producers', '2', '--readers', '1', '--members', '2', '--workers', '2', '--rate', '25']
+const CROWD = ['--producers', '2', '--readers', '1', '--members', '2', '--workers', '2', '--http', '1', '--rate', '25']
 
 interface Result {
   readonly faults: number
   readonly acknowledged: number
   readonly checked: number
+  readonly http: HttpCounts
   readonly kinds: readonly { readonly kind: string; readonly faults: number }[]
 }
 
@@ -47,6 +50,9 @@ async function play(faults: number, seed: number, kinds: string, ...more: readon
   const result = JSON.parse(readFileSync(join(directory, 'result.json'), 'utf8')) as Result
   expect(result.faults).toBeGreaterThanOrEqual(faults)
   expect(result.checked).toBeGreaterThanOrEqual(result.acknowledged)
+  for (const count of ['acknowledged', 'conditional', 'delivered', 'jobs', 'webhooks'] as const)
+    expect(result.http[count], count).toBeGreaterThan(0)
+  expect(result.http.partitions).toBeGreaterThan(HTTP_PARTITIONS)
   const played = result.kinds.filter((one) => one.faults > 0).map(({ kind }) => kind)
   expect(played.length, played.join()).toBeGreaterThan(kinds.split(',').length / 2)
   rmSync(directory, { recursive: true, force: true })

@@ -1,0 +1,48 @@
+/**
+ * A run with `--auth`: the nodes enforce ACLs and authenticate to each other. The HTTP clients and the webhook act as a user with a token,
+ * who is the only one besides the administrator with access to their topic, so a forwarded request fails unless it carries that principal.
+ * All other clients are anonymous.
+ */
+import { randomBytes } from 'node:crypto'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Tidemark } from '../../client/index.ts'
+import { HTTP_TOPIC, HTTP_WORKERS, WEBHOOK } from './topics.ts'
+
+const HTTP_USER = 'http'
+const ANONYMOUS = 'ANONYMOUS'
+
+export interface Authentication {
+  /** Node settings, as environment variables. */
+  readonly settings: Readonly<Record<string, string>>
+  readonly admin: { readonly user: string; readonly password: string }
+}
+
+/** Writes a new cluster secret and administrator password into `directory`. */
+export function prepareAuthentication(directory: string): Authentication {
+  const password = randomBytes(16).toString('hex')
+  const write = (name: string, secret: string): string => {
+    writeFileSync(join(directory, name), secret, { mode: 0o600 })
+    return join(directory, name)
+  }
+  const settings = {
+    TIDEMARK_AUTH_MODE: 'required',
+    TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: write('admin.password', password),
+    TIDEMARK_AUTH_CLUSTER_SECRET_FILE: write('cluster.secret', randomBytes(16).toString('hex')),
+  }
+  return { settings, admin: { user: 'admin', password } }
+}
+
+/** Creates the ACLs. Resolves with the token of the HTTP clients. */
+export async function grantAccess({ admin }: Tidemark): Promise<string> {
+  await admin.rules.add([
+    { user: ANONYMOUS, operation: 'all', topic: '*' },
+    { user: ANONYMOUS, operation: 'all', group: '*' },
+    { user: ANONYMOUS, operation: 'all', cluster: true },
+    { user: ANONYMOUS, operation: 'all', topic: HTTP_TOPIC, denied: true },
+    { user: HTTP_USER, operation: 'all', topic: HTTP_TOPIC },
+    { user: HTTP_USER, operation: 'all', group: HTTP_WORKERS },
+    { user: HTTP_USER, operation: 'all', group: WEBHOOK },
+  ])
+  return admin.users.createToken(HTTP_USER, 'chaos')
+}
