@@ -80,7 +80,7 @@ function interNodeHosts({ nodeId, voters, join }: NodeConfig, broker: Broker | u
 
 async function openGrpc({ broker, controllerNode, guard }: ServedNode, { limits, listen }: NodeConfig): Promise<ProtocolServer> {
   const { addNodeServices, addServices, openGrpcServer } = await import('./grpc/services.ts')
-  const grpc = openGrpcServer(limits, listen.length, guard)
+  const grpc = openGrpcServer(limits, listen.length, guard, () => broker() === undefined)
   addNodeServices(grpc.server, controllerNode)
   addServices(grpc.server, broker)
   return { inject: grpc.inject, drain: grpc.shutdown }

@@ -60,7 +60,7 @@ async function play(faults: number, seed: number, kinds: string, ...more: readon
 }
 
 it('three nodes go through twenty faults without an anomaly in what clients saw (J06, J09, J19, J21)', async () => {
-  const played = await play(20, 134, KINDS, '--kafka', '1', '--libraries', 'kafkajs')
+  const played = await play(20, 134, KINDS, '--kafka', '1', '--libraries', 'kafkajs', '--auth')
   // What the ids in the title are about.
   expect(played).toEqual(expect.arrayContaining(['pause-controller', 'kill', 'replace', 'split', 'not-transitive']))
 }, 600_000)

@@ -13,7 +13,7 @@ import { GRPC_RIGHTS } from '../../access/call-rights.ts'
 import type { Guard } from '../../access/guard.ts'
 import { setAccessOfCall } from './call-access.ts'
 import { grpcJs } from './grpc-js.ts'
-import { statusOf } from './status.ts'
+import { statusOf, stillStarting } from './status.ts'
 
 const PREFIX = '/tidemark.v1.'
 
@@ -22,13 +22,14 @@ const FOR_NODES = /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|Replic
 /** What a client asks in order to log in, or to learn how. */
 const FOR_STRANGERS = /^\/(?:grpc\.(?:health|reflection)\.|tidemark\.v1\.Access\/Authenticate$)/
 
-export function identifyCallers(guard: Guard): grpc.ServerInterceptor {
+/** `isStarting`: the node has not loaded the cluster metadata yet, so it does not know the users and ACLs. */
+export function identifyCallers(guard: Guard, isStarting: () => boolean): grpc.ServerInterceptor {
   return ({ path }, call) =>
     new (grpcJs().ServerInterceptingCall)(call, {
       start: (next) =>
         next({
           onReceiveMetadata: (metadata, pass) => {
-            admit(guard, path, call.getPeer(), metadata).then(
+            admit(guard, path, call.getPeer(), metadata, isStarting()).then(
               (access) => {
                 setAccessOfCall(metadata, access)
                 pass(metadata)
@@ -40,7 +41,7 @@ export function identifyCallers(guard: Guard): grpc.ServerInterceptor {
     })
 }
 
-async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Metadata): Promise<Access> {
+async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Metadata, isStarting: boolean): Promise<Access> {
   if (guard.isNode(textOf(metadata, NODE_PROOF_HEADER))) {
     const caller = textOf(metadata, CALLER_HEADER)
     return caller === undefined ? NODE_ACCESS : guard.forwarded(caller)
@@ -55,6 +56,8 @@ async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Me
       )
     metadata.remove(FORWARDED_HEADER)
   }
+  // `UNAUTHENTICATED` would be final for a valid client. Unless ACLs are enforced, other nodes may call without a proof.
+  if (isStarting && !FOR_NODES.test(path) && !FOR_STRANGERS.test(path)) throw stillStarting()
   return admitClient(guard, path, peer, textOf(metadata, 'authorization'))
 }
 

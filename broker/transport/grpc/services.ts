@@ -32,8 +32,8 @@ import { statusOf, stillStarting } from './status.ts'
 /** Where services are added: a server of grpc-js, or a substitute. */
 export type ServiceHost = Pick<grpc.Server, 'addService'>
 
-export function openGrpcServer(limits: Limits, portCount: number, guard: Guard | undefined): GrpcServer {
-  return createGrpcServer(limits, portCount, guard && identifyCallers(guard))
+export function openGrpcServer(limits: Limits, portCount: number, guard: Guard | undefined, isStarting: () => boolean): GrpcServer {
+  return createGrpcServer(limits, portCount, guard && identifyCallers(guard, isStarting))
 }
 
 /**
