@@ -24,6 +24,7 @@ import { ProducerIds } from './producer-ids.ts'
 import { Purgatory } from './purgatory.ts'
 import { Quotas } from './quotas/quotas.ts'
 import type { Queues } from './queues/queues.ts'
+import { ProducerPool } from './records/producer-pool.ts'
 import { Router, type RouterParts } from './records/router.ts'
 import type { Pushes } from './push/pushes.ts'
 import type { ShareGroups } from './shares/share-groups.ts'
@@ -163,6 +164,7 @@ export class Broker {
   readonly router: Router
   readonly purgatory: Purgatory
   readonly producerIds: ProducerIds
+  readonly producers: ProducerPool
   readonly produceBudget: ByteBudget
   readonly quotas: Quotas
   readonly responseMemory: ResponseMemory
@@ -203,6 +205,7 @@ export class Broker {
     this.router = new Router({ nodeId, sessionTimeoutMs, runtime, view: parts.view, connect: parts.connect })
     this.purgatory = new Purgatory(runtime.clock, runtime.timers, config.limits.fetchParkedMax)
     this.producerIds = parts.producerIds
+    this.producers = new ProducerPool(parts.producerIds)
     this.produceBudget = new ByteBudget(
       'produce bytes in flight on this node',
       config.limits.produceInflightBytesMax,

@@ -93,17 +93,21 @@ export interface PeekedJob extends KeptJob {
 
 /** The leader of the partition answers: it has the records. */
 export async function peekJobs(
-  { access }: RequestContext,
+  context: RequestContext,
   broker: Broker,
   request: { readonly group: string; readonly topic: string; readonly partition: number; readonly maxJobs: number },
 ): Promise<PeekedJob[]> {
   broker.checkServing()
   const { group, topic } = request
+  const { access } = context
   access.check('describe', 'group', group)
   access.check('read', 'topic', topic)
   const partition = broker.partitions.find(topic, request.partition, undefined)
   partition.checkLeadership(undefined)
   partition.checkWatermarkKnown()
+  const overQuota = broker.quotas.refusal(context, 'consumer_byte_rate')
+  if (overQuota !== undefined) throw overQuota
+  const bytesMax = Math.min(PEEKED_BYTES, broker.quotas.readableBytes(context))
   const place = { group, topicId: partition.topicId, partition: request.partition }
   const max = Math.min(request.maxJobs || 10, PEEKED_MAX)
   const { jobs, nextOffset } = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(place), {
@@ -124,11 +128,16 @@ export async function peekJobs(
   const fresh = ahead.records.map(
     (record): PeekedJob => ({ offset: record.offset, attempts: 0, state: 'ready', worker: '', reason: '', record }),
   )
+  const peeked: PeekedJob[] = []
   let bytes = 0
-  return [...known, ...fresh].slice(0, max).filter(({ record: { key, value } }, at) => {
-    bytes += 100 + (key?.length ?? 0) + (value?.length ?? 0)
-    return at === 0 || bytes <= PEEKED_BYTES
-  })
+  for (const job of [...known, ...fresh].slice(0, max)) {
+    const jobBytes = 100 + (job.record.key?.length ?? 0) + (job.record.value?.length ?? 0)
+    if (peeked.length > 0 && bytes + jobBytes > bytesMax) break
+    peeked.push(job)
+    bytes += jobBytes
+  }
+  broker.quotas.count('consumer_byte_rate', context, bytes)
+  return peeked
 }
 
 export interface PurgeResult {

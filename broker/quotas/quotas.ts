@@ -108,12 +108,13 @@ export class Quotas {
     this.#heldUpCount++
   }
 
-  /** Why the caller may not write now, with the time to wait; undefined: it may. */
-  refusal(caller: QuotaCaller): TidemarkError | undefined {
-    const retryAfterMs = this.waitMs('producer_byte_rate', caller)
+  /** Why the caller may not write or read now, with the time to wait; undefined: it may. */
+  refusal(caller: QuotaCaller, key: QuotaKey = 'producer_byte_rate'): TidemarkError | undefined {
+    const retryAfterMs = this.waitMs(key, caller)
     if (retryAfterMs === 0) return undefined
     this.heldUp()
-    return new TidemarkError('BUSY', `${nameOf(caller)} writes more than its quota allows`, { retryAfterMs, outcome: 'failed' })
+    const verb = key === 'producer_byte_rate' ? 'writes' : 'reads'
+    return new TidemarkError('BUSY', `${nameOf(caller)} ${verb} more than its quota allows`, { retryAfterMs, outcome: 'failed' })
   }
 
   #bucketOf(key: QuotaKey, { access, clientId = '' }: QuotaCaller): Bucket | undefined {

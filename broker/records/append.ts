@@ -1,10 +1,12 @@
 /** Appends a batch to a partition, whichever node leads it. */
+import type { BatchBuilder, ProducerStamp } from '../../protocol/batch-builder.ts'
 import { withOutcome } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Broker } from '../broker.ts'
 import { nodeContext } from '../operations/node-context.ts'
 import { produce, type ProduceRequest, type ProduceResult } from '../operations/produce.ts'
 import type { RequestContext } from '../operations/request-context.ts'
+import type { RetriedCall } from './router.ts'
 
 /** How long the replicas may take to acknowledge a client's batch, and one of the node's own. */
 const CLIENT_TIMEOUT_MS = 30_000
@@ -21,35 +23,57 @@ export interface PartitionBatch extends TopicPartition {
   readonly expectedOffset?: number | undefined
 }
 
-/** Resolves with the offset of the first record when the batch is committed. The `outcome` of an error says whether it may be written. */
-export function append(context: RequestContext, broker: Broker, batch: PartitionBatch, retryMs: number): Promise<number> {
-  return route(context, broker, batch, { timeoutMs: CLIENT_TIMEOUT_MS, hasWaited: false }, retryMs)
+/**
+ * Resolves with the offset of the first record when the batch is committed. It is written at most once, also if it is retried through a
+ * failover. The `outcome` of an error says whether it may be written.
+ */
+export function append(
+  context: RequestContext,
+  broker: Broker,
+  target: Omit<PartitionBatch, 'batch'>,
+  builder: BatchBuilder,
+  retryMs: number,
+): Promise<number> {
+  const write = (stamp: ProducerStamp | undefined): Promise<number> => {
+    const options = { kind: stamp === undefined ? 'write' : 'idempotent', timeoutMs: CLIENT_TIMEOUT_MS, retryMs, hasWaited: false } as const
+    return route(context, broker, { ...target, batch: builder.buildSync('none', stamp) }, options)
+  }
+  // A retry of a conditional write that was applied would find another end of the partition.
+  if (target.expectedOffset !== undefined) return write(undefined)
+  return broker.producers.use(`${target.topicId} ${target.partition}`, builder.recordCount, write)
 }
 
 /** Appends a batch of the node's own making, such as delayed records, in one attempt. `writer` names it in budgets. */
 export async function writeAsNode(broker: Broker, writer: string, batch: PartitionBatch): Promise<void> {
-  await route(nodeContext(broker, writer), broker, batch, { timeoutMs: NODE_TIMEOUT_MS, hasWaited: true }, 0)
+  await route(nodeContext(broker, writer), broker, batch, { kind: 'write', timeoutMs: NODE_TIMEOUT_MS, retryMs: 0, hasWaited: true })
 }
 
-function route(
-  context: RequestContext,
-  broker: Broker,
-  batch: PartitionBatch,
-  options: { readonly timeoutMs: number; readonly hasWaited: boolean },
-  retryMs: number,
-): Promise<number> {
-  const request: ProduceRequest = { acks: 'all', ...options, partitions: [{ ...batch, topicId: batch.topicId, leaderEpoch: undefined }] }
-  return broker.router.toLeader(context, batch, {
-    kind: 'write',
-    permissions: [['write', 'topic', batch.topic]],
-    timeoutMs: options.timeoutMs + RESPONSE_MS,
+interface RouteOptions extends Pick<RetriedCall<number>, 'kind' | 'timeoutMs'> {
+  readonly retryMs: number
+  readonly hasWaited: boolean
+}
+
+function route(context: RequestContext, broker: Broker, entry: PartitionBatch, options: RouteOptions): Promise<number> {
+  const { kind, timeoutMs, retryMs, hasWaited } = options
+  const requestWith = (batch: Buffer): ProduceRequest => ({
+    acks: 'all',
+    timeoutMs,
+    hasWaited,
+    partitions: [{ ...entry, batch, topicId: entry.topicId, leaderEpoch: undefined }],
+  })
+  return broker.router.toLeader(context, entry, {
+    kind,
+    permissions: [['write', 'topic', entry.topic]],
+    timeoutMs: timeoutMs + RESPONSE_MS,
     retryMs,
     local: async () => {
+      // The log changes and keeps the buffer that it appends, so a batch that may be sent again is copied.
+      const request = requestWith(kind === 'idempotent' ? Buffer.from(entry.batch) : entry.batch)
       const [result] = await new Promise<ProduceResult[]>((resolve) => produce(context, broker, request, resolve))
       const { error, notWritten, baseOffset } = result as ProduceResult
       if (error === undefined) return baseOffset
       throw withOutcome(error, notWritten ? 'failed' : 'indeterminate')
     },
-    remote: (node) => node.produce(request),
+    remote: (node) => node.produce(requestWith(entry.batch)),
   })
 }

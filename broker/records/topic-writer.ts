@@ -39,7 +39,7 @@ export interface WrittenRecord {
 }
 
 export interface WriteOptions {
-  /** How long to retry a batch that certainly was not written. */
+  /** How long to retry a batch. */
   readonly retryMs: number
   /** Writes only if the partition ends there. All records are written or none, so they have to fit into one batch of one partition. */
   readonly expectedOffset?: number | undefined
@@ -134,8 +134,8 @@ export class TopicWriter {
           const entry = { topic: topic.name, topicId: topic.topicId, partition, expectedOffset }
           const written =
             failed ??
-            (await append(this.#context, this.#broker, { ...entry, batch: builder.buildSync() }, untilMs - clock.monotonic()).catch(
-              (error: unknown) => TidemarkError.from(error),
+            (await append(this.#context, this.#broker, entry, builder, untilMs - clock.monotonic()).catch((error: unknown) =>
+              TidemarkError.from(error),
             ))
           const isError = TidemarkError.is(written)
           indexes.slice(at, at + count).forEach((index, place) => {

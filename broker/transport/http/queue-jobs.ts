@@ -1,5 +1,5 @@
 /** `/queues/TOPIC/…`: takes jobs of a topic and settles them. A receipt stands for a job in the hands of who has taken it. */
-import { TidemarkError } from '../../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
 import { type JobsWanted, type ReceivedJob, receiveJobs, settleJobs, type Worker } from '../../operations/jobs.ts'
 import { workPermissions } from '../../operations/queues.ts'
@@ -86,7 +86,7 @@ export function settle(kind: Settling) {
     )
     const settled = receipts.size - late.length - failed.length
     const error = errors.find((one) => one.outcome === 'indeterminate') ?? errors[0]
-    if (error !== undefined) replyError(exchange, error, { settled, late, failed })
+    if (error !== undefined) replyError(exchange, isIndeterminate ? withOutcome(error, 'indeterminate') : error, { settled, late, failed })
     else if (late.length === 0) replyJson(exchange, 200, { settled })
     else replyError(exchange, isIndeterminate ? perhapsSettled() : new TidemarkError('INVALID_RECORD_STATE'), { settled, late })
   }

@@ -37,7 +37,7 @@ function clientOf({ address }: NodeProcess): Pick<Deployment, 'fetch'> {
   return { fetch: (path, init) => fetch(`http://${address}${path}`, { ...init, headers: { ...AS_ADMIN, ...init?.headers } }) }
 }
 
-it('when the leader is killed, writes in flight are indeterminate, and readers, later writes and acknowledgements go on', async () => {
+it('when the leader is killed, writes in flight are stored once or reported as indeterminate, and readers and workers go on', async () => {
   const { tm, node } = await startCluster()
   await tm.admin.createTopic('orders')
   const { replicas = [] } = (await tm.admin.describeTopic('orders')).partitions[0] ?? {}
@@ -54,7 +54,8 @@ it('when the leader is killed, writes in flight are indeterminate, and readers, 
 
   // While a follower is paused, the leader appends but cannot acknowledge.
   follower.signal('SIGSTOP')
-  const single = postJson(client, path, { value: 'a' })
+  const conditional = postJson(client, path, { value: 'a' }, { 'if-match': '2' })
+  await expect.poll(pending, { interval: 10 }).toBeGreaterThan(before)
   const several = postJson(client, path, { records: [{ value: 'b' }, { value: 'c' }] })
   const upload = openUpload(client, 'orders')
   upload.send({ value: 'd' })
@@ -62,11 +63,9 @@ it('when the leader is killed, writes in flight are indeterminate, and readers, 
   await leader.stop('SIGKILL')
   follower.signal('SIGCONT')
 
-  const unknown = { outcome: 'indeterminate' }
-  expect(await single).toMatchObject({ status: 503, body: unknown })
-  expect((await single).body).not.toHaveProperty('written')
-  expect(await several).toMatchObject({ status: 503, body: { ...unknown, records: [{ error: unknown }, { error: unknown }] } })
-  expect(await upload.reply).toMatchObject({ status: 503, body: { ...unknown, notWritten: [], indeterminate: [1], lastLine: 1 } })
+  // A conditional write cannot be repeated.
+  expect(await conditional).toMatchObject({ status: 503, body: { outcome: 'indeterminate' } })
+  expect((await conditional).body).not.toHaveProperty('written')
 
   // These begin while the dead node still counts as the leader. Only a refusal that says that nothing happened is repeated.
   const repeated = async <Answer extends { status: number; body: object }>(request: () => Promise<Answer>): Promise<Answer> => {
@@ -79,8 +78,14 @@ it('when the leader is killed, writes in flight are indeterminate, and readers, 
     repeated(() => postJson(client, '/queues/orders/ack', { receipt: held?.receipt })),
   ])
   expect([written.status, late.status, inTime.status]).toEqual([200, 409, 200])
+  upload.send({ value: 'e' })
+  upload.end()
+  expect(await upload.reply).toMatchObject({ status: 200, body: { written: 2 } })
+  // It is indeterminate only if the failover has outlasted the retries.
+  const { status, body } = await several
+  expect(status === 200 ? 'written' : body['outcome']).toMatch(/^(written|indeterminate)$/)
   const stored = valuesOf((await getPage(client, `${path}?from=2`)).body.records)
-  expect(stored).toContain('later')
+  expect(stored).toEqual(expect.arrayContaining([...(status === 200 ? ['b', 'c'] : []), 'd', 'e', 'later']))
   expect(new Set(stored).size).toBe(stored.length)
   await events.until(stored)
   await events.close()

@@ -1,7 +1,7 @@
 /** Conditional writes, uploads, late acknowledgements and quotas over HTTP. */
 import { describe, expect, it } from 'vitest'
-import { valuesIn } from '../cluster-support.ts'
-import { TOPOLOGIES } from '../topologies.ts'
+import { numbers, valuesIn } from '../cluster-support.ts'
+import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { getPage, openUpload, postJson, receive } from './support.ts'
 
 const records = (count: number, bytes: number): { value: string }[] => Array.from({ length: count }, () => ({ value: 'x'.repeat(bytes) }))
@@ -78,6 +78,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(page.body.records).toHaveLength(1)
     expect(await getPage(cluster, page.body.next, as('reader'))).toMatchObject({ status: 429, body: { code: 'BUSY' } })
     expect((await lease('reader', 'a')).body).toEqual({ jobs: [] })
+    const peek = async (): Promise<unknown> =>
+      (await postJson(cluster, '/tidemark.v1.Queues/PeekJobs', { topic: 'exports', group: 'a' }, as('viewer'))).body
+    expect(await peek()).toMatchObject({ jobs: [{}] })
+    expect(await peek()).toMatchObject({ jobs: [], error: { code: 'BUSY' } })
 
     const leased = await postJson<{ jobs: { receipt: string }[] }>(
       cluster,
@@ -105,4 +109,28 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((await write()).status).toBe(200)
     expect(await write()).toMatchObject({ status: 429, body: { code: 'BUSY', outcome: 'failed', written: 0 } })
   })
+})
+
+it('writes and uploads go on through a restart of the leader, and store each record once', async () => {
+  const cluster = await SECURED_CLUSTER.deploy({ failover: true })
+  await cluster.createTopic('orders', { configs: { 'message.timestamp.type': 'append' } })
+  const leader = await cluster.leaderOf('orders')
+  const upload = openUpload(cluster, 'orders')
+  const state = { count: 0, isOver: false }
+  const writers = Array.from({ length: 8 }, async () => {
+    while (!state.isOver) {
+      upload.send({ value: `${state.count++}` })
+      expect(await postJson(cluster, '/topics/orders/records', { value: `${state.count++}` })).toMatchObject({ status: 200 })
+    }
+  })
+  const progress = (from: number) =>
+    Promise.race([expect.poll(() => state.count, { interval: 10 }).toBeGreaterThan(from + 100), ...writers])
+  await progress(0)
+  await leader.stop()
+  await progress(state.count)
+  state.isOver = true
+  await Promise.all(writers)
+  upload.end()
+  expect(await upload.reply).toMatchObject({ status: 200, body: { written: state.count / 2 } })
+  expect(await valuesIn(cluster.tm, 'orders')).toEqual(numbers(state.count))
 })

@@ -1,0 +1,61 @@
+/**
+ * Producer ids for the batches that a node writes on behalf of clients without one. With an id and a sequence number, a batch can be sent
+ * again after a failover without being written twice.
+ *
+ * A producer has one batch in flight, so a partition sees at most as many of this node's producers as it has had concurrent writes.
+ */
+import type { ProducerStamp } from '../../protocol/batch-builder.ts'
+import { sequenceAfter } from '../../protocol/batch-header.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { ProducerIds } from '../producer-ids.ts'
+
+/** Partitions with idle producers. Beyond it the pool starts again, which also forgets deleted topics. */
+const PARTITIONS_MAX = 100_000
+
+export class ProducerPool {
+  readonly #ids: Pick<ProducerIds, 'take'>
+  readonly #idle = new Map<string, ProducerStamp[]>()
+
+  constructor(ids: Pick<ProducerIds, 'take'>) {
+    this.#ids = ids
+  }
+
+  /**
+   * Calls `write` with the stamp for a batch of `recordCount` records, or with undefined if the controller has no id to give. `partition`
+   * identifies the partition. An error of `write` must have an `outcome`.
+   */
+  async use<Result>(partition: string, recordCount: number, write: (stamp: ProducerStamp | undefined) => Promise<Result>): Promise<Result> {
+    for (;;) {
+      const reused = this.#idle.get(partition)?.pop()
+      const stamp = reused ?? (await this.#create())
+      if (stamp === undefined) return write(undefined)
+      try {
+        const result = await write(stamp)
+        this.#release(partition, { ...stamp, baseSequence: sequenceAfter(stamp.baseSequence, recordCount) })
+        return result
+      } catch (error) {
+        const { code, outcome } = TidemarkError.from(error)
+        // After an indeterminate outcome the next sequence is unknown, so the producer is dropped.
+        if (outcome !== 'failed') throw error
+        // The partition has lost the producer's last batches, in an unclean election for example. Another producer takes the batch.
+        if (code === 'OUT_OF_ORDER_SEQUENCE' && reused !== undefined) continue
+        this.#release(partition, stamp)
+        throw error
+      }
+    }
+  }
+
+  #create(): Promise<ProducerStamp | undefined> {
+    return this.#ids.take().then(
+      (id) => ({ id, epoch: 0, baseSequence: 0 }),
+      () => undefined,
+    )
+  }
+
+  #release(partition: string, stamp: ProducerStamp): void {
+    if (this.#idle.size >= PARTITIONS_MAX) this.#idle.clear()
+    const idle = this.#idle.get(partition) ?? []
+    idle.push(stamp)
+    this.#idle.set(partition, idle)
+  }
+}
