@@ -330,5 +330,5 @@ function ownerDeleted({ guard }: Broker, subscription: StoredSubscription): Tide
   const owner = deletedOwnerOf(subscription)
   if (owner === undefined || guard?.control.isEnforced !== true || guard.control.isAdmin(owner)) return undefined
   const remedy = `\`tidemark push update ${subscription.name}\` makes the caller the owner`
-  return new TidemarkError('UNAUTHENTICATED', `its owner ${owner} was deleted or has no password or token left; ${remedy}`)
+  return new TidemarkError('UNAUTHENTICATED', `its owner ${owner} was deleted; ${remedy}`)
 }

@@ -58,8 +58,9 @@ export function alterAccess(image: MetadataImage, { records, removedUsers }: Alt
 }
 
 /**
- * For each principal that is removed or whose credentials change: whether it counts as deleted afterwards. A user without any password or
- * token does, because Kafka's tools delete a user by removing its passwords and leave its ACLs.
+ * For each principal that is removed or whose credentials change: whether it counts as deleted afterwards. A user whose password is removed
+ * and who has no other credential does, because that is how Kafka's tools delete a user. Revoking the last token is no deletion: the user
+ * may have a client certificate or an OIDC account.
  */
 function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[], removed: ReadonlySet<string>): Map<string, boolean> {
   const isCredential = (entry: AccessEntry | undefined) => entry?.$case === 'scram' || entry?.$case === 'token'
@@ -68,7 +69,7 @@ function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[
   const credentials = new Map([...access].filter(([, entry]) => isCredential(entry)))
   for (const { entry, removed: isRemoved } of changes) {
     if (!isCredential(entry)) continue
-    isDeleted.set(`User:${entry.value.user}`, true)
+    if (!isRemoved || entry.$case === 'scram') isDeleted.set(`User:${entry.value.user}`, true)
     if (isRemoved) credentials.delete(accessKey(entry))
     else credentials.set(accessKey(entry), entry)
   }

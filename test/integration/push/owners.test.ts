@@ -27,20 +27,19 @@ async function setUp() {
   }
 }
 
-it('a webhook survives a rotation of credentials, and stops when its owner is deleted although an ACL still allows the name', async () => {
+it('a webhook survives the revocation of a token, and stops when its owner is deleted although an ACL still allows the name', async () => {
   const { admin, cluster, receiver, send, trouble } = await setUp()
-  await admin.users.createToken('ann', 'next')
+  // The user may still have a client certificate.
   await admin.users.deleteToken('ann', 'test')
-  await send('rotated')
+  await send('without a token')
   await receiver.count(1)
+  expect((await admin.push.describe('hook')).owner).toBe('User:ann')
 
-  // Without any credential the user is gone, but its ACLs are left.
-  await admin.users.deleteToken('ann', 'next')
-  await trouble().toContain('its owner User:ann was deleted or has no password or token left')
-  await send('without credentials')
-  expect((await admin.push.describe('hook')).owner).toBe('Deleted:User:ann')
-  expect(receiver.bodies).toEqual(['rotated'])
-  await admin.users.setPassword('ann', 'a new password')
+  await admin.users.delete('ann')
+  await trouble().toContain('its owner User:ann was deleted')
+  await send('created again')
+  expect(receiver.bodies).toEqual(['without a token'])
+  await cluster.createUser('ann', READ)
   await receiver.count(2)
 
   await admin.rules.add(READ.map((grant) => ({ ...grant, user: '*' })))
@@ -48,7 +47,7 @@ it('a webhook survives a rotation of credentials, and stops when its owner is de
   await trouble().toContain('its owner User:ann was deleted')
   await send('deleted')
   expect((await admin.push.describe('hook')).owner).toBe('Deleted:User:ann')
-  expect(receiver.bodies).toEqual(['rotated', 'without credentials'])
+  expect(receiver.bodies).toEqual(['without a token', 'created again'])
 
   await cluster.tm.admin.push.update('hook', {})
   await receiver.count(3)
