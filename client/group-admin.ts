@@ -1,4 +1,5 @@
 /** Administration of consumer groups: lists and describes them, pauses them, and sets or deletes their offsets. */
+import { formatAddress } from '../protocol/addresses.ts'
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { type AlterConfig, ConfigScope } from '../protocol/gen/tidemark/v1/cluster.ts'
@@ -213,7 +214,10 @@ export class GroupAdmin {
       return [...new Set(partitions.flatMap(({ address }) => address ?? []))]
     } catch (error) {
       if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return []
-      throw error
+      if (!TidemarkError.is(error) || error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error
+      // The caller may not see which brokers these are, so all are asked.
+      const { nodes } = await this.#client.describeCluster({})
+      return nodes.filter(({ alive, roles }) => alive && roles.includes('broker')).map(({ host, port }) => formatAddress(host, port))
     }
   }
 }

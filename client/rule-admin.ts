@@ -3,6 +3,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import type { AccessRule, RuleFilter as WireFilter } from '../protocol/gen/tidemark/v1/access.ts'
 import { Attempts, change } from './changes.ts'
 import type { ClusterClient } from './cluster-client.ts'
+import { checkKnown } from './known-options.ts'
 
 export interface RuleCall {
   readonly signal?: AbortSignal
@@ -121,6 +122,9 @@ export class RuleAdmin {
 /** The name of the only cluster in rules, which is Kafka's. */
 const CLUSTER_NAME = 'kafka-cluster'
 
+const RESOURCE_FIELDS = { topic: true, group: true, transactionalId: true, cluster: true }
+const RULE_FIELDS = { ...RESOURCE_FIELDS, user: true, operation: true, host: true, denied: true }
+
 function wireName(resource: RuleResource): Pick<AccessRule, 'resourceType' | 'resourceName'> {
   if ('topic' in resource) return { resourceType: 'topic', resourceName: resource.topic }
   if ('group' in resource) return { resourceType: 'group', resourceName: resource.group }
@@ -143,6 +147,8 @@ function patternOf(resource: RuleResource): Pick<AccessRule, 'resourceType' | 'r
 
 /** Throws `USAGE` for a topic that there cannot be: the rule would never count. */
 function wireRule(rule: Rule): AccessRule {
+  // A misspelt `denied` would turn a deny into an allow.
+  checkKnown<object>(rule, RULE_FIELDS, 'a rule')
   const { user, operation, host = '*', denied = false } = rule
   const pattern = patternOf(rule)
   if (pattern.resourceType === 'topic' && !/^(\*|[\w.-]+)$/.test(pattern.resourceName)) {
@@ -157,8 +163,9 @@ const PATTERN = { any: 0, exact: 1, prefixed: 2, matching: 3 } as const
 
 /** A `Rule` passes for a filter. Ignoring its resource would select, and remove, the user's rules for all other resources too. */
 function wireFilter(filter: RuleFilter): WireFilter {
+  checkKnown<object>(filter, { ...RULE_FIELDS, resource: true, matching: true }, 'a rule filter')
   const { user, operation, host, denied, matching = false } = filter
-  const isRule = ['topic', 'group', 'transactionalId', 'cluster'].some((name) => name in filter)
+  const isRule = Object.keys(RESOURCE_FIELDS).some((name) => name in filter)
   const resource = filter.resource ?? (isRule ? (filter as RuleResource) : undefined)
   const about = { principal: user === undefined ? undefined : principalOf(user), operation, host, denied }
   if (resource === undefined) return { ...about, resourceType: undefined, resourceName: undefined, pattern: PATTERN.any }

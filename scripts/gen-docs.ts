@@ -56,7 +56,7 @@ function kafkaTable(): string {
 function rightsTable(): string {
   const textOf = (rights: readonly Right[]): string =>
     rights.length === 0
-      ? 'to have come in'
+      ? 'none'
       : rights.map(({ operation, type }) => `\`${operation}\` ${type}`).join(rights.some(({ or }) => or !== undefined) ? ' or ' : ' and ')
   const callsOf = (table: Readonly<Record<string, readonly Right[]>>) =>
     Map.groupBy(Object.keys(table), (call) => textOf(table[call] as readonly Right[]))

@@ -10,7 +10,7 @@ import type { ErrorCode } from '../../protocol/errors.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AuthSettings } from '../config.ts'
 import { type Access, type AclOperation, ANONYMOUS, type Login, type ResourceType } from './access.ts'
-import { AclIndex, type Verdict } from './acl-index.ts'
+import { AclIndex, type Question, type Verdict } from './acl-index.ts'
 
 /** Answers that one caller's `Access` remembers. */
 const REMEMBERED_MAX = 10_000
@@ -90,7 +90,7 @@ export class AccessControl {
     if (expiresMs !== undefined && this.#parts.now() >= expiresMs)
       return new TidemarkError('UNAUTHENTICATED', `the log-in of ${user} is over`)
     const isPresent = credential === undefined || isSameEntry(this.#parts.image().access.get(accessKey(credential)), credential)
-    return isPresent ? undefined : new TidemarkError('UNAUTHENTICATED', `what ${user} logged in with was changed or taken away`)
+    return isPresent ? undefined : new TidemarkError('UNAUTHENTICATED', `the credential of ${user} was revoked or replaced`)
   }
 
   /** Until a log-in expires; infinity: it does not. */
@@ -123,14 +123,17 @@ export class AccessControl {
   }
 
   /** A refusal, told to the audit; undefined where rights are not enforced. */
-  refuse(principal: string, host: string, operation: AclOperation, type: ResourceType, name: string): TidemarkError | undefined {
+  refuse(question: Question, { rule }: Verdict): TidemarkError | undefined {
+    const { principal, host, operation, type, name } = question
     const { isEnforced } = this
     this.#parts.decided({ principal, host, operation, type, name, isAllowed: false, isEnforced })
     if (!isEnforced) return undefined
     const what = type === 'cluster' ? 'the cluster' : `${type} ${JSON.stringify(name)}`
     const who = principal === ANONYMOUS ? 'who has not logged in' : principal
     const grant = principal === ANONYMOUS ? '' : grantOf(principal.slice('User:'.length), operation, type, name)
-    return new TidemarkError(REFUSED[type], `${who} may not ${operation} ${what}${grant}`, { outcome: 'failed' })
+    return new TidemarkError(REFUSED[type], `${who} may not ${operation} ${what}${rule?.denied ? ': an ACL denies it' : grant}`, {
+      outcome: 'failed',
+    })
   }
 }
 
@@ -170,8 +173,9 @@ class CallerAccess implements Access {
     if (this.#generation !== this.#control.generation || this.#remembered.size >= REMEMBERED_MAX) this.#remembered.clear()
     else if (this.#remembered.has(key)) return this.#remembered.get(key)
     this.#generation = this.#control.generation
-    const { isAllowed } = this.#control.decide(this.principal, this.#host, operation, type, name)
-    const refusal = isAllowed ? undefined : this.#control.refuse(this.principal, this.#host, operation, type, name)
+    const { principal } = this
+    const verdict = this.#control.decide(principal, this.#host, operation, type, name)
+    const refusal = verdict.isAllowed ? undefined : this.#control.refuse({ principal, host: this.#host, operation, type, name }, verdict)
     this.#remembered.set(key, refusal)
     return refusal
   }

@@ -144,5 +144,5 @@ function changeOfAccess({ entry, removed }: AccessRecord): Change | undefined {
 }
 
 function ruleOf({ denied, operation, resourceType, resourceName, prefixed, host }: Acl): string {
-  return `${denied ? 'deny' : 'allow'} ${operation} ${resourceType} ${resourceName}${prefixed ? '…' : ''} from ${host}`
+  return `${denied ? 'deny' : 'allow'} ${operation} ${resourceType} ${resourceName}${prefixed ? '*' : ''} from ${host}`
 }

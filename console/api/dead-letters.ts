@@ -36,7 +36,10 @@ interface DeadTopic {
 /** A name that no topic may have is written another way, with a hash behind it: then the letters say whose they are. */
 async function deadTopics(topic: string, group: string, signal?: AbortSignal): Promise<readonly DeadTopic[]> {
   const clean = `${topic}.${group}`.replaceAll(/[^a-zA-Z0-9._-]/g, '-')
-  const { topics } = await call('Cluster', 'describeTopics', { all: true }, { signal })
+  const describe = (request: object) => call('Cluster', 'describeTopics', request, { signal })
+  const [{ topics }, named] = await Promise.all([describe({ all: true }), describe({ topics: [`${clean}.dead`] })])
+  // The list of all topics leaves out those that the user may not see, which would look as if there were no dead letters.
+  if (named.topics[0]?.error?.code === 'TOPIC_AUTHORIZATION_FAILED') checked(named.topics[0])
   return topics
     .filter(({ name }) => name === `${clean}.dead` || (/-[0-9a-f]{8}\.dead$/.test(name) && clean.startsWith(name.slice(0, -14))))
     .map(({ name, partitions }) => ({ name, partitions: [...partitions.keys()] }))

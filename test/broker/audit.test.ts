@@ -200,7 +200,7 @@ describe('a change of the metadata', () => {
       'delete user eve',
       'alter user bob password for SCRAM-SHA-256',
       'create token ci of bob',
-      'delete rule User:bob allow read topic pay… from *',
+      'delete rule User:bob allow read topic pay* from *',
       'alter quota user bob, client * producer_byte_rate=5',
     ])
     const everything = JSON.stringify([lines, written])

@@ -46,7 +46,7 @@ describe.each([
     const removed = open(node, direct, `Bearer ${await admin.users.createToken('admin', 'one')}`)
     await removed.answered
     await admin.users.deleteToken('admin', 'one')
-    expect(await removed.closed).toMatchObject({ code: 'UNAUTHENTICATED', message: 'what admin logged in with was changed or taken away' })
+    expect(await removed.closed).toMatchObject({ code: 'UNAUTHENTICATED', message: 'the credential of admin was revoked or replaced' })
     const expires = Date.now() + 1000
     const short = open(node, direct, `Bearer ${await admin.users.createToken('admin', 'two', { expires })}`)
     await short.answered

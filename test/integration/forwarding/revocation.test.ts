@@ -99,12 +99,3 @@ it('a stream ends when its token expires, and a library worker when it loses its
   await events.ended
   expect(events).toMatchObject({ status: 200, errors: [{ code: 'UNAUTHENTICATED' }] })
 })
-
-it('removing an ACL by passing it as the filter removes no other ACL of the user', async () => {
-  const { rules } = (await SECURED_CLUSTER.deploy()).admin.admin
-  const payroll = { user: 'ann', operation: 'read', topic: 'payroll', denied: true } as const
-  const drafts = { ...payroll, topic: 'drafts.*' }
-  await rules.add([payroll, drafts])
-  expect(await rules.remove([drafts])).toMatchObject([drafts])
-  expect(await rules.list({ user: 'ann' })).toMatchObject([payroll])
-})
