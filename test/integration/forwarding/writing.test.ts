@@ -123,8 +123,8 @@ it('writes and uploads go on through a restart of the leader, and store each rec
       expect(await postJson(cluster, '/topics/orders/records', { value: `${state.count++}` })).toMatchObject({ status: 200 })
     }
   })
-  const progress = (from: number) =>
-    Promise.race([expect.poll(() => state.count, { interval: 10 }).toBeGreaterThan(from + 100), ...writers])
+  const hasWritten = async (count: number): Promise<void> => await expect.poll(() => state.count, { interval: 10 }).toBeGreaterThan(count)
+  const progress = (from: number) => Promise.race([hasWritten(from + 100), ...writers])
   await progress(0)
   await leader.stop()
   await progress(state.count)
