@@ -13,7 +13,9 @@ const [address = '', topic = '', group = '', count = '1', lease = '2s', options 
 const stop = new AbortController()
 process.on('SIGTERM', () => stop.abort())
 // It lives no longer than who has started it.
-process.stdin.on('end', () => process.exit(1)).resume()
+process.stdin.on('end', () => process.exit(1))
+// Any input pauses it. A SIGSTOP from outside could fall between the library's check of a lease and the first line of the handler.
+process.stdin.on('data', () => process.kill(process.pid, 'SIGSTOP'))
 process.stdin.unref()
 
 function say({ partition, offset, attempt }: Pick<Job<unknown, unknown>, 'partition' | 'offset' | 'attempt'>, did: string): void {

@@ -30,7 +30,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     hire()
     await crew.untilDone(2000)
     killed.kill('SIGKILL')
-    stopped.kill('SIGSTOP')
+    stopped.stdin?.write('pause\n')
     await crew.untilDone(9000)
     await tm.producer().send('jobs', jobs(2000))
     await crew.untilDone(12_000)
