@@ -27,7 +27,7 @@ import type { NodeConfig } from '../../broker/config.ts'
 import type { StartOptions } from '../../broker/server.ts'
 import { connect, type ConnectOptions, type CreateTopicOptions, type Rule, type Tidemark } from '../../client/index.ts'
 import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
-import { ADMIN, guardedNodes } from './auth/auth-support.ts'
+import { ADMIN, AS_ADMIN, guardedNodes } from './auth/auth-support.ts'
 import { clients, clusterOf, nodes as nodesOfTest, type TestNode } from './cluster-support.ts'
 import { authority, giveCertificate } from './tls-support.ts'
 
@@ -129,13 +129,20 @@ export class Deployment {
     const { rules, users } = this.admin.admin
     if (grants.length > 0) await rules.add(grants.map((grant) => ({ ...grant, user: name }) as Rule))
     const token = await users.createToken(name, 'test')
-    const headers = { authorization: `Bearer ${token}` }
-    const request = { method: 'POST', headers: { ...headers, 'content-type': 'application/json' }, body: '{}' }
-    for (const node of this.nodes.filter(({ running }) => running !== undefined)) {
-      const url = this.url('/tidemark.v1.Cluster/DescribeCluster', node)
-      await eventually(async () => expect((await fetch(url, request)).status).toBe(200))
+    await this.untilInSync()
+    return { name, token, headers: { authorization: `Bearer ${token}` } }
+  }
+
+  /** Resolves when every running node has applied the metadata changes that any of them has. */
+  async untilInSync(): Promise<void> {
+    const request = { method: 'POST', headers: { ...(this.isSecured && AS_ADMIN), 'content-type': 'application/json' }, body: '{}' }
+    const versionOf = async (node: TestNode): Promise<number> => {
+      const response = await fetch(this.url('/tidemark.v1.Cluster/DescribeCluster', node), request)
+      return Number(((await response.json()) as { metadataVersion?: string }).metadataVersion ?? 0)
     }
-    return { name, token, headers }
+    const versions = (): Promise<number[]> => Promise.all(this.nodes.filter(({ running }) => running !== undefined).map(versionOf))
+    const latest = Math.max(...(await versions()))
+    await eventually(async () => expect(Math.min(...(await versions()))).toBeGreaterThanOrEqual(latest))
   }
 
   /** Creates a topic. On three nodes, the entry node leads none of its partitions. */
@@ -156,6 +163,7 @@ export class Deployment {
   /** Lets the default user read an internal topic, which wildcard ACLs do not cover. */
   async allowReading(topic: string): Promise<void> {
     if (this.user !== undefined) await this.admin.admin.rules.add([{ user: this.user.name, operation: 'read', topic }])
+    await this.untilInSync()
   }
 
   async leaderOf(topic: string, partition = 0): Promise<TestNode> {

@@ -34,6 +34,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await untilParked(cluster, 'orders', 3)
 
     await cluster.admin.admin.growTopic('orders', 4)
+    await cluster.untilInSync()
     await cluster.tm.producer({}).send('orders', { partition: 3, value: 'first' })
     expect(valuesOf((await waiting).body.records)).toEqual(['first'])
     expect(valuesOf((await worker).body.jobs)).toEqual(['first'])

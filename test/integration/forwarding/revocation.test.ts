@@ -95,6 +95,7 @@ it('a stream ends when its token expires, and a library worker when it loses its
   expect(await stopped).toMatchObject({ code: 'GROUP_AUTHORIZATION_FAILED' })
 
   const authorization = `Bearer ${await admin.users.createToken('worker', 'brief', { expires: new Date(Date.now() + 5000) })}`
+  await cluster.untilInSync()
   const events = await Events.open(cluster, '/topics/orders/records', { authorization })
   await events.ended
   expect(events).toMatchObject({ status: 200, errors: [{ code: 'UNAUTHENTICATED' }] })

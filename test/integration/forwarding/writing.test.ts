@@ -65,12 +65,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     // One record uses up this quota for hours.
     await admin.quotas.set({ clientId: '' }, { consume: 1 })
     await admin.quotas.set({ clientId: 'writer' }, { produce: 1 })
-    // Every node has applied the quotas once it knows a later topic.
-    await cluster.createTopic('later')
-    await postJson(cluster, '/topics/later/records', { value: 'x' })
-    await Promise.all(
-      cluster.nodes.map((node) => fetch(cluster.url('/topics/later/records', node), { headers: { ...cluster.user?.headers } })),
-    )
+    await cluster.untilInSync()
     const as = (name: string) => ({ 'user-agent': name })
     const lease = (name: string, group: string) => postJson(cluster, '/queues/exports/receive', { group, max: 6, wait: '300ms' }, as(name))
 

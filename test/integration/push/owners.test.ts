@@ -62,8 +62,7 @@ it('records that were taken before a revocation are not sent after it, and those
   await Promise.all(values.map(send))
   await receiver.count(2)
   await admin.rules.remove([{ user: 'ann', resource: { topic: 'orders' } }])
-  // Resolves when every node has this later change, and thus the revocation.
-  await cluster.createUser('marker')
+  await cluster.untilInSync()
   receiver.reply = (_, response) => void response.end()
   for (const response of held) response.end()
   await trouble().toContain('User:ann may not read')

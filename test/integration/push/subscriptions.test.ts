@@ -69,6 +69,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         status: 200,
         body: { subscription: { url: second.url } },
       })
+    await cluster.untilInSync()
     await cluster.tm.producer().send('orders', { value: 'two' })
     await second.count(1)
     expect(second.received[0]?.headers.authorization).toBe('Bearer two')
@@ -87,6 +88,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(() => progressOf(webhook)).toMatchObject({ delivered: 1 })
     expect(await call(cluster, 'Push/DeleteSubscription', { name: 'billing' })).toEqual({ status: 200, body: {} })
     expect(await call(cluster, 'Push/DeleteSubscription', { name: 'billing' })).toMatchObject({ status: 404 })
+    await cluster.untilInSync()
     await cluster.tm.producer().send('orders', { value: 'two' })
     await subscribe(webhook, receiver.url)
     await receiver.count(2)
@@ -195,6 +197,7 @@ it('records are sent with the rights of who has made the subscription, as long a
   await write('one')
   await receiver.count(1)
   await rules.remove([{ user: 'owner', resource: { topic: 'orders' } }])
+  await cluster.untilInSync()
   await write('two')
   await expect
     .poll(async () => (await call(cluster, 'Push/ListSubscriptions', {})).body)
