@@ -1,12 +1,11 @@
 /** Appends a batch to a partition, whichever node leads it. */
 import type { BatchBuilder, ProducerStamp } from '../../protocol/batch-builder.ts'
 import { withOutcome } from '../../protocol/errors.ts'
-import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Broker } from '../broker.ts'
 import { nodeContext } from '../operations/node-context.ts'
 import { produce, type ProduceRequest, type ProduceResult } from '../operations/produce.ts'
 import type { RequestContext } from '../operations/request-context.ts'
-import type { RetriedCall } from './router.ts'
+import type { RetriedCall, Target } from './router.ts'
 
 /** How long the replicas may take to acknowledge a client's batch, and one of the node's own. */
 const CLIENT_TIMEOUT_MS = 30_000
@@ -15,10 +14,8 @@ const NODE_TIMEOUT_MS = 10_000
 /** Lets the leader report its own timeout before this node gives up on it. */
 const RESPONSE_MS = 2000
 
-export interface PartitionBatch extends TopicPartition {
+export interface PartitionBatch extends Target {
   readonly batch: Buffer
-  /** Undefined: the topic of that name, whichever it is. */
-  readonly topicId?: string | undefined
   /** The offset at which the partition has to end. Undefined: any. */
   readonly expectedOffset?: number | undefined
 }

@@ -18,6 +18,7 @@ import { type RetryRuntime, withRetries } from '../../protocol/retry.ts'
 import { type LinkedAbort, linkAbort } from '../../runtime/abort.ts'
 import { type Access, authorize, NODE_ACCESS, type Permission } from '../access/access.ts'
 import { encodeCaller } from '../access/forwarded-caller.ts'
+import { presentTopic } from './present-topic.ts'
 import type { Hop, RemoteNode } from './remote-node.ts'
 
 /** Time for an election and for the new leader to load its state, once the old leader's session has expired. */
@@ -36,6 +37,11 @@ export interface Caller {
 
 /** For the node's own work, such as copying dead letters. No ACL and no quota applies. */
 export const THIS_NODE: Caller = { access: NODE_ACCESS }
+
+export interface Target extends TopicPartition {
+  /** Undefined: the topic of that name, whichever it is. */
+  readonly topicId?: string | undefined
+}
 
 export interface RoutedCall<Result> {
   /** `idempotent`: a change that may be repeated after an indeterminate outcome. `write`: a change that may not. */
@@ -81,11 +87,12 @@ export class Router {
   }
 
   /** Runs `call` on the leader of a partition. */
-  async toLeader<Result>(caller: Caller, target: TopicPartition, call: RetriedCall<Result>): Promise<Result> {
+  async toLeader<Result>(caller: Caller, target: Target, call: RetriedCall<Result>): Promise<Result> {
     let mayHaveApplied = false
     const attempt = async (): Promise<Result> => {
+      const leader = this.#requireLeader(target)
       try {
-        return await this.toNode(caller, this.#requireLeader(target), call)
+        return await this.toNode(caller, leader, call)
       } catch (caught) {
         const error = this.explain(target, TidemarkError.from(caught))
         if (error.outcome === 'indeterminate') {
@@ -158,8 +165,9 @@ export class Router {
     return this.#parts.view.image.topics.get(topic)?.partitions[partition]?.leader
   }
 
-  #requireLeader(target: TopicPartition): number {
-    const { topic, partition } = target
+  #requireLeader(target: Target): number {
+    const { topic, topicId, partition } = target
+    if (topicId !== undefined) presentTopic(this.#parts.view.image, { name: topic, topicId })
     const leader = this.#leaderOf(target)
     if (leader !== undefined && leader >= 0) return leader
     if (leader !== undefined || isInternalTopic(topic)) throw noLeader(target)

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { type Access, FULL_ACCESS } from '../../../broker/access/access.ts'
 import { decodeCaller } from '../../../broker/access/forwarded-caller.ts'
 import type { Hop, RemoteNode } from '../../../broker/records/remote-node.ts'
-import { type Caller, type RetriedCall, Router, THIS_NODE } from '../../../broker/records/router.ts'
+import { type Caller, type RetriedCall, Router, type Target, THIS_NODE } from '../../../broker/records/router.ts'
 import type { MetadataListener, MetadataView } from '../../../controller/metadata-view.ts'
 import { type ErrorCode, type Outcome, TidemarkError } from '../../../protocol/errors.ts'
 import { nodeRandom } from '../../../runtime/node.ts'
@@ -32,7 +32,12 @@ function setUp(leader = 2) {
     view,
     connect,
   })
-  const call = async (kind: RetriedCall<string>['kind'], steps: Step[], caller: Caller = THIS_NODE, target = TARGET): Promise<unknown> => {
+  const call = async (
+    kind: RetriedCall<string>['kind'],
+    steps: Step[],
+    caller: Caller = THIS_NODE,
+    target: Target = TARGET,
+  ): Promise<unknown> => {
     const remote = async (): Promise<string> => {
       const step = (steps.length > 1 ? steps.shift() : steps[0]) as Step
       if (step instanceof Error) throw step
@@ -102,6 +107,8 @@ it.each<[RetriedCall<string>['kind'], Step[], unknown]>([
 it('names a topic or partition that does not exist', async () => {
   const { call } = setUp()
   expect(await call('write', [], THIS_NODE, { topic: 'other', partition: 0 })).toEqual({ code: 'UNKNOWN_TOPIC', outcome: 'failed' })
+  const recreated = { ...TARGET, topicId: 'of the deleted topic' }
+  expect(await call('idempotent', ['written'], THIS_NODE, recreated)).toEqual({ code: 'UNKNOWN_TOPIC', outcome: 'failed' })
   expect(await call('read', [], THIS_NODE, { topic: 'orders', partition: 1 })).toMatchObject({ code: 'UNKNOWN_PARTITION' })
 })
 
