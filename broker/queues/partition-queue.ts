@@ -7,7 +7,7 @@
  * the group is paused everybody waits as if there were no jobs, and rounds only settle.
  */
 import type { RecordView } from '../../protocol/batch-reader.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { murmur2 } from '../../protocol/partitioner.ts'
 import type { Clock, Random, Timer, Timers } from '../../runtime/runtime.ts'
 import type { Deadline, Deadlines } from '../deadlines.ts'
@@ -103,6 +103,8 @@ class Call implements Deadline {
   isOver = false
   /** The coordinator has decided about it, and knew what the partition has. */
   isTried = false
+  /** How often it was sent to the coordinator without being refused. If at all, its settlements may have taken effect. */
+  sentCount = 0
 
   constructor(request: JobRequest, sinceMs: number, answered: Answered, expired: () => void) {
     this.request = request
@@ -122,7 +124,8 @@ class Call implements Deadline {
   answer(answer: JobAnswer | TidemarkError): void {
     if (this.isOver) return
     this.isOver = true
-    this.#answered(answer)
+    const mayBeApplied = this.sentCount > 0 && changesQueue(this.request)
+    this.#answered(mayBeApplied && TidemarkError.is(answer) ? withOutcome(answer, 'indeterminate') : answer)
   }
 }
 
@@ -293,7 +296,7 @@ export class PartitionQueue {
       const seen = await this.#look(calls)
       // What was read may be of another epoch otherwise.
       partition.checkLeadership(leader.epoch)
-      const { decided, askedMs } = await this.#decide({
+      const { decided, askedMs } = await this.#decide(calls, {
         calls: calls.map(({ request }) => ({ ...request, wanted: this.#withRest(request, calls, seen) })),
         seen,
         logStartOffset: partition.log.logStartOffset,
@@ -315,15 +318,17 @@ export class PartitionQueue {
    * Asks the very same until there is an answer. What was handed out by a decision that nobody heard of would else be with workers that do not
    * know, until their leases end. Who has left meanwhile gives back what comes. `askedMs`: when it was asked that has answered.
    */
-  async #decide(request: WorkRequest): Promise<{ readonly decided: Decided; readonly askedMs: number }> {
+  async #decide(calls: readonly Call[], request: WorkRequest): Promise<{ readonly decided: Decided; readonly askedMs: number }> {
     const { decide, clock, timers } = this.#parts
     let untilMs: number | undefined
     for (;;) {
       const askedMs = clock.monotonic()
+      for (const call of calls) call.sentCount++
       try {
         return { decided: await decide(request), askedMs }
       } catch (caught) {
         const error = TidemarkError.from(caught)
+        if (error.outcome === 'failed') for (const call of calls) call.sentCount--
         // A node that does not answer at all has used up some time already.
         untilMs ??= clock.monotonic() + PATIENCE_MS
         if (!UNANSWERED.has(error.code) || clock.monotonic() > untilMs || this.#isClosed) throw error

@@ -191,3 +191,30 @@ it.each(['UNKNOWN_TOPIC', 'NOT_LEADER'] as const)('a waiting worker gets %s at o
   await time.advance(10)
   expect(answers).toMatchObject([{ code }])
 })
+
+const NO_RESPONSE = new TidemarkError('REQUEST_TIMED_OUT')
+const NOT_COORDINATOR = new TidemarkError('NOT_COORDINATOR', 'the coordinator has moved', { outcome: 'failed' })
+const FENCED = new TidemarkError('FENCED_LEADER_EPOCH', 'another node leads', { outcome: 'failed' })
+
+it.each([
+  ['does not respond', [NO_RESPONSE], 'NOT_LEADER', 'indeterminate'],
+  ['refuses', [NOT_COORDINATOR], 'NOT_LEADER', 'failed'],
+  ['does not respond and then refuses', [NO_RESPONSE, NOT_COORDINATOR], 'NOT_LEADER', 'indeterminate'],
+  ['fences the leader', [FENCED], 'FENCED_LEADER_EPOCH', 'failed'],
+  ['does not respond and then fences the leader', [NO_RESPONSE, FENCED], 'FENCED_LEADER_EPOCH', 'indeterminate'],
+])('a deposed leader reports the outcome of an acknowledgement when the coordinator %s', async (_, errors, code, outcome) => {
+  const time = new VirtualTime()
+  const remaining = [...errors]
+  const queue = queueWith(time, {
+    isPaused: false,
+    checkLeadership: () => {
+      if (remaining.length === 0) throw new TidemarkError('NOT_LEADER', 'another node leads', { outcome: 'failed' })
+    },
+    decide: () => Promise.reject(remaining.shift() as TidemarkError),
+  })
+  const answers: (JobAnswer | TidemarkError)[] = []
+  const settlements = [{ offset: 1, attempt: 1, outcome: { kind: 'done' } as const }]
+  queue.ask({ ...requestAt(time), settlements }, (answer) => answers.push(answer))
+  await time.advance(1000)
+  expect(answers).toMatchObject([{ code, outcome }])
+})
