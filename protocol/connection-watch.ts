@@ -48,7 +48,9 @@ export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, fir
     readBytes = socket.bytesRead
     unsentBytes = stillUnsentBytes
     // Checks are counted, not time: a process that was busy has not yet read what arrived meanwhile.
-    quietLooks = hasMoved || (hasSpoken && !isAwaited()) ? 0 : quietLooks + 1
+    // The count pauses between calls. If it restarted, calls with short deadlines would never detect a half-open connection.
+    if (hasMoved) quietLooks = 0
+    else if (!hasSpoken || isAwaited()) quietLooks++
     const limitMs = !hasSpoken ? firstByteMs : unsentBytes > 0 ? sendingMs : quietMs
     // The last movement may have been up to one check earlier than it was seen.
     if ((quietLooks + 1) * everyMs >= limitMs) {

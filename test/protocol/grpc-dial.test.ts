@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { CHANNEL_OPTIONS, dialGrpc } from '../../protocol/grpc-dial.ts'
 import { topicsNow } from '../../client/topic-metadata.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
@@ -68,3 +68,27 @@ it('a connection lives as long as bytes pass, either way, however late the answe
   channels.close()
   await proxy.close()
 }, 60_000)
+
+it('a half-open connection is replaced even if every call times out before the keepalive does', async () => {
+  await using node = await startTidemark()
+  const upstreams: net.Socket[] = []
+  const gate = net.createServer((near) => {
+    const far = net.connect(node.port, node.host)
+    for (const socket of [near, far]) socket.on('error', () => {})
+    upstreams.push(far)
+    near.on('data', (chunk: Buffer) => far.destroyed || far.write(chunk)).on('close', () => far.destroy())
+    far.pipe(near, { end: false })
+  })
+  await once(gate.listen(0, '127.0.0.1'), 'listening')
+  const options = { ...CHANNEL_OPTIONS, 'grpc.keepalive_time_ms': 500, 'grpc.keepalive_timeout_ms': 500 }
+  const channels = new PeerChannels(nodeClock, (address, _options, clock) => dialGrpc(address, options, clock))
+  const target = { host: '127.0.0.1', port: (gate.address() as net.AddressInfo).port }
+  const ask = (timeoutMs: number): Promise<unknown> => channels.call(target, ClusterService.describeCluster, {}, { timeoutMs })
+  await ask(10_000)
+  upstreams[0]?.destroy()
+  // The interval stands for the time that a client spends on other nodes.
+  await vi.waitFor(() => ask(400), { interval: 700, timeout: 20_000 })
+  expect(upstreams.length).toBeGreaterThan(1)
+  channels.close()
+  gate.close()
+}, 30_000)
