@@ -10,11 +10,12 @@ function reach({ addresses, name }: ClientSettings) {
 
 export const PLATFORMATIC: KafkaClients = {
   openProducer(settings, isIdempotent) {
-    const producer = new Producer({ ...reach(settings), serializers: stringSerializers, idempotent: isIdempotent, acks: -1 })
+    const producer = new Producer({ ...reach(settings), serializers: stringSerializers, idempotent: isIdempotent })
     const { topic } = settings
     return Promise.resolve({
       async send(partition: number, records) {
-        const { offsets } = await producer.send({ messages: records.map((record) => ({ ...record, topic, partition })) })
+        // This client ignores `acks` in the options of the producer, and defaults to 1 without idempotence.
+        const { offsets } = await producer.send({ acks: -1, messages: records.map((record) => ({ ...record, topic, partition })) })
         return Number(offsets?.[0]?.offset)
       },
       close: () => producer.close(),
