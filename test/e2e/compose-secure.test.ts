@@ -40,7 +40,7 @@ it('mounts only the files that a node needs, and not the keys of the CA and the 
 })
 
 it('keeps the certificates out of the image build and of version control', () => {
-  for (const name of ['.dockerignore', '.gitignore']) expect(readFileSync(join(root, name), 'utf8'), name).toMatch(/^\/?certs\/?$/m)
+  for (const name of ['.dockerignore', '.gitignore']) expect(readFileSync(join(root, name), 'utf8'), name).toMatch(/^(\*\*\/)?certs\/?$/m)
 })
 
 it('the secured cluster does what the user admin wants, and nothing for others', async () => {
