@@ -4,6 +4,7 @@
  */
 import type { ActiveController } from '../controller/active-controller.ts'
 import type { MetadataView } from '../controller/metadata-view.ts'
+import { TidemarkError } from '../protocol/errors.ts'
 import { createDeferred } from '../runtime/deferred.ts'
 import type { Timers } from '../runtime/runtime.ts'
 
@@ -34,6 +35,17 @@ export class MetadataCatchUp {
       await this.present()
       return
     }
+  }
+
+  /**
+   * Call this before refusing a record because its partition does not exist: the topic may have grown. Rejects with a retriable error if a
+   * partition is unknown here and the controller cannot be reached.
+   */
+  async knowingPartitions(topic: string, records: readonly { readonly partition: number | undefined }[]): Promise<void> {
+    const count = this.#view.image.topics.get(topic)?.partitions.length
+    if (count === undefined || records.every(({ partition = 0 }) => partition < count) || (await this.present())) return
+    const why = `this node knows ${count} partitions of ${topic} and cannot reach the controller to check for more`
+    throw new TidemarkError('UNAVAILABLE', why, { outcome: 'failed' })
   }
 
   /**

@@ -34,6 +34,7 @@ export async function delayRecords(context: RequestContext, broker: Broker, requ
   // Another node has asked already.
   const overQuota = context.isForwarded ? undefined : broker.quotas.refusal(context)
   if (overQuota !== undefined) throw overQuota
+  await broker.catchUp.knowingPartitions(request.topic, records)
   const topic = await topicOf(broker, request)
   const schedules = broker.lazySchedules.loaded
   const nowMs = schedules.nowMs()

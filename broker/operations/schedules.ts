@@ -65,6 +65,7 @@ async function checked({ access }: RequestContext, broker: Broker, definition: S
   access.check('write', 'topic', topic)
   if (!NAME.test(name)) throw wrong(`${JSON.stringify(name)} cannot be the name of a schedule: use letters, digits, dots, - and _`)
   checkCron(cron)
+  await broker.catchUp.knowingPartitions(topic, [definition])
   checkRecord(await topicOf(broker, { topic, topicId: undefined }), { ...definition, timestampMs: 0 })
   return { ...definition, zone: zone || 'UTC' }
 }

@@ -80,6 +80,12 @@ export class TopicWriter {
     }
   }
 
+  /** Like `refusalOf`, but a partition is unknown only if the controller confirms it. */
+  async confirmedRefusalOf(record: NewRecord): Promise<TidemarkError | undefined> {
+    await this.#broker.catchUp.knowingPartitions(this.#topic.name, [record])
+    return this.refusalOf(record)
+  }
+
   /** One result per record, in order. */
   async write(records: readonly NewRecord[], options: WriteOptions): Promise<WrittenRecord[]> {
     const later = records.filter(({ due }) => due !== undefined)

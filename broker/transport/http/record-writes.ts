@@ -44,7 +44,8 @@ async function writeBody(exchange: Exchange, broker: Broker, writer: TopicWriter
   const given = list ?? [body]
   const records: NewRecord[] = []
   for (const [index, one] of given.entries()) {
-    const record = checkedRecord(writer, one, clock.now())
+    const checked = checkedRecord(writer, one, clock.now())
+    const record = checked instanceof Promise ? await checked : checked
     if (TidemarkError.is(record)) {
       replyError(exchange, record, { ...(!isOne && { index }), written: 0 })
       return
@@ -74,10 +75,18 @@ function countOf(results: readonly WrittenRecord[]): number {
   return results.filter(({ error }) => error === undefined).length
 }
 
-function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number): NewRecord | TidemarkError {
+type Checked = NewRecord | TidemarkError
+
+/** Asynchronous only for a partition that this node does not know, so that large bodies do not pay for a promise per record. */
+function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number): Checked | Promise<Checked> {
   try {
     const record = parseRecord(json, nowMs)
-    return writer.refusalOf(record) ?? record
+    const refusal = writer.refusalOf(record)
+    if (refusal?.code !== 'UNKNOWN_PARTITION') return refusal ?? record
+    return writer.confirmedRefusalOf(record).then(
+      (confirmed) => confirmed ?? record,
+      (error: unknown) => TidemarkError.from(error),
+    )
   } catch (error) {
     return TidemarkError.from(error)
   }
@@ -106,7 +115,8 @@ async function writeLines(exchange: Exchange, broker: Broker, writer: TopicWrite
       for (const text of lines) {
         last++
         if (text.length === 0) continue
-        const record = parsedLine(writer, text, clock.now())
+        const checked = parsedLine(writer, text, clock.now())
+        const record = checked instanceof Promise ? await checked : checked
         if (TidemarkError.is(record)) {
           wrong = record
           break
@@ -163,7 +173,7 @@ class UploadProgress {
   }
 }
 
-function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): NewRecord | TidemarkError {
+function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): Checked | Promise<Checked> {
   try {
     return checkedRecord(writer, parseJsonWithSource(text), nowMs)
   } catch (error) {

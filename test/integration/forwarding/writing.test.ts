@@ -34,7 +34,6 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     upload.send({ value: '1' })
     await expect.poll(() => valuesIn(cluster.tm, 'logs')).toEqual(['1'])
     await admin.growTopic('logs', 2)
-    await expect.poll(async () => (await getPage(cluster, '/topics/logs/records')).body.next).toContain('1:0')
     upload.send({ value: '2', partition: 1 })
     await expect.poll(async () => (await getPage(cluster, '/topics/logs/records?partition=1')).body.records).toMatchObject([{ value: '2' }])
 
@@ -128,4 +127,21 @@ it('writes and uploads go on through a restart of the leader, and store each rec
   upload.end()
   expect(await upload.reply).toMatchObject({ status: 200, body: { written: state.count / 2 } })
   expect(await valuesIn(cluster.tm, 'orders')).toEqual(numbers(state.count))
+})
+
+it('a node says that a partition does not exist only when the controller confirms it', async () => {
+  const cluster = await SECURED_CLUSTER.deploy()
+  await cluster.createTopic('logs')
+  const record = { value: 'x', partition: 1 }
+  const write = async () => {
+    const upload = openUpload(cluster, 'logs')
+    upload.send(record)
+    return [await postJson(cluster, '/topics/logs/records', record), await upload.reply]
+  }
+  const missing = { status: 404, body: { code: 'UNKNOWN_PARTITION', written: 0 } }
+  expect(await write()).toMatchObject([missing, missing])
+
+  await Promise.all(cluster.nodes.filter((node) => node !== cluster.entry).map((node) => node.stop()))
+  const unconfirmed = { status: 503, body: { retriable: true, outcome: 'failed', message: expect.stringContaining('check for more') } }
+  expect(await write()).toMatchObject([unconfirmed, unconfirmed])
 })
