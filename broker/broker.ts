@@ -202,7 +202,7 @@ export class Broker {
     this.lazyQueues = new LazyCoordinator(() => parts.createQueues(this))
     this.lazySchedules = new LazyCoordinator(() => parts.createSchedules(this))
     const { nodeId, sessionTimeoutMs } = config
-    this.router = new Router({ nodeId, sessionTimeoutMs, runtime, view: parts.view, connect: parts.connect })
+    this.router = new Router({ nodeId, sessionTimeoutMs, runtime, view: parts.view, catchUp: this.catchUp, connect: parts.connect })
     this.purgatory = new Purgatory(runtime.clock, runtime.timers, config.limits.fetchParkedMax)
     this.producerIds = parts.producerIds
     this.producers = new ProducerPool(parts.producerIds)

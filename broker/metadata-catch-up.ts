@@ -38,7 +38,7 @@ export class MetadataCatchUp {
   }
 
   /**
-   * Call this before refusing a record because its partition does not exist: the topic may have grown. Rejects with a retriable error if a
+   * Call this before refusing a request because its partition does not exist: the topic may have grown. Rejects with a retriable error if a
    * partition is unknown here and the controller cannot be reached.
    */
   async knowingPartitions(topic: string, records: readonly { readonly partition: number | undefined }[]): Promise<void> {

@@ -18,6 +18,7 @@ import { type RetryRuntime, withRetries } from '../../protocol/retry.ts'
 import { type LinkedAbort, linkAbort } from '../../runtime/abort.ts'
 import { type Access, authorize, NODE_ACCESS, type Permission } from '../access/access.ts'
 import { encodeCaller } from '../access/forwarded-caller.ts'
+import type { MetadataCatchUp } from '../metadata-catch-up.ts'
 import { presentTopic } from './present-topic.ts'
 import type { Hop, RemoteNode } from './remote-node.ts'
 
@@ -65,6 +66,7 @@ export interface RouterParts {
   readonly sessionTimeoutMs: number
   readonly runtime: RetryRuntime
   readonly view: MetadataView
+  readonly catchUp: Pick<MetadataCatchUp, 'knowingPartitions'>
   readonly connect: (hop: Hop) => RemoteNode
 }
 
@@ -90,6 +92,7 @@ export class Router {
   async toLeader<Result>(caller: Caller, target: Target, call: RetriedCall<Result>): Promise<Result> {
     let mayHaveApplied = false
     const attempt = async (): Promise<Result> => {
+      if (this.#leaderOf(target) === undefined) await this.#parts.catchUp.knowingPartitions(target.topic, [target])
       const leader = this.#requireLeader(target)
       try {
         return await this.toNode(caller, leader, call)

@@ -30,7 +30,14 @@ function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLett
   const view = { image, subscribe: () => () => {} } as unknown as MetadataView
   return new DeadLetters({
     view,
-    router: new Router({ nodeId: 1, sessionTimeoutMs: 0, runtime: nodeRuntime(), view, connect: () => expect.unreachable() }),
+    router: new Router({
+      nodeId: 1,
+      sessionTimeoutMs: 0,
+      runtime: nodeRuntime(),
+      view,
+      catchUp: { knowingPartitions: async () => {} },
+      connect: () => expect.unreachable(),
+    }),
     time: { atMost: () => 0 },
     partitions: { find: () => partition },
     controller: { ask: () => Promise.reject(COPIED) },

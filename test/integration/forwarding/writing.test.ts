@@ -133,15 +133,20 @@ it('a node says that a partition does not exist only when the controller confirm
   const cluster = await SECURED_CLUSTER.deploy()
   await cluster.createTopic('logs')
   const record = { value: 'x', partition: 1 }
+  const queue = { topic: 'logs', group: 'workers', partition: 1 }
   const write = async () => {
     const upload = openUpload(cluster, 'logs')
     upload.send(record)
-    return [await postJson(cluster, '/topics/logs/records', record), await upload.reply]
+    return [
+      await postJson(cluster, '/topics/logs/records', record),
+      await upload.reply,
+      await postJson(cluster, '/tidemark.v1.Queues/PeekJobs', queue),
+    ]
   }
-  const missing = { status: 404, body: { code: 'UNKNOWN_PARTITION', written: 0 } }
-  expect(await write()).toMatchObject([missing, missing])
+  const missing = { status: 404, body: { code: 'UNKNOWN_PARTITION' } }
+  expect(await write()).toMatchObject([missing, missing, { body: { error: missing.body } }])
 
   await Promise.all(cluster.nodes.filter((node) => node !== cluster.entry).map((node) => node.stop()))
   const unconfirmed = { status: 503, body: { retriable: true, outcome: 'failed', message: expect.stringContaining('check for more') } }
-  expect(await write()).toMatchObject([unconfirmed, unconfirmed])
+  expect(await write()).toMatchObject([unconfirmed, unconfirmed, { body: { error: { code: 'UNAVAILABLE', retriable: true } } }])
 })
