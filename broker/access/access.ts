@@ -53,7 +53,7 @@ export interface Access {
   allowsSome(operation: AclOperation, type: ResourceType): boolean
 }
 
-/** Of every client where authentication is off. */
+/** The access of every client when authentication is disabled. */
 export const FULL_ACCESS: Access = {
   principal: ANONYMOUS,
   refusal: () => undefined,
@@ -62,7 +62,7 @@ export const FULL_ACCESS: Access = {
   allowsSome: () => true,
 }
 
-/** Of a node that acts on its own behalf. Unlike `FULL_ACCESS`, it is exempt from quotas too. */
+/** The access of a node that acts on its own behalf. Unlike `FULL_ACCESS`, it is exempt from quotas too. */
 export const NODE_ACCESS: Access = { ...FULL_ACCESS }
 
 /** Throws the refusal of the first permission that the caller lacks. */

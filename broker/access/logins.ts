@@ -1,7 +1,7 @@
 /**
  * How users come in: by SCRAM, by a password that the node checks, or by a token.
  *
- * Whoever has logged in with a password gets a short-lived token that every node of the cluster knows: it is signed (`session-token.ts`), so
+ * A client that authenticates with a password gets a short-lived token that every node accepts: it is signed (`session-token.ts`), so
  * nothing has to be stored.
  *
  * Wrong passwords are bounded by address, and checking them, which costs milliseconds, happens one at a time: those who are logged in do not

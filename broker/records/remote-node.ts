@@ -16,7 +16,7 @@ import type { WorkRequest } from '../queues/work.ts'
 import type { ScheduleChange, ScheduleDescription } from '../schedules/recurring.ts'
 import type { DelayRequest } from '../schedules/schedules.ts'
 
-/** The log of a partition. */
+/** The offsets of a partition that a purge covers. */
 export interface PurgedRange {
   readonly from: number
   readonly upTo: number

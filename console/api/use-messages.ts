@@ -15,7 +15,7 @@ const KEPT_MAX = 500
 const LOOKED_AT_MAX = 20_000
 /** So much of each value is looked through. */
 const SEARCHED_BYTES = 64 * 1024
-/** Partitions that are read together. Who wants others chooses one. */
+/** The maximum number of partitions read together. To see another partition, the user selects it. */
 export const PARTITIONS_MAX = 50
 /** Only the latest reasons for skipped messages are shown. */
 const SKIPS_MAX = 3

@@ -5,7 +5,7 @@ export interface Send {
   readonly process: string
   readonly isIdempotent: boolean
   readonly value: string
-  /** Of an HTTP write. */
+  /** The id of the HTTP request that carried the record. */
   readonly request: number | undefined
   readonly ifMatch: At | undefined
   readonly invokedMs: number

@@ -218,7 +218,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   describe('a lost answer', () => {
-    /** The stream breaks where `isLost` says so: the node has carried out the request, and nobody hears of it. */
+    /** Breaks the stream when `isLost` returns true: the node applies the request, but its response is lost. */
     function clientLosing(isLost: (settlementCount: number) => boolean): Tidemark {
       const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
       const { tls, auth } = cluster.security

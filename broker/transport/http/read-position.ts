@@ -22,7 +22,7 @@ const CURSOR = /^\d{1,9}:\d{1,15}(,\d{1,9}:\d{1,15})*$/
 export interface PositionQuery {
   readonly partition: string | undefined
   readonly from: string
-  /** Of a stream that reconnects. It replaces the offsets of `from`. */
+  /** The `Last-Event-ID` header of a reconnecting stream. It replaces the offsets of `from`. */
   readonly lastEventId: string | undefined
 }
 

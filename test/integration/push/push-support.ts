@@ -94,7 +94,7 @@ export const ALLOW_RECEIVERS = { pushAllow: ['127.0.0.1'] }
 export interface Webhook {
   readonly cluster: Deployment
   readonly topic: string
-  /** Of the subscription, and of its group. */
+  /** The name of the subscription and of its group. */
   readonly name: string
 }
 
