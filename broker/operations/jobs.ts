@@ -7,16 +7,13 @@ import { authorize, NODE_ACCESS } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
 import type { JobAnswer, TakenJob } from '../queues/partition-queue.ts'
 import type { Settlement } from '../queues/work.ts'
-import type { Caller } from '../records/router.ts'
+import { type Caller, LONG_POLL_GRACE_MS } from '../records/router.ts'
 import { ResponseShare } from '../response-memory.ts'
 import { JobSearch, type JobSource, type ReceivedJob } from './job-search.ts'
 import { work, workPermissions, type WorkRequest } from './queues.ts'
 import type { RequestContext } from './request-context.ts'
 
 export type { ReceivedJob }
-
-/** How long another node may take beyond the time it was given to wait. */
-const RESPONSE_MS = 5000
 
 /**
  * How long one long poll on another node lasts. It is not cancelled when jobs are found elsewhere: a job in its response would be lost until
@@ -189,7 +186,7 @@ function route(
   return broker.router.toLeader(caller, target, {
     kind: 'idempotent',
     permissions: workPermissions(target),
-    timeoutMs: REMOTE_WAIT_MS + RESPONSE_MS,
+    timeoutMs: REMOTE_WAIT_MS + LONG_POLL_GRACE_MS,
     ...retries,
     local: () => workLocally(caller, broker, request()),
     remote: (node) => {

@@ -27,6 +27,9 @@ const ELECTION_MS = 4000
 
 const RETRY_AFTER_MS = 50
 
+/** How long another node may take to respond to a long poll, beyond the wait that was requested. */
+export const LONG_POLL_GRACE_MS = 5000
+
 /** On whose behalf a call is made. Every `RequestContext` is a caller. */
 export interface Caller {
   readonly access: Access

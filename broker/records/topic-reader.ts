@@ -11,6 +11,7 @@ import { fetch, type FetchAnswer, fetchPartition, type FetchRequest, type FetchR
 import type { RequestContext } from '../operations/request-context.ts'
 import { ResponseShare } from '../response-memory.ts'
 import { presentTopic } from './present-topic.ts'
+import { LONG_POLL_GRACE_MS } from './router.ts'
 
 /** Partitions per reader. Its cursor names all of them, and a stream sends the cursor with every event. */
 const PARTITIONS_MAX = 100
@@ -19,9 +20,6 @@ const PARTITIONS_MAX = 100
 const STEP_BYTES_MAX = 1024 * 1024
 const STEP_BYTES_MIN = 16 * 1024
 const RECORD_BYTES = 256
-
-/** How long another node may take beyond the time it was given to wait. */
-const RESPONSE_MS = 5000
 
 /** How long the records of one leader wait for those of the others. */
 const STRAGGLER_MS = 1000
@@ -171,7 +169,7 @@ export class TopicReader {
       const results = await router.toNode({ access, clientId, signal }, leader, {
         kind: 'read',
         permissions: [['read', 'topic', this.#topic.name]],
-        timeoutMs: request.maxWaitMs + RESPONSE_MS,
+        timeoutMs: request.maxWaitMs + LONG_POLL_GRACE_MS,
         local: () => this.#fetchLocally(request, signal),
         remote: async (node) => this.#hold(await node.fetch(request)),
       })
