@@ -14,7 +14,7 @@ import { startTidemark } from '../../testing/index.ts'
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
 /** Pages whose TypeScript examples have to compile as they stand. */
-const PAGES = ['README.md', 'docs/client.md', 'docs/queues.md', 'docs/webhooks.md']
+const PAGES = ['README.md', 'docs/client.md', 'docs/queues.md', 'docs/delays.md', 'docs/dead-letters.md', 'docs/webhooks.md']
 
 it('the examples of the documentation compile', () => {
   const directory = mkdtempSync(join(root, '.examples-'))
@@ -149,7 +149,7 @@ it('the example of a nightly report makes the report when its time comes', async
   await tm.admin.createTopic('reports')
   const directory = mkdtempSync(join(root, '.examples-'))
   onTestFinished(() => rmSync(directory, { recursive: true }))
-  const [code = ''] = codeOf('docs/queues.md').filter((example) => example.includes("'nightly'"))
+  const [code = ''] = codeOf('docs/delays.md').filter((example) => example.includes("'nightly'"))
   const own = {
     "'tidemark'": `'${pathToFileURL(join(root, 'client/index.ts')).href}'`,
     '127.0.0.1:9092': node.address,
