@@ -51,16 +51,16 @@ export class DeadLetters {
     this.#broker = broker
   }
 
-  /** Resolves when the records are durable in their topic. */
-  async bury(dead: DeadJobs): Promise<void> {
+  /** Resolves when the copies are durable, with the offsets that were copied: the other records are no longer in the log. */
+  async bury(dead: DeadJobs): Promise<ReadonlySet<number>> {
     const { group, topicId, partition } = dead.place
     const { view, time } = this.#broker
     const source = topicById(view.image, topicId)
     // It was deleted, and its records with it.
-    if (source === undefined) return
+    if (source === undefined) return new Set()
     const place = { topic: source.name, partition, group }
     const records = await this.#read(source, dead)
-    if (records.size === 0) return
+    if (records.size === 0) return new Set()
     const topic = await this.#topicFor(source, group)
     const target = partition % topic.partitions.length
     let builder = new BatchBuilder()
@@ -76,6 +76,7 @@ export class DeadLetters {
     }
     if (builder.recordCount > 0)
       await writeAsNode(this.#broker, 'dead letters', { topic: topic.name, partition: target, batch: await builder.build() })
+    return new Set(records.keys())
   }
 
   /** Those of the records that are still there. */

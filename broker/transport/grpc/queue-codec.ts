@@ -7,6 +7,7 @@ import {
   JobOutcome,
   type PeekJobsResponse,
   type PurgeQueuesResponse,
+  QueueDescription as QueueDescriptionMessage,
   type Settlement as SettlementMessage,
   type WorkRequest as WorkRequestMessage,
   type WorkResponse,
@@ -70,7 +71,11 @@ export function encodeWorkAnswer(correlationId: number, answer: JobAnswer | Tide
 }
 
 export function encodeQueueDescriptions(queues: readonly QueueDescription[]): DescribeQueuesResponse {
-  return { queues: queues.map(({ isPaused, ...queue }) => ({ ...queue, error: toErrorDetail(queue.error), paused: isPaused })) }
+  return {
+    queues: queues.map(({ isPaused, ...queue }) =>
+      QueueDescriptionMessage.fromPartial({ ...queue, error: toErrorDetail(queue.error), paused: isPaused }),
+    ),
+  }
 }
 
 /** Throws the error in the response. */

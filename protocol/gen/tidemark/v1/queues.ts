@@ -170,6 +170,32 @@ export interface QueueDescription {
   oldestAgeMs: number;
   /** An operator has paused the group: its workers get no jobs. */
   paused: boolean;
+  /** Jobs that were acknowledged. This and the next five totals count from the creation or the last reset of the queue. */
+  completed: number;
+  /** Attempts that failed: retries, rejections and expired leases. */
+  failed: number;
+  /** Jobs that were copied to the dead-letter topic. */
+  deadLettered: number;
+  /** Unfinished jobs that retention, or a request to delete records, removed from the log. */
+  expired: number;
+  /** Unfinished jobs that compaction removed from the log. */
+  compacted: number;
+  /** Jobs that a purge discarded. */
+  purged: number;
+  /** When a job was last acknowledged, in milliseconds since 1970; 0: never. */
+  lastCompletedMs: number;
+  /** When a job was last dead-lettered, in milliseconds since 1970; 0: never. */
+  lastDeadLetterMs: number;
+  /** Conditions that need an operator's attention. */
+  warnings: QueueWarning[];
+}
+
+/** A condition of a queue that needs an operator's attention. */
+export interface QueueWarning {
+  /** QUEUE_RETENTION_RISK, QUEUE_JOBS_EXPIRED, QUEUE_LIMIT_REACHED or QUEUE_ORDERING_MISMATCH. */
+  code: string;
+  /** Names the group and the partition, and says what to do. */
+  message: string;
 }
 
 /** Whose next jobs to show. */
@@ -1109,6 +1135,15 @@ function createBaseQueueDescription(): QueueDescription {
     startOffset: 0,
     oldestAgeMs: 0,
     paused: false,
+    completed: 0,
+    failed: 0,
+    deadLettered: 0,
+    expired: 0,
+    compacted: 0,
+    purged: 0,
+    lastCompletedMs: 0,
+    lastDeadLetterMs: 0,
+    warnings: [],
   };
 }
 
@@ -1146,6 +1181,33 @@ export const QueueDescription: MessageFns<QueueDescription> = {
     }
     if (message.paused !== false) {
       writer.uint32(88).bool(message.paused);
+    }
+    if (message.completed !== 0) {
+      writer.uint32(96).uint64(message.completed);
+    }
+    if (message.failed !== 0) {
+      writer.uint32(104).uint64(message.failed);
+    }
+    if (message.deadLettered !== 0) {
+      writer.uint32(112).uint64(message.deadLettered);
+    }
+    if (message.expired !== 0) {
+      writer.uint32(120).uint64(message.expired);
+    }
+    if (message.compacted !== 0) {
+      writer.uint32(128).uint64(message.compacted);
+    }
+    if (message.purged !== 0) {
+      writer.uint32(136).uint64(message.purged);
+    }
+    if (message.lastCompletedMs !== 0) {
+      writer.uint32(144).uint64(message.lastCompletedMs);
+    }
+    if (message.lastDeadLetterMs !== 0) {
+      writer.uint32(152).uint64(message.lastDeadLetterMs);
+    }
+    for (const v of message.warnings) {
+      QueueWarning.encode(v!, writer.uint32(162).fork()).join();
     }
     return writer;
   },
@@ -1251,6 +1313,78 @@ export const QueueDescription: MessageFns<QueueDescription> = {
             message.paused = reader.bool();
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.completed = longToNumber(reader.uint64());
+            continue;
+          }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.failed = longToNumber(reader.uint64());
+            continue;
+          }
+          case 14: {
+            if (tag !== 112) {
+              break;
+            }
+
+            message.deadLettered = longToNumber(reader.uint64());
+            continue;
+          }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.expired = longToNumber(reader.uint64());
+            continue;
+          }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.compacted = longToNumber(reader.uint64());
+            continue;
+          }
+          case 17: {
+            if (tag !== 136) {
+              break;
+            }
+
+            message.purged = longToNumber(reader.uint64());
+            continue;
+          }
+          case 18: {
+            if (tag !== 144) {
+              break;
+            }
+
+            message.lastCompletedMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 19: {
+            if (tag !== 152) {
+              break;
+            }
+
+            message.lastDeadLetterMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 20: {
+            if (tag !== 162) {
+              break;
+            }
+
+            message.warnings.push(QueueWarning.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1281,6 +1415,82 @@ export const QueueDescription: MessageFns<QueueDescription> = {
     message.startOffset = object.startOffset ?? 0;
     message.oldestAgeMs = object.oldestAgeMs ?? 0;
     message.paused = object.paused ?? false;
+    message.completed = object.completed ?? 0;
+    message.failed = object.failed ?? 0;
+    message.deadLettered = object.deadLettered ?? 0;
+    message.expired = object.expired ?? 0;
+    message.compacted = object.compacted ?? 0;
+    message.purged = object.purged ?? 0;
+    message.lastCompletedMs = object.lastCompletedMs ?? 0;
+    message.lastDeadLetterMs = object.lastDeadLetterMs ?? 0;
+    message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseQueueWarning(): QueueWarning {
+  return { code: "", message: "" };
+}
+
+export const QueueWarning: MessageFns<QueueWarning> = {
+  encode(message: QueueWarning, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.code !== "") {
+      writer.uint32(10).string(message.code);
+    }
+    if (message.message !== "") {
+      writer.uint32(18).string(message.message);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueWarning {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueWarning();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.code = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.message = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueWarning>, I>>(base?: I): QueueWarning {
+    return QueueWarning.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueWarning>, I>>(object: I): QueueWarning {
+    const message = createBaseQueueWarning();
+    message.code = object.code ?? "";
+    message.message = object.message ?? "";
     return message;
   },
 };
