@@ -135,13 +135,13 @@ export class LagHistory {
         })
         yield { name: nameOf(state.group, ''), version: writtenOffset, places }
       }
-    const queues = lazyQueues.present?.coordinator.list(undefined, undefined) ?? []
+    const queues = lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []
     for (const [name, kept] of Map.groupBy(queues, ({ group, topicId }) => nameOf(group, topicOf(topicId) ?? ''))) {
       const places = kept.flatMap(({ topicId, ready, ...place }): Place[] => {
         const topic = topicOf(topicId)
         return topic === undefined ? [] : [{ ...place, topic, waiting: ready }]
       })
-      // Starts only ever move forward.
+      // Starts move forward, except in a reset.
       if (places.length > 0) yield { name, version: places.reduce((sum, { startOffset }) => sum + startOffset, 0), places }
     }
   }

@@ -5,17 +5,28 @@
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import type { Counters } from './counters.ts'
+import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
+import type { RetentionGuard } from './queues/retention-guard.ts'
 
 export class RetentionLoop {
   readonly #partitions: PartitionRegistry
   readonly #runtime: Runtime
   readonly #counters: Counters
+  readonly #guard: () => RetentionGuard | undefined
   readonly #timer: Timer
   #pass: Promise<void> | undefined
   #isClosed = false
 
-  constructor(partitions: PartitionRegistry, counters: Counters, runtime: Runtime, periodMs: number) {
+  /** `guard`: undefined while the cluster has no queues. */
+  constructor(
+    partitions: PartitionRegistry,
+    counters: Counters,
+    runtime: Runtime,
+    periodMs: number,
+    guard: () => RetentionGuard | undefined,
+  ) {
+    this.#guard = guard
     this.#partitions = partitions
     this.#counters = counters
     this.#runtime = runtime
@@ -34,19 +45,27 @@ export class RetentionLoop {
   }
 
   async #run(): Promise<void> {
+    const guard = this.#guard()
+    guard?.beginPass()
     for (const partition of this.#partitions.all()) {
       if (this.#isClosed) return
       // The log is closed, and about to be replaced.
       if (partition.isChanging || partition.isRetired) continue
       try {
-        const { log, highWatermark } = partition
         // Followers take the log start from their leader. Otherwise the replicas would not agree on which records there are.
-        if (partition.isLeader) this.#counters.retentionDeletedSegmentCount += await log.applyRetention(highWatermark)
-        else await log.grewOlder()
+        if (partition.isLeader) {
+          const deletedCount = await (guard?.applyRetention(partition) ?? applyWithoutQueues(partition))
+          this.#counters.retentionDeletedSegmentCount += deletedCount
+        } else await partition.log.grewOlder()
       } catch (error) {
         const { code, message } = TidemarkError.from(error)
         this.#runtime.log.error('retention.failed', { topic: partition.topic, partition: partition.partition, code, error: message })
       }
     }
   }
+}
+
+/** Without a queue no job is finished. */
+function applyWithoutQueues({ log, highWatermark }: Partition): Promise<number> {
+  return log.applyRetention(log.config.holdsUnfinished ? log.logStartOffset : highWatermark)
 }

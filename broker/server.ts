@@ -404,9 +404,9 @@ class Node implements RunningNode {
     return partitions
   }
 
-  #startUpkeep({ partitions, counters }: Broker): { close(): Promise<void> }[] {
+  #startUpkeep({ partitions, counters, lazyQueues }: Broker): { close(): Promise<void> }[] {
     const { retentionCheckMs, scrubPeriodMs: periodMs, limits } = this.#config
-    const retention = new RetentionLoop(partitions, counters, this.#runtime, retentionCheckMs)
+    const retention = new RetentionLoop(partitions, counters, this.#runtime, retentionCheckMs, () => lazyQueues.present?.retentionGuard)
     const compaction = new CompactionLoop(partitions, counters.compaction, this.#runtime, this.#config)
     const pace = { periodMs, bytesPerSecondMax: limits.scrubBytesPerSecondMax }
     const loops = [retention, compaction, new ScrubLoop(() => partitions.all(), this.#runtime, pace, counters)]

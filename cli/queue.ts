@@ -9,6 +9,7 @@ import { roughly } from './group.ts'
 import { note, printRows, type Row, write } from './output.ts'
 import { confirm } from './prompt.ts'
 import { addQueueDead } from './queue-dead.ts'
+import { addQueueReset } from './queue-reset.ts'
 import { addQueueWork } from './queue-work.ts'
 
 interface PeekFlags {
@@ -25,7 +26,7 @@ export function addQueue(program: Command): void {
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
   queue
     .command('stats <topic>')
-    .description('how many jobs are ready, wait to be tried again, and are at work, in each partition')
+    .description('job counts, totals and warnings of each partition')
     .requiredOption('-g, --group <group>', 'the group of the workers')
     .action((topic: string, { group }: { group: string }, command: Command) => stats(topic, group, command.optsWithGlobals()))
   queue
@@ -45,13 +46,15 @@ export function addQueue(program: Command): void {
     .description('make an end of all jobs that wait: nobody gets them any more')
     .requiredOption('-g, --group <group>', 'the group of the workers')
     .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
+  addQueueReset(queue)
   addQueueWork(queue)
   addQueueDead(queue)
 }
 
 function list(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const byQueue = Map.groupBy(await admin.queues.describe(), ({ topic, group }) => JSON.stringify([topic, group]))
+    const all = await admin.queues.describe()
+    const byQueue = Map.groupBy(all, ({ topic, group }) => JSON.stringify([topic, group]))
     await printRows(
       [...byQueue.values()].map((partitions) => ({
         topic: partitions[0]?.topic,
@@ -61,6 +64,7 @@ function list(options: GlobalOptions): Promise<void> {
       })),
       options.output,
     )
+    noteWarnings(all, options)
   })
 }
 
@@ -76,9 +80,15 @@ function stats(topic: string, group: string, options: GlobalOptions): Promise<vo
       })),
       options.output,
     )
+    noteWarnings(partitions, options)
     const failed = partitions.find(({ error }) => error !== undefined)
     if (failed?.error !== undefined) throw failed.error
   })
+}
+
+/** Other formats have the warnings in their rows. */
+function noteWarnings(partitions: readonly QueueDescription[], { output }: GlobalOptions): void {
+  if (output === 'table') for (const { message } of partitions.flatMap(({ warnings }) => warnings)) note(`warning: ${message}`)
 }
 
 function nobodyYet(topic: string, group: string): string {
@@ -96,6 +106,15 @@ function countsOf(partitions: readonly QueueDescription[], { output }: GlobalOpt
     leased: sum(({ leased }) => leased),
     dead: sum(({ dead }) => dead),
     ...(output === 'table' ? { oldest: roughly(oldestMs), ...(isPaused && { paused: 'yes' }) } : { oldestMs, paused: isPaused }),
+    completed: sum(({ completed }) => completed),
+    failed: sum(({ failed }) => failed),
+    [output === 'table' ? 'dead-lettered' : 'deadLettered']: sum(({ deadLettered }) => deadLettered),
+    expired: sum(({ expired }) => expired),
+    ...(output !== 'table' && {
+      compacted: sum(({ compacted }) => compacted),
+      purged: sum(({ purged }) => purged),
+      warnings: partitions.flatMap(({ warnings }) => warnings),
+    }),
   }
 }
 

@@ -54,7 +54,7 @@ export type { QuotaAdmin, QuotaDescription, QuotaLimits, QuotaSubject } from './
 export type { Rule, RuleAdmin, RuleFilter, RuleOperation, RuleResource, Verdict } from './rule-admin.ts'
 export type { DeadLetter, DeadLetterAdmin, DeadLetterOptions, DeadLetterResult } from './queue/dead-letter-admin.ts'
 export type { Queue } from './queue/queue.ts'
-export type { PeekedJob, QueueAdmin, QueueDescription } from './queue/queue-admin.ts'
+export type { PeekedJob, QueueAdmin, QueueDescription, QueueResetOptions, QueueResetTarget } from './queue/queue-admin.ts'
 export { Reject } from './queue/reject.ts'
 export type { Job, JobHandler, QueueName, QueueOptions, ReceivedJob, ReceiveOptions, RetryOptions, WorkOptions } from './queue/types.ts'
 export {

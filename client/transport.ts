@@ -54,6 +54,8 @@ export interface UnaryCalls {
   checkAccess: [access.CheckAccessRequest, access.CheckAccessResponse]
   work: [queues.WorkRequest, queues.WorkResponse]
   describeQueues: [queues.DescribeQueuesRequest, queues.DescribeQueuesResponse]
+  resetQueue: [queues.ResetQueueRequest, queues.ResetQueueResponse]
+  deleteQueue: [queues.DeleteQueueRequest, queues.DeleteQueueResponse]
   peekJobs: [queues.PeekJobsRequest, queues.PeekJobsResponse]
   purgeQueues: [queues.PurgeQueuesRequest, queues.PurgeQueuesResponse]
   createSubscription: [push.CreateSubscriptionRequest, push.CreateSubscriptionResponse]

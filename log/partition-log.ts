@@ -402,6 +402,11 @@ export class PartitionLog {
     return this.#retention.apply(highWatermark)
   }
 
+  /** The offset below which retention would delete records if its limits were `share` of what they are. Deletes nothing. */
+  retentionOffset(highWatermark: number, share: number): Promise<number> {
+    return this.#retention.offsetAt(highWatermark, share)
+  }
+
   /** Records how far the log is durable, so that a recovery has less to walk. */
   checkpoint(): Promise<void> {
     return this.#writer.run(() => this.#segments.checkpoint(this.flushedOffset))

@@ -56,6 +56,20 @@ export class LogRetention {
     return goneCount
   }
 
+  /** The offset below which `apply` would delete records if the time and size limits were `share` of what they are. */
+  async offsetAt(highWatermark: number, share: number): Promise<number> {
+    const { config, logStartOffset } = this.#log
+    if (this.#segments.active === undefined || !isRetentionLimited(config)) return logStartOffset
+    const limits = { ...config, retentionMs: config.retentionMs * share, retentionBytes: config.retentionBytes * share }
+    let offset = logStartOffset
+    await this.#writer.run(async () => {
+      const [segments, endOffset] = [this.#segments.all, this.#writer.writtenOffset]
+      const count = await expiredSegmentCount(segments, limits, highWatermark, endOffset, this.#time.atLeast() ?? 0)
+      offset = Math.max(offset, segments[count]?.baseOffset ?? endOffset)
+    })
+    return offset
+  }
+
   /**
    * Whether the records below `offset` are nearly as old, or as many, as what retention removes. Undefined while the time is not known. The
    * answer is rough on purpose: replicas have different segments, and apply retention at different moments.

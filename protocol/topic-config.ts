@@ -29,6 +29,7 @@ export interface TopicConfig {
   readonly maxCompactionLagMs: number
   readonly retentionMs: number
   readonly retentionBytes: number
+  readonly holdsUnfinished: boolean
   readonly segmentBytes: number
   readonly segmentMs: number
   readonly indexIntervalBytes: number
@@ -130,6 +131,12 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     type: { kind: 'size', min: 1, max: Number.MAX_SAFE_INTEGER, unlimited: true },
     defaultText: 'unlimited',
     text: 'The size a partition may reach before its oldest segments are deleted. unlimited: never by size.',
+  },
+  'retention.hold.unfinished': {
+    field: 'holdsUnfinished',
+    type: { kind: 'boolean' },
+    defaultText: 'false',
+    text: 'true: retention deletes a record only after every queue of the topic (workers, share groups, webhooks) has finished it, and deletes nothing while the topic has no queue. Consumer groups and compaction are not affected.',
   },
   'segment.bytes': {
     field: 'segmentBytes',

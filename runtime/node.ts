@@ -38,6 +38,11 @@ export function environmentVariable(name: string): string | undefined {
   return process.env[name] || undefined
 }
 
+/** Prints a warning of the library to standard error, unless the application handles the process's `warning` event. */
+export function emitWarning(message: string): void {
+  process.emitWarning(message, 'TidemarkWarning')
+}
+
 /** Says nothing. For clients and tests that bring no log of their own. */
 export const silentLog: Log = {
   debug() {},

@@ -72,6 +72,8 @@ export const GRPC_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   'Queues/Work': [group('read'), topic('read')],
   'Queues/WorkStream': [group('read'), topic('read')],
   'Queues/DescribeQueues': [group('describe'), topic('describe')],
+  'Queues/DeleteQueue': [group('delete'), topic('read')],
+  'Queues/ResetQueue': [group('delete'), topic('read')],
   'Queues/PeekJobs': [group('describe'), topic('read')],
   'Queues/PurgeQueues': [group('delete'), topic('read')],
   'Push/CreateSubscription': [group('read'), topic('read')],

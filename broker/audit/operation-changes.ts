@@ -2,6 +2,7 @@
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { PurgeResult } from '../operations/describe-queues.ts'
 import type { ResetOffsetsRequest } from '../operations/reset-offsets.ts'
+import type { QueueName, ResetQueueRequest } from '../operations/reset-queues.ts'
 import type { ScheduleChange } from '../schedules/recurring.ts'
 import { afterFailure, type Change, type ChangeDescriber } from './audited.ts'
 
@@ -30,6 +31,18 @@ export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly top
       purged.length === 0 ? undefined : { ...requested, details: `${count} jobs ${requested.details}, partitions ${partitions}` }
     return uncertain(change ?? requested, results) ?? change
   },
+}
+
+export const QUEUE_RESET: ChangeDescriber<ResetQueueRequest, unknown> = {
+  requested({ group, topic, partitions, target, isDryRun }) {
+    const where = partitions.length === 0 ? '' : `, partitions ${partitions.join(', ')}`
+    const details = `of ${topic}${where} to ${Object.values(target).join(' ')}`
+    return isDryRun ? undefined : { action: 'reset-queue', type: 'group', name: group, details }
+  },
+}
+
+export const QUEUE_DELETION: ChangeDescriber<QueueName, void> = {
+  requested: ({ group, topic }) => ({ action: 'delete-queue', type: 'group', name: group, details: `of ${topic}` }),
 }
 
 export const OFFSET_RESET: ChangeDescriber<ResetOffsetsRequest, readonly TopicResult[]> = {

@@ -5,8 +5,8 @@ import { visibleTo } from '../access/topic-visibility.ts'
 import type { Broker } from '../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import type { KeptJob, QueueSummary } from '../queues/coordinator.ts'
+import { listQueues } from '../queues/list-queues.ts'
 import { RecordReader } from '../queues/record-reader.ts'
-import { THIS_NODE } from '../records/router.ts'
 import { askPositions } from './log-positions.ts'
 import type { RequestContext } from './request-context.ts'
 
@@ -18,7 +18,7 @@ const PEEKED_MAX = 1000
 /** How many bytes of records are shown: what any gRPC client takes. */
 const PEEKED_BYTES = 3 * 1024 * 1024
 
-export interface QueueDescription {
+export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warnings'> {
   readonly group: string
   readonly topic: string
   readonly partition: number
@@ -35,7 +35,7 @@ export interface QueueDescription {
   readonly isPaused: boolean
 }
 
-/** Empty names: all that the caller may see. Rejects when one of the nodes that keep queues does not answer. */
+/** Empty names: all that the caller may see. Rejects with a retriable error while a coordinator is down or loading. */
 export async function describeQueues(
   { access }: RequestContext,
   broker: Broker,
@@ -46,19 +46,8 @@ export async function describeQueues(
   if (topic !== '') access.check('describe', 'topic', topic)
   const topicId = topic === '' ? undefined : broker.view.image.topics.get(topic)?.topicId
   if (topic !== '' && topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-  const { router, queues } = broker
-  const found = await Promise.all(
-    router.leadersOf(queues.coordinator.topic.name).map((nodeId) => {
-      if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'some queues have no coordinator at the moment')
-      return router.toNode<readonly QueueSummary[]>(THIS_NODE, nodeId, {
-        kind: 'read',
-        timeoutMs: TIMEOUT_MS,
-        local: () => queues.coordinator.list(group || undefined, topicId),
-        remote: (node) => node.listQueues(group || undefined, topicId),
-      })
-    }),
-  )
-  const allowed = found.flat().filter((queue) => access.allows('describe', 'group', queue.group))
+  const found = await listQueues(broker, { group: group || undefined, topicId }, TIMEOUT_MS)
+  const allowed = found.filter((queue) => access.allows('describe', 'group', queue.group))
   const isVisible = visibleTo(access)
   return (await describe(broker, allowed)).filter((queue) => isVisible(queue.topic))
 }
@@ -76,10 +65,10 @@ export async function describe(broker: Broker, queues: readonly QueueSummary[]):
     named.map(({ topic, partition, startOffset }) => ({ topic, partition, target: { kind: 'offset', offset: startOffset } })),
   )
   const nowMs = broker.time.atMost()
-  return named.map(({ group, topic, partition, ready, delayed, leased, dead, startOffset, nextOffset }, at) => {
+  return named.map(({ group, topic, partition, ready, delayed, leased, dead, startOffset, nextOffset, totals, warnings }, at) => {
     const position = positions[at]
     const { paused: isPaused } = groupConfigOf(broker.view.image, group)
-    const known = { group, topic, partition, delayed, leased, dead, startOffset, isPaused }
+    const known = { group, topic, partition, delayed, leased, dead, startOffset, isPaused, totals, warnings }
     if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
     const newCount = Math.max(0, position.highWatermark - Math.max(nextOffset, position.logStartOffset))
     const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)

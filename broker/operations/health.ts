@@ -1,8 +1,12 @@
 /** Judges the state of the node: whether it is alive, ready and healthy, and why not. */
 import { isoOf, spanOf } from '../../protocol/times.ts'
+import type { Access } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
 import type { Partition } from '../partition.ts'
 import type { RequestContext } from './request-context.ts'
+
+/** Per code. */
+const QUEUE_WARNINGS_MAX = 10
 
 export interface HealthReason {
   /** Programs can rely on it: a code never changes. */
@@ -98,6 +102,21 @@ function clockWarnings({ time, config }: Broker): HealthReason[] {
       ? `the clocks of the nodes differ by ${span}, and too few are left to say whose is off; this node has ${isoOf(ownMs)}. Set them by NTP`
       : `the clock of node ${config.nodeId} is ${span} ${kind === 'ahead' ? 'ahead of' : 'behind'} those of the other nodes: it has ${isoOf(ownMs)}, they have ${isoOf(clusterMs)}. Set it by NTP`
   return [{ code: 'CLOCK_OFF', message }]
+}
+
+/** The warnings of the queues that this node coordinates and the caller may describe. */
+export function queueWarnings(access: Access, { lazyQueues, view }: Broker): HealthReason[] {
+  const queues = lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []
+  const all = queues.flatMap(({ group, topicId, warnings }) => {
+    const topic = view.image.topicNamesById.get(topicId)
+    if (warnings.length === 0 || topic === undefined) return []
+    return access.allows('describe', 'group', group) && access.allows('describe', 'topic', topic) ? warnings : []
+  })
+  return [...Map.groupBy(all, ({ code }) => code)].flatMap(([code, same]) => {
+    const moreCount = same.length - QUEUE_WARNINGS_MAX
+    const more = { code, message: `${moreCount} more queues have this warning; \`tidemark queue list\` shows all` }
+    return moreCount > 0 ? [...same.slice(0, QUEUE_WARNINGS_MAX), more] : same
+  })
 }
 
 function certificateWarnings(broker: Broker): HealthReason[] {

@@ -41,6 +41,8 @@ export interface WorkRequest {
   readonly fromEnd: boolean
   /** Jobs that wait to be tried again can be taken at once. */
   readonly retryNow: boolean
+  /** See `Wanted`. */
+  readonly reportsStart?: boolean
 }
 
 /** A request under way. */
@@ -140,7 +142,7 @@ function wantedOf({ config, runtime }: Broker, request: WorkRequest): Omit<JobRe
   return {
     worker,
     settlements: settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement.outcome) })),
-    wanted: { max: maxJobs, leaseMs, attemptsMax },
+    wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart: request.reportsStart ?? false },
     maxBytes: Math.min(request.maxBytes || PLAIN_ANSWER_BYTES, config.limits.fetchBytesMax),
     deadlineMs: runtime.clock.monotonic() + Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs),
     isOrdered,
@@ -150,6 +152,7 @@ function wantedOf({ config, runtime }: Broker, request: WorkRequest): Omit<JobRe
 }
 
 function boundedOutcome(outcome: Outcome): Outcome {
+  if (outcome.kind === 'gone') throw wrong('record_gone can only be set by a node')
   if (outcome.kind === 'extend') within('after_ms of a job that is extended', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
   if (outcome.kind === 'retry') within('after_ms of a job that is tried again', outcome.delayMs, 0, PAUSE_MAX_MS)
   if (outcome.kind !== 'retry' && outcome.kind !== 'reject') return outcome

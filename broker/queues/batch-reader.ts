@@ -76,7 +76,7 @@ export function packBatches(leased: DecidedAnswer['leased'], batches: readonly B
     while (next < batches.length && readLastOffset(batches[next] as Buffer) < offset) next++
     const batch = batches[next]
     if (batch === undefined || readBaseOffset(batch) > offset) {
-      gone.push({ offset, attempt, outcome: { kind: 'done' } })
+      gone.push({ offset, attempt, outcome: { kind: 'gone' } })
       continue
     }
     if (taken.at(-1) !== batch) {

@@ -4,30 +4,38 @@
  * They live in the shards of `__queue_state` (`../coordinator/shards.ts`). Workers talk to the leaders of their partitions
  * (`partition-queue.ts`), which ask here.
  */
+import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
+import { topicById } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isCompacted } from '../../protocol/topic-config.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { QueueSettings } from '../config.ts'
 import type { InternalTopic } from '../coordinator/internal-topic.ts'
-import type { Shard } from '../coordinator/shard.ts'
+import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
 import type { MetadataCatchUp } from '../metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partition-registry.ts'
 import { type DeadLetters, LETTERS_MAX } from './dead-letters.ts'
+import { type BuriedJob, expireJobs, finishDead, forget, purge, restart } from './finish-jobs.ts'
+import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { queueKey } from './queue-records.ts'
 import {
   BLOCK_OFFSETS,
+  isUnfinished,
   type Job,
   type QueueCounts,
   type QueuePlace,
   type QueueProgress,
   type QueueRecord,
   type QueueState,
+  type QueueTotals,
 } from './queue-state.ts'
-import { forget, passTime, purge, setAside, work, type WorkRequest } from './work.ts'
+import { MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warnings.ts'
+import { passTime, work, type WorkRequest } from './work.ts'
 
 /** A queue that could not be written, as while too few replicas are in sync, is left alone for so long. */
 const RETRY_MS = 1000
@@ -47,7 +55,7 @@ export type QueueShard = Shard<LiveQueue, QueueRecord>
 export interface DecidedAnswer {
   /** Settlements without effect, by their place in the call. */
   readonly lost: readonly number[]
-  readonly leased: readonly { readonly offset: number; readonly attempt: number; readonly leaseMs: number }[]
+  readonly leased: readonly { readonly offset: number; readonly attempt: number; readonly leaseMs: number; readonly isSuspect: boolean }[]
 }
 
 export interface Decided {
@@ -65,10 +73,33 @@ export interface Decided {
   readonly isFull: boolean
   /** How long until more may come by itself. Undefined: that is not so. */
   readonly nextChangeMs: number | undefined
+  /** Some keys have a backlog, so the leader must report the key of every record. */
+  readonly hasBacklogs: boolean
+  /** Where the leader has to scan the log again for such a key. Undefined: nowhere. */
+  readonly rescanOffset?: number | undefined
 }
 
 /** How far a group has come with a partition. */
-export interface QueueSummary extends QueuePlace, QueueCounts, Pick<QueueProgress, 'startOffset' | 'nextOffset'> {}
+export interface QueueSummary extends QueuePlace, QueueCounts, Pick<QueueProgress, 'startOffset' | 'nextOffset'> {
+  readonly totals: QueueTotals
+  readonly warnings: readonly QueueWarning[]
+}
+
+/** The queues that one node coordinates. */
+export interface QueueListing {
+  readonly queues: readonly QueueSummary[]
+  /** The partitions of the state topic that the listing covers. Undefined: the node is of an earlier version. */
+  readonly loadedShards: readonly number[] | undefined
+}
+
+/** The result of a retention check on the leader of a partition. */
+export interface RetentionReport {
+  readonly logStartOffset: number
+  /** Retention will soon delete the records below this offset. */
+  readonly atRiskOffset: number
+  /** For how long that holds unless it is reported again. */
+  readonly validMs: number
+}
 
 /** An unfinished job. */
 export interface KeptJob {
@@ -83,6 +114,8 @@ export interface Peeked {
   readonly jobs: readonly KeptJob[]
   /** Where the records begin that nobody has looked at. Undefined: nobody has begun. */
   readonly nextOffset: number | undefined
+  /** See `QueueProgress`. */
+  readonly initialPartitionCount?: number | undefined
 }
 
 export interface CoordinatorParts {
@@ -135,57 +168,109 @@ export class QueueCoordinator {
     const key = queueKey(place)
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, place)
-    const { leases: leasesMax, unfinished: unfinishedMax } = this.#parts.settings
+    const { settings, view } = this.#parts
+    const limits = {
+      leasesMax: settings.leases,
+      unfinishedMax: settings.unfinished,
+      allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
+    }
+    const partitionCount = this.#partitionCount(topic)
     const calls = request.calls.map(heldLonger)
-    const { state, answers } = await shard.change(key, (queue) => {
+    const { state, answers } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkRoom()
-      const worked = work(queue.state, { ...request, calls }, { nowMs: this.#nowMs(shard), leasesMax, unfinishedMax })
-      return { records: worked.records, answer: () => ({ state: queue.state, answers: worked.answers }), isProgress: true }
+      if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
+      const worked = work(queue.state, { ...request, calls }, { ...limits, partitionCount, nowMs })
+      return { records: worked.records, answer: () => ({ state: queue.state, answers: worked.answers }) }
     })
     const nowMs = this.#nowMs(shard)
     return {
-      ...outlook(state, nowMs, leasesMax),
+      ...outlook(state, nowMs, settings),
       answers: answers.map(({ refusals, leased }) => ({
         lost: refusals.flatMap((refusal, place) => (refusal === undefined ? [] : [place])),
-        leased: leased.map(({ offset, attempt, untilMs }) => ({
+        leased: leased.map(({ offset, attempt, untilMs, isSuspect }) => ({
           offset,
           attempt,
           leaseMs: Math.max(0, untilMs - LEASE_GRACE_MS - nowMs),
+          isSuspect,
         })),
       })),
     }
   }
 
-  /** What this node keeps. Undefined: of every group, of every topic. */
-  list(group: string | undefined, topicId: string | undefined): QueueSummary[] {
-    return this.shards().flatMap(({ entities }) =>
-      [...entities.values()].flatMap(({ state: { place, counts, progress } }) => {
+  /** The queues in the shards that this node has loaded. Undefined: of every group, of every topic. */
+  list(group: string | undefined, topicId: string | undefined): QueueListing {
+    const { view, settings } = this.#parts
+    const shards = this.shards()
+    const queues = shards.flatMap((shard) =>
+      [...shard.entities.values()].flatMap((queue): QueueSummary[] => {
+        const { place, counts, progress } = queue.state
         const isWanted = (group ?? place.group) === place.group && (topicId ?? place.topicId) === place.topicId
         if (!isWanted || progress === undefined) return []
-        const { startOffset, nextOffset } = progress
-        return [{ ...place, ...counts, startOffset, nextOffset }]
+        const { startOffset, nextOffset, totals, backlogs } = progress
+        const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
+        const warnings = warningsOf(queue, view.image.topicNamesById.get(place.topicId) ?? '', settings, this.#nowMs(shard))
+        return [{ ...place, ...counts, ready, startOffset, nextOffset, totals, warnings }]
       }),
     )
+    return { queues, loadedShards: shards.map(({ partition }) => partition) }
   }
 
-  /** Unfinished jobs that somebody has looked at, the oldest first. */
+  /** The oldest tracked jobs. */
   async peek(place: QueuePlace, max: number): Promise<Peeked> {
     const key = queueKey(place)
     const shard = await this.#shards.shardOf(key)
-    return shard.change(key, ({ state }) => ({
-      records: [],
-      answer: () => ({ jobs: oldestOf(state, max), nextOffset: state.progress?.nextOffset }),
-    }))
+    return shard.change(key, ({ state }) => {
+      const { nextOffset, initialPartitionCount } = state.progress ?? {}
+      return { records: [], answer: () => ({ jobs: oldestOf(state, max), nextOffset, initialPartitionCount }) }
+    })
   }
 
-  /** Resolves with how many jobs were waiting and count as done. */
-  async purge(topic: string, place: QueuePlace, range: { readonly from: number; readonly upTo: number }): Promise<number> {
+  /** Runs a decision on the state of a queue, and resolves when the result is committed. Without records it creates nothing. */
+  async change<Answer>(
+    topic: string,
+    place: QueuePlace,
+    decide: (state: QueueState, nowMs: number) => Decision<QueueRecord, Answer>,
+  ): Promise<Answer> {
     const key = queueKey(place)
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, place)
-    return shard.change(key, ({ state }) => {
-      const { records, purged } = purge(state, range)
+    return this.#change(shard, key, (queue, nowMs) => {
+      const decision = decide(queue.state, nowMs)
+      if (queue.isGone && decision.records.length > 0) this.#checkRoom()
+      return decision
+    })
+  }
+
+  /** Resolves with the number of waiting jobs that were discarded. */
+  purge(topic: string, place: QueuePlace, range: { readonly from: number; readonly upTo: number }): Promise<number> {
+    return this.change(topic, place, (state, nowMs) => {
+      const { records, purged } = purge(state, range, nowMs)
       return { records, answer: () => purged }
+    })
+  }
+
+  /** Restarts a queue at `offset`, or deletes it if that is undefined. Rejects with `NON_EMPTY_GROUP` while jobs are in progress. */
+  async reset(topic: string, place: QueuePlace, offset: number | undefined): Promise<void> {
+    const key = queueKey(place)
+    const shard = await this.#shards.shardOf(key)
+    await this.#checkTopic(topic, place)
+    await shard.changeInPieces(key, ({ state }) => {
+      const count = state.counts.leased + state.counts.dead
+      if (count > 0) {
+        const message = `group ${place.group} has ${count} jobs of ${topic}-${place.partition} in progress; stop its workers or pause it`
+        throw new TidemarkError('NON_EMPTY_GROUP', message, { outcome: 'failed' })
+      }
+      if (offset === undefined) return forget(state)
+      if (state.isGone) this.#checkRoom()
+      return restart(state, offset, this.#partitionCount(topic))
+    })
+  }
+
+  async reportRetention(place: QueuePlace, { logStartOffset, atRiskOffset, validMs }: RetentionReport): Promise<void> {
+    const key = queueKey(place)
+    await this.#change(await this.#shards.shardOf(key), key, (queue, nowMs) => {
+      queue.retentionRisk = { offset: atRiskOffset, untilMs: nowMs + validMs }
+      return { records: expireJobs(queue.state, logStartOffset, nowMs), answer: () => undefined }
     })
   }
 
@@ -194,10 +279,39 @@ export class QueueCoordinator {
     this.#shards.close(reason)
   }
 
+  /** Every change that can expire jobs goes through here, so that none is missing from the log. */
+  #change<Answer>(
+    shard: QueueShard,
+    key: string,
+    decide: (queue: LiveQueue, nowMs: number) => Decision<QueueRecord, Answer>,
+  ): Promise<Answer> {
+    return shard.change(key, (queue) => {
+      const expiredBefore = queue.state.progress?.totals.expired ?? 0
+      const { records, answer } = decide(queue, this.#nowMs(shard))
+      const logged = (): Answer => {
+        const { place, progress } = queue.state
+        const count = (progress?.totals.expired ?? 0) - expiredBefore
+        if (count > 0) this.#parts.runtime.log.warn('queue.jobs-expired', { ...this.#namesOf(place), count })
+        return answer()
+      }
+      return { records, answer: logged, isProgress: true }
+    })
+  }
+
+  #partitionCount(topic: string): number {
+    return this.#parts.view.image.topics.get(topic)?.partitions.length ?? 0
+  }
+
+  #namesOf(place: QueuePlace): QueuePlace & { readonly topic: string | undefined } {
+    return { ...place, topic: this.#parts.view.image.topicNamesById.get(place.topicId) }
+  }
+
   /** A queue of a topic that this node has not heard of yet would be forgotten at once. */
-  async #checkTopic(topic: string, { topicId }: QueuePlace): Promise<void> {
+  async #checkTopic(topic: string, { topicId, partition }: QueuePlace): Promise<void> {
     const { view, catchUp } = this.#parts
-    if (view.image.topics.get(topic)?.topicId === topicId) return
+    const known = view.image.topics.get(topic)
+    // A new queue records the partition count, which has to include its own partition.
+    if (known?.topicId === topicId && partition < known.partitions.length) return
     await catchUp.present()
     if (view.image.topics.get(topic)?.topicId !== topicId)
       throw new TidemarkError('UNKNOWN_TOPIC_ID', `topic ${topic} is not the one with the id ${topicId}`, { outcome: 'failed' })
@@ -248,9 +362,12 @@ export class QueueCoordinator {
     const offsets = [...state.dead].sort((a, b) => a - b).slice(0, LETTERS_MAX)
     const jobs = offsets.map((offset) => ({ offset, ...(state.job(offset) as Job) }))
     try {
-      await this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: state.progress?.leaderEpoch, jobs })
-      await shard.change(key, (present) => ({ records: setAside(present.state, jobs), answer: () => undefined, isProgress: true }))
-      this.#parts.runtime.log.warn('queue.dead-letters', { ...state.place, count: offsets.length })
+      const copied = await this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: state.progress?.leaderEpoch, jobs })
+      const config = topicById(this.#parts.view.image, state.place.topicId)?.config
+      const missing = config !== undefined && isCompacted(config) ? 'compacted' : 'expired'
+      const buried = jobs.map((job): BuriedJob => ({ ...job, fate: copied.has(job.offset) ? 'deadLettered' : missing }))
+      await this.#change(shard, key, (present, nowMs) => ({ records: finishDead(present.state, buried, nowMs), answer: () => undefined }))
+      if (copied.size > 0) this.#parts.runtime.log.warn('queue.dead-letters', { ...this.#namesOf(state.place), count: copied.size })
     } catch (error) {
       this.#failed(queue, error)
     } finally {
@@ -278,7 +395,7 @@ function oldestOf(state: QueueState, max: number): KeptJob[] {
   const jobs: KeptJob[] = []
   for (const number of [...state.blockNumbers()].sort((a, b) => a - b))
     for (const [place, job] of state.block(number).entries()) {
-      if (job === undefined) continue
+      if (!isUnfinished(job)) continue
       if (jobs.length >= max) return jobs
       const { attempts, worker, reason, timeMs } = job
       const isDelayed = job.state === 'ready' && timeMs > 0
@@ -294,7 +411,7 @@ function heldLonger(call: WorkRequest['calls'][number]): WorkRequest['calls'][nu
     wanted: { ...wanted, leaseMs: wanted.leaseMs + LEASE_GRACE_MS },
     settlements: settlements.map((settlement) =>
       settlement.outcome.kind === 'extend'
-        ? { ...settlement, outcome: { kind: 'extend', leaseMs: settlement.outcome.leaseMs + LEASE_GRACE_MS } }
+        ? { ...settlement, outcome: { ...settlement.outcome, leaseMs: settlement.outcome.leaseMs + LEASE_GRACE_MS } }
         : settlement,
     ),
   }
@@ -303,7 +420,7 @@ function heldLonger(call: WorkRequest['calls'][number]): WorkRequest['calls'][nu
 /** While jobs are dead and not set aside, those that come after them by their key may become free at any time. */
 const DEAD_LOOK_MS = 200
 
-function outlook(state: QueueState, nowMs: number, leasesMax: number): Omit<Decided, 'answers'> {
+function outlook(state: QueueState, nowMs: number, { leases: leasesMax, unfinished }: QueueSettings): Omit<Decided, 'answers'> {
   const { counts, nextTimeMs, progress } = state
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
   return {
@@ -313,5 +430,7 @@ function outlook(state: QueueState, nowMs: number, leasesMax: number): Omit<Deci
     hasMore: counts.leased < leasesMax && state.available(1).length > 0,
     isFull: counts.leased >= leasesMax,
     nextChangeMs: counts.dead > 0 ? Math.min(DEAD_LOOK_MS, waitMs ?? DEAD_LOOK_MS) : waitMs,
+    hasBacklogs: (progress?.backlogs.length ?? 0) > 0,
+    rescanOffset: rescanOffset(state, unfinished),
   }
 }

@@ -11,6 +11,10 @@ export class LiveQueue implements Entity<QueueRecord> {
   retryAtMs = 0
   /** Dead letters are being copied. */
   isSettingAside = false
+  /** Reported by the leader of the partition: retention will soon delete the records below `offset`. Times are those of the shard. */
+  retentionRisk = { offset: 0, untilMs: 0 }
+  /** Until then the workers count as disagreeing on ordering. */
+  mixedOrderingUntilMs = 0
 
   constructor(key: string) {
     this.state = new QueueState(placeOfKey(key))

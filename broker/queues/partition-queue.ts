@@ -9,14 +9,16 @@
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { murmur2 } from '../../protocol/partitioner.ts'
-import type { Clock, Random, Timer, Timers } from '../../runtime/runtime.ts'
+import type { Clock, Log, Random, Timer, Timers } from '../../runtime/runtime.ts'
 import type { Deadline, Deadlines } from '../deadlines.ts'
 import type { Partition } from '../partition.ts'
 import type { ParkedFetch, Purgatory } from '../purgatory.ts'
 import { BatchReader, packBatches } from './batch-reader.ts'
 import type { Decided, DecidedAnswer } from './coordinator.ts'
+import type { ScannedRange } from './intake.ts'
 import { RecordReader } from './record-reader.ts'
-import type { Leader, Seen, Settlement, Wanted, WorkerCall, WorkRequest } from './work.ts'
+import { MIXED_ORDERING_WINDOW_MS } from './warnings.ts'
+import type { Leader, Settlement, Wanted, WorkerCall, WorkRequest } from './work.ts'
 
 /** How many settlements one round takes on, and how many jobs. The last call may exceed it. */
 const ROUND_MAX = 2000
@@ -64,6 +66,8 @@ export interface TakenJob {
   readonly attempt: number
   readonly leaseMs: number
   readonly record: RecordView
+  /** It may be what crashes its workers, and is the only job in the answer: see `attempts.ts`. */
+  readonly isSuspect: boolean
 }
 
 export interface JobAnswer {
@@ -77,6 +81,8 @@ export interface JobAnswer {
   readonly lost: readonly Settlement[]
   /** How long the worker has waited for it. Leases run from now on. */
   readonly waitedMs: number
+  /** A problem with the configuration of the workers. */
+  readonly warning?: string | undefined
 }
 
 export type Answered = (answer: JobAnswer | TidemarkError) => void
@@ -92,6 +98,11 @@ export interface PartitionQueueParts {
   readonly isPaused: boolean
   /** Asks the coordinator of the queue, whichever node that is. */
   readonly decide: (request: WorkRequest) => Promise<Decided>
+  /** Whether the queue is new and its partition was added after the group began. */
+  readonly isAddedLater: () => Promise<boolean>
+  /** The warning for workers that disagree on ordering. */
+  readonly mixedOrdering: string
+  readonly log: Pick<Log, 'warn'>
 }
 
 /** A worker that waits. */
@@ -135,6 +146,8 @@ const NO_JOBS: Wanted = { max: 0, leaseMs: 0, attemptsMax: 0 }
 export class PartitionQueue {
   readonly #parts: PartitionQueueParts
   #reader: RecordReader
+  /** For the backlogs of keys, which are behind the records that `reader` keeps. */
+  #rescanner: RecordReader
   readonly #batches: BatchReader
   /** In the order in which they came. */
   #calls: Call[] = []
@@ -147,6 +160,8 @@ export class PartitionQueue {
   /** Records were there, and none of them was taken in: too many are unfinished. */
   #isAtLimit = false
   #recordBytes = 0
+  /** When (monotonic) a worker last asked for jobs with and without ordering by key. */
+  readonly #askedMs = { ordered: Number.NEGATIVE_INFINITY, unordered: Number.NEGATIVE_INFINITY }
   #isAtWork = false
   #isPaused: boolean
   #isClosed = false
@@ -159,6 +174,7 @@ export class PartitionQueue {
     this.#parts = parts
     this.#isPaused = parts.isPaused
     this.#reader = new RecordReader(parts.partition)
+    this.#rescanner = new RecordReader(parts.partition)
     this.#batches = new BatchReader(parts.partition)
     this.usedMs = parts.clock.monotonic()
   }
@@ -171,6 +187,7 @@ export class PartitionQueue {
   ask(request: JobRequest, answered: Answered): { cancel(): void } {
     const { clock, deadlines } = this.#parts
     this.usedMs = clock.monotonic()
+    if (request.wanted.max > 0) this.#noteOrdering(request)
     const call = new Call(request, this.usedMs, answered, () => this.#expire(call))
     this.#calls.push(call)
     if (request.deadlineMs > this.usedMs) deadlines.add(call)
@@ -197,9 +214,25 @@ export class PartitionQueue {
     void this.#work()
   }
 
+  /** Makes the next round ask the coordinator where the queue stands. */
+  refresh(): void {
+    this.#leaderEpoch = -1
+    void this.#work()
+  }
+
   close(reason: TidemarkError): void {
     this.#isClosed = true
     this.#dismiss(reason)
+  }
+
+  #noteOrdering({ isOrdered }: JobRequest): void {
+    const wasMixed = this.#hasMixedOrdering
+    this.#askedMs[isOrdered ? 'ordered' : 'unordered'] = this.usedMs
+    if (!wasMixed && this.#hasMixedOrdering) this.#parts.log.warn('queue.ordering-mismatch', { hint: this.#parts.mixedOrdering })
+  }
+
+  get #hasMixedOrdering(): boolean {
+    return this.#parts.clock.monotonic() - Math.min(this.#askedMs.ordered, this.#askedMs.unordered) < MIXED_ORDERING_WINDOW_MS
   }
 
   #dismiss(reason: TidemarkError): void {
@@ -267,7 +300,8 @@ export class PartitionQueue {
     if (this.#isPaused) return false
     if (!this.#isHeard) return true
     if (this.#known.hasMore || clock.monotonic() >= this.#changeAtMs) return true
-    return !this.#known.isFull && !this.#isAtLimit && this.#known.nextOffset < partition.highWatermark
+    if (this.#known.isFull) return false
+    return this.#known.rescanOffset !== undefined || (!this.#isAtLimit && this.#known.nextOffset < partition.highWatermark)
   }
 
   /** The coordinator has taken note that this node leads the partition, and what is left of it. Only then it hands out jobs. */
@@ -281,6 +315,7 @@ export class PartitionQueue {
     this.#leaderEpoch = leaderEpoch
     this.#known = undefined
     this.#reader = new RecordReader(this.#parts.partition)
+    this.#rescanner = new RecordReader(this.#parts.partition)
   }
 
   async #round(): Promise<void> {
@@ -294,11 +329,14 @@ export class PartitionQueue {
       partition.checkWatermarkKnown()
       const isFirst = !this.#isHeard
       const seen = await this.#look(calls)
+      const rescanned = await this.#rescan()
       // What was read may be of another epoch otherwise.
       partition.checkLeadership(leader.epoch)
       const { decided, askedMs } = await this.#decide(calls, {
         calls: calls.map(({ request }) => ({ ...request, wanted: this.#withRest(request, calls, seen) })),
         seen,
+        rescanned,
+        hasMixedOrdering: this.#hasMixedOrdering,
         logStartOffset: partition.log.logStartOffset,
         leader,
         round: Math.floor(this.#parts.random.float() * ROUND_IDS),
@@ -386,16 +424,18 @@ export class PartitionQueue {
   }
 
   /** Reads as much ahead as the calls want and the coordinator does not have. */
-  async #look(calls: readonly Call[]): Promise<Seen> {
+  async #look(calls: readonly Call[]): Promise<ScannedRange> {
     const { partition } = this.#parts
     if (this.#known === undefined) {
       // Where the work has come to is not known yet. If it has not begun, it begins here.
-      const from = calls.some(({ request }) => request.fromEnd) ? partition.highWatermark : partition.log.logStartOffset
+      const { highWatermark } = partition
+      const isFromEnd = calls.some(({ request }) => request.fromEnd) && highWatermark > 0 && !(await this.#parts.isAddedLater())
+      const from = isFromEnd ? highWatermark : partition.log.logStartOffset
       return { from, upTo: from, jobs: [] }
     }
-    const { nextOffset, hasMore, isFull, readyCount } = this.#known
+    const { nextOffset, hasMore, isFull, readyCount, hasBacklogs } = this.#known
     const from = Math.max(nextOffset, partition.log.logStartOffset)
-    const isOrdered = calls.some(({ request }) => request.isOrdered)
+    const isOrdered = hasBacklogs || this.#hasMixedOrdering || calls.some(({ request }) => request.isOrdered)
     const wantedCount = calls.reduce((sum, { request }) => sum + this.#wantedOf(request).max, 0)
     const missingCount = hasMore
       ? wantedCount - readyCount
@@ -411,6 +451,14 @@ export class PartitionQueue {
     return { from, upTo, jobs: records.map(({ offset, key }) => ({ offset, key: isOrdered ? hashOf(key) : 0 })) }
   }
 
+  /** Reads the records that the coordinator needs for the backlog of a key. */
+  async #rescan(): Promise<ScannedRange | undefined> {
+    const offset = this.#known?.rescanOffset
+    if (offset === undefined || !this.#isHeard) return undefined
+    const { from, upTo, records } = await this.#rescanner.ahead(Math.max(offset, this.#parts.partition.log.logStartOffset), ORDERED_AHEAD)
+    return { from, upTo, jobs: records.map((record) => ({ offset: record.offset, key: hashOf(record.key) })) }
+  }
+
   /** Not many more jobs than the worker has room for, by the size of those before. None while the group is paused. */
   #wantedOf({ wanted, maxBytes }: JobRequest): Wanted {
     if (this.#isPaused) return { ...wanted, max: 0 }
@@ -419,13 +467,13 @@ export class PartitionQueue {
   }
 
   /** What was looked at for nobody else ends with a batch. */
-  #withRest(request: JobRequest, { length }: readonly Call[], { jobs }: Seen): Wanted {
+  #withRest(request: JobRequest, { length }: readonly Call[], { jobs }: ScannedRange): Wanted {
     const wanted = this.#wantedOf(request)
     const isAlone = length === 1 && request.takesRest === true && wanted.max > 0
     return isAlone ? { ...wanted, max: Math.max(wanted.max, jobs.length) } : wanted
   }
 
-  #learn(decided: Decided, seen: Seen): void {
+  #learn(decided: Decided, seen: ScannedRange): void {
     // A leader that was not heard before may have looked too far on.
     this.#isAtLimit = this.#isHeard && seen.jobs.length > 0 && decided.nextOffset <= seen.from
     this.#known = decided
@@ -451,6 +499,7 @@ export class PartitionQueue {
       throw error
     }
     const nowMs = this.#parts.clock.monotonic()
+    const warning = this.#hasMixedOrdering ? this.#parts.mixedOrdering : undefined
     calls.forEach((call, at) => {
       const { leased, lost } = answers[at] as DecidedAnswer
       const { worker, settlements, wanted, maxBytes } = call.request
@@ -466,7 +515,7 @@ export class PartitionQueue {
       if (gone.length > 0) this.#settle(worker, gone)
       if (count > 0) this.#recordBytes = packed.bytes / count
       if (count > 0 || settlements.length > 0 || wanted.max === 0)
-        call.answer({ ...packed, lost: lost.map((place) => settlements[place] as Settlement), waitedMs: nowMs - call.sinceMs })
+        call.answer({ ...packed, lost: lost.map((place) => settlements[place] as Settlement), waitedMs: nowMs - call.sinceMs, warning })
     })
   }
 
@@ -536,16 +585,16 @@ function pack(leased: DecidedAnswer['leased'], records: ReadonlyMap<number, Reco
   const jobs: TakenJob[] = []
   const gone: Settlement[] = []
   let bytes = 0
-  for (const [at, { offset, attempt, leaseMs }] of leased.entries()) {
+  for (const [at, { offset, attempt, leaseMs, isSuspect }] of leased.entries()) {
     const record = records.get(offset)
     if (record === undefined) {
-      gone.push({ offset, attempt, outcome: { kind: 'done' } })
+      gone.push({ offset, attempt, outcome: { kind: 'gone' } })
       continue
     }
     const recordBytes = bytesOf(record)
     if (jobs.length > 0 && bytes + recordBytes > maxBytes) return { jobs, bytes, tooMany: leased.slice(at), gone }
     bytes += recordBytes
-    jobs.push({ attempt, leaseMs: Math.max(0, Math.floor(leaseMs - spentMs)), record })
+    jobs.push({ attempt, leaseMs: Math.max(0, Math.floor(leaseMs - spentMs)), record, isSuspect })
   }
   return { jobs, bytes, tooMany: [], gone }
 }

@@ -2,15 +2,30 @@
 import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { QueueBlockValue, QueueProgressValue, QueueRecordKey, QueueRecordState } from '../../protocol/gen/tidemark/v1/queue_records.ts'
-import { type Block, BLOCK_OFFSETS, type Job, type QueuePlace, type QueueProgress, type QueueRecord } from './queue-state.ts'
+import {
+  type Block,
+  BLOCK_OFFSETS,
+  FINISHED_JOB,
+  type Job,
+  NO_TOTALS,
+  type QueuePlace,
+  type QueueProgress,
+  type QueueRecord,
+} from './queue-state.ts'
 
-const STATES: Readonly<Record<Job['state'], QueueRecordState>> = {
+type StoredState = Exclude<Job['state'], 'finished'>
+
+const STATES: Readonly<Record<StoredState, QueueRecordState>> = {
   ready: QueueRecordState.READY,
   leased: QueueRecordState.LEASED,
   dead: QueueRecordState.DEAD,
 }
 
-const NAMES = Object.keys(STATES) as Job['state'][]
+const NAMES = Object.keys(STATES) as StoredState[]
+
+/** The bits of `flags` in a block. */
+const SUSPECT = 1
+const ISOLATION_BITS: Readonly<Record<Job['isolation'], number>> = { shared: 0, pending: 2, alone: 4 }
 
 /** Stands for a queue among others: its group and partition. */
 export function queueKey({ group, topicId, partition }: QueuePlace): string {
@@ -34,7 +49,7 @@ export function encodeRecord(record: QueueRecord): { readonly key: Buffer; reado
 export function decodeRecord(key: Buffer | null, value: Buffer | null): QueueRecord {
   try {
     const { subject, ...place } = QueueRecordKey.decode(key ?? Buffer.alloc(0))
-    if (subject?.$case === 'whole') return { kind: 'progress', ...place, value: value && QueueProgressValue.decode(value) }
+    if (subject?.$case === 'whole') return { kind: 'progress', ...place, value: value && progressOfValue(QueueProgressValue.decode(value)) }
     if (subject?.$case === 'block')
       return { kind: 'block', ...place, block: subject.value, value: value && blockOfValue(QueueBlockValue.decode(value)) }
   } catch (error) {
@@ -49,15 +64,31 @@ function valueOf(record: QueueRecord): Buffer | null {
   return asBuffer(QueueBlockValue.encode(valueOfBlock(record.value)).finish())
 }
 
-function valueOfProgress({ round, ...progress }: QueueProgress): QueueProgressValue {
+/** A version that does not know backlogs reads a `nextOffset` below them: it delivers some jobs again, and loses none. */
+function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProgress): QueueProgressValue {
   const answers = round?.answers.map(({ lost, leased }) => ({ lost: [...lost], leased: [...leased] })) ?? []
-  return { ...progress, round: round && { id: round.id, answers } }
+  return {
+    ...progress,
+    nextOffset: Math.min(nextOffset, ...backlogs.map(({ offset }) => offset)),
+    scannedOffset: backlogs.length === 0 ? undefined : nextOffset,
+    backlogs: [...backlogs],
+    round: round && { id: round.id, answers },
+  }
+}
+
+function progressOfValue({ nextOffset, scannedOffset = nextOffset, totals = NO_TOTALS, ...value }: QueueProgressValue): QueueProgress {
+  // The decoded bytes are a view of the batch that was read.
+  return { ...value, nextOffset: scannedOffset, totals, intent: value.intent && Buffer.from(value.intent) }
 }
 
 function valueOfBlock(block: Block): QueueBlockValue {
   const value = QueueBlockValue.create()
   for (const [offset, job] of block.entries()) {
     if (job === undefined) continue
+    if (job.state === 'finished') {
+      value.finished.push(offset)
+      continue
+    }
     if (job.worker !== '' && !value.workers.includes(job.worker)) value.workers.push(job.worker)
     if (job.reason !== '') value.reasons[value.offsets.length] = job.reason
     value.offsets.push(offset)
@@ -68,7 +99,11 @@ function valueOfBlock(block: Block): QueueBlockValue {
     value.workerPlaces.push(value.workers.indexOf(job.worker) + 1)
     value.attemptsMax.push(job.attemptsMax)
     value.leasesMs.push(job.leaseMs)
+    value.excusedCounts.push(job.excusedCount)
+    value.flags.push((job.isSuspect ? SUSPECT : 0) | ISOLATION_BITS[job.isolation])
   }
+  if (value.excusedCounts.every((count) => count === 0)) value.excusedCounts = []
+  if (value.flags.every((flags) => flags === 0)) value.flags = []
   if (value.keys.every((key) => key === 0)) value.keys = []
   if (value.leasesMs.every((leaseMs) => leaseMs === 0)) value.leasesMs = []
   return value
@@ -80,6 +115,7 @@ function blockOfValue(value: QueueBlockValue): Block {
     const state = NAMES.find((name) => STATES[name] === value.states[place])
     if (state === undefined || offset >= BLOCK_OFFSETS)
       throw new TidemarkError('CORRUPT_LOG', `record ${offset} of a queue's block is in a state this version does not know`)
+    const flags = value.flags[place] ?? 0
     block[offset] = {
       state,
       attempts: value.attempts[place] ?? 0,
@@ -89,7 +125,11 @@ function blockOfValue(value: QueueBlockValue): Block {
       attemptsMax: value.attemptsMax[place] ?? 0,
       leaseMs: value.leasesMs[place] ?? 0,
       reason: value.reasons[place] ?? '',
+      excusedCount: value.excusedCounts[place] ?? 0,
+      isSuspect: (flags & SUSPECT) !== 0,
+      isolation: flags & ISOLATION_BITS.alone ? 'alone' : flags & ISOLATION_BITS.pending ? 'pending' : 'shared',
     }
   }
+  for (const offset of value.finished) if (offset < BLOCK_OFFSETS) block[offset] = FINISHED_JOB
   return block
 }

@@ -23,9 +23,10 @@ export interface QueuePlace {
   readonly partition: number
 }
 
-/** A record of the partition that is not done. */
+/** An unfinished record of the partition. */
 export interface Job {
-  readonly state: 'ready' | 'leased' | 'dead'
+  /** `finished` marks a record at or beyond `nextOffset` that must not become a job: see `finishJobs`. */
+  readonly state: 'ready' | 'leased' | 'dead' | 'finished'
   /** How often it was handed out. */
   readonly attempts: number
   /** Ready: not before. Leased: until then. Dead: since. In milliseconds since 1970; 0: no such time. */
@@ -40,6 +41,64 @@ export interface Job {
   readonly attemptsMax: number
   /** Why it is dead. */
   readonly reason: string
+  /** Leases that expired while the worker may have had other jobs: see `attempts.ts`. */
+  readonly excusedCount: number
+  /** The job may be what crashes its workers, so it is delivered alone. */
+  readonly isSuspect: boolean
+  /** Of the current lease. `pending`: the worker has not started the suspect yet. `alone`: an expiry counts against the job. */
+  readonly isolation: 'shared' | 'pending' | 'alone'
+}
+
+export const NO_LEASE = {
+  state: 'ready',
+  timeMs: 0,
+  worker: '',
+  leaseMs: 0,
+  reason: '',
+  isolation: 'shared',
+} as const satisfies Partial<Job>
+
+export const NEW_JOB: Job = { ...NO_LEASE, attempts: 0, key: 0, attemptsMax: 0, excusedCount: 0, isSuspect: false }
+
+export const FINISHED_JOB: Job = { ...NEW_JOB, state: 'finished' }
+
+export function isUnfinished(job: Job | undefined): job is Job & { readonly state: Exclude<Job['state'], 'finished'> } {
+  return job !== undefined && job.state !== 'finished'
+}
+
+/** The untracked jobs of one key: every record with that key from `offset` up to `nextOffset`. See `intake.ts`. */
+export interface KeyBacklog {
+  readonly key: number
+  readonly offset: number
+  readonly count: number
+  /** The start of the log has passed `offset`, so `count` may include expired jobs. */
+  readonly isTrimmed: boolean
+}
+
+/** Every finished job is counted once, as completed, dead-lettered, expired, compacted or purged. Times: ms since 1970, 0 for never. */
+export interface QueueTotals {
+  readonly completed: number
+  readonly deadLettered: number
+  readonly expired: number
+  readonly compacted: number
+  readonly purged: number
+  /** Attempts, not jobs. */
+  readonly failed: number
+  readonly lastCompletedMs: number
+  readonly lastDeadLetterMs: number
+  readonly lastExpiredMs: number
+}
+
+export const NO_TOTALS: QueueTotals = {
+  completed: 0,
+  deadLettered: 0,
+  expired: 0,
+  compacted: 0,
+  purged: 0,
+  failed: 0,
+  lastCompletedMs: 0,
+  lastDeadLetterMs: 0,
+  lastExpiredMs: 0,
 }
 
 /** The jobs of a block by their place in it. Undefined: done. Beyond `nextOffset`: not looked at. */
@@ -57,6 +116,12 @@ export interface QueueProgress {
   readonly leaderEpoch?: number | undefined
   /** The last one that changed something, in case that its answer was lost. */
   readonly round?: Round | undefined
+  /** How many partitions the topic had when the queue was created. Undefined: unknown. */
+  readonly initialPartitionCount?: number | undefined
+  /** A write that the caller of `finishJobs` has begun and must complete after a failover. Opaque to the queue. */
+  readonly intent?: Buffer | undefined
+  readonly totals: QueueTotals
+  readonly backlogs: readonly KeyBacklog[]
 }
 
 /** A decision for all workers that asked at the same time. */
@@ -110,6 +175,25 @@ export class QueueState {
 
   get counts(): QueueCounts {
     return { ready: this.#readyCount, delayed: this.#delayedCount, leased: this.#leasedCount, dead: this.#dead.size }
+  }
+
+  /** Unfinished jobs that have an entry in a block, which excludes the backlogs of keys. */
+  get trackedCount(): number {
+    return this.#readyCount + this.#delayedCount + this.#leasedCount + this.#dead.size
+  }
+
+  get blockCount(): number {
+    return this.#blocks.size
+  }
+
+  trackedCountOf(key: number): number {
+    return this.#ofKey.get(key)?.length ?? 0
+  }
+
+  /** Whether the record, if the log has one at that offset, still has to be processed. Does not consider the backlogs of keys. */
+  isUnfinished(offset: number): boolean {
+    const job = this.job(offset)
+    return job === undefined ? offset >= (this.#progress?.nextOffset ?? 0) : isUnfinished(job)
   }
 
   /** Offsets of jobs that were given up and not set aside yet. */

@@ -1,4 +1,5 @@
 /** The queues of a node: of those whose state it keeps the coordinator, and the workers of partitions that it leads. */
+import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
@@ -9,11 +10,13 @@ import { Deadlines } from '../deadlines.ts'
 import { groupConfigOf } from '../group-config.ts'
 import type { Partition } from '../partition.ts'
 import { THIS_NODE } from '../records/router.ts'
-import { type Decided, QueueCoordinator } from './coordinator.ts'
+import { type Decided, type Peeked, QueueCoordinator } from './coordinator.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { PartitionQueue } from './partition-queue.ts'
 import { queueKey } from './queue-records.ts'
 import type { QueuePlace } from './queue-state.ts'
+import { RetentionGuard } from './retention-guard.ts'
+import { mixedOrderingMessage } from './warnings.ts'
 import type { WorkRequest } from './work.ts'
 
 /** What is known of a queue is forgotten when no worker has asked for so long. */
@@ -24,6 +27,7 @@ const DECIDE_TIMEOUT_MS = 15_000
 
 export class Queues {
   readonly coordinator: QueueCoordinator
+  readonly retentionGuard: RetentionGuard
   readonly #broker: Broker
   readonly #deadlines: Deadlines
   readonly #queues = new Map<string, { readonly group: string; readonly partition: Partition; readonly queue: PartitionQueue }>()
@@ -46,6 +50,7 @@ export class Queues {
     const deadLetters = new DeadLetters(broker)
     const parts = { nodeId, runtime, time, view, catchUp, partitions, topic, settings, deadLetters, isUpToDate, graceMs }
     this.coordinator = new QueueCoordinator(parts)
+    this.retentionGuard = new RetentionGuard(broker)
     this.#unsubscribe = view.subscribe((image, { changedGroups }) => {
       if (changedGroups.length === 0) return
       for (const { group, queue } of this.#queues.values()) queue.setPaused(groupConfigOf(image, group).paused)
@@ -68,10 +73,21 @@ export class Queues {
       deadlines: this.#deadlines,
       isPaused: groupConfigOf(view.image, group).paused,
       decide: (request) => this.#decide(partition.topic, place, request),
+      isAddedLater: () => this.#isAddedLater(place),
+      mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
+      log: runtime.log,
     })
     this.#queues.set(key, { group, partition, queue })
     this.#review ??= runtime.timers.every(IDLE_MS, () => this.#forgetIdle())
     return queue
+  }
+
+  /** The queue was reset or deleted, or is about to be. Returns how many requests wait here. Throws unless this node leads the partition. */
+  refresh(topic: string, place: QueuePlace): number {
+    this.#broker.partitions.find(topic, place.partition, place.topicId).checkLeadership(undefined)
+    const queue = this.#queues.get(queueKey(place))?.queue
+    queue?.refresh()
+    return queue?.waitingCount ?? 0
   }
 
   /** Throws `BUSY` when as many workers wait as fetches may. */
@@ -104,6 +120,26 @@ export class Queues {
       timeoutMs: DECIDE_TIMEOUT_MS,
       local: () => this.coordinator.decide(topic, place, request),
       remote: (node) => node.decideJobs(topic, place, request),
+    })
+  }
+
+  /** Whether the queue does not exist yet although its group began before the topic had this partition. Partition 0 knows when that was. */
+  async #isAddedLater(place: QueuePlace): Promise<boolean> {
+    if (place.partition === 0 || (await this.#peek(place)).nextOffset !== undefined) return false
+    const { nextOffset, initialPartitionCount } = await this.#peek({ ...place, partition: 0 })
+    if (initialPartitionCount !== undefined) return place.partition >= initialPartitionCount
+    // An earlier version created that queue. Unless such a version is still running, the group began before the upgrade.
+    return nextOffset !== undefined && allNodesSupport(this.#broker.view.image, 'queue-origin')
+  }
+
+  async #peek(place: QueuePlace): Promise<Peeked> {
+    const { router } = this.#broker
+    return router.toLeader(THIS_NODE, await this.coordinatorOf(place), {
+      kind: 'read',
+      timeoutMs: DECIDE_TIMEOUT_MS,
+      retryMs: router.failoverMs,
+      local: () => this.coordinator.peek(place, 0),
+      remote: (node) => node.peekQueue(place, 0),
     })
   }
 

@@ -1,18 +1,12 @@
 /**
- * What becomes of the jobs of a partition when workers settle some and want others, and when time goes by. Pure: from the state and a
- * request follow the records that change it.
+ * Decides what happens to the jobs of a partition when workers settle some and request others, and when time passes. Pure: from the state
+ * and a request follow the records that change the state.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import {
-  type Block,
-  BLOCK_OFFSETS,
-  blockOf,
-  type Job,
-  type QueueProgress,
-  type QueueRecord,
-  type QueueState,
-  type Round,
-} from './queue-state.ts'
+import { afterExpiry, afterReject, afterRelease, afterRetry } from './attempts.ts'
+import { Draft } from './draft.ts'
+import { admit, expire, type IntakeLimits, refill, type ScannedRange } from './intake.ts'
+import type { Job, QueueRecord, QueueState, Round } from './queue-state.ts'
 
 /** What a worker has made of a job. */
 export type Outcome =
@@ -23,8 +17,10 @@ export type Outcome =
   | { readonly kind: 'reject'; readonly reason: string }
   /** It was not begun: it does not count as an attempt. */
   | { readonly kind: 'return' }
-  /** The worker is still at it. */
-  | { readonly kind: 'extend'; readonly leaseMs: number }
+  /** The worker is still at it. `isStart`: it is about to run a suspect, and runs nothing else. */
+  | { readonly kind: 'extend'; readonly leaseMs: number; readonly isStart?: boolean }
+  /** From the leader: the record is no longer in the log. */
+  | { readonly kind: 'gone' }
 
 export interface Settlement {
   readonly offset: number
@@ -39,14 +35,8 @@ export interface Wanted {
   readonly leaseMs: number
   /** How often a job may be handed out. */
   readonly attemptsMax: number
-}
-
-/** Records that were looked at, from `from` on. Between them are none. */
-export interface Seen {
-  readonly from: number
-  /** Behind the last one. */
-  readonly upTo: number
-  readonly jobs: readonly { readonly offset: number; readonly key: number }[]
+  /** The worker reports when it starts a suspect. Otherwise a suspect counts as started on delivery. */
+  readonly reportsStart?: boolean
 }
 
 /** What one worker asks for. */
@@ -73,26 +63,31 @@ export interface WorkRequest {
   /** Undefined: of an earlier version, or one that only settles and may lead no more. */
   readonly leader?: Leader | undefined
   readonly calls: readonly WorkerCall[]
-  readonly seen: Seen
+  readonly seen: ScannedRange
+  /** The records from the offset that `rescanOffset` has asked for. */
+  readonly rescanned?: ScannedRange | undefined
+  /** The workers of the queue disagree on whether jobs are ordered by key. */
+  readonly hasMixedOrdering?: boolean
   /** Records below it are gone. */
   readonly logStartOffset: number
   /** Stands for the request: who asks again with the same id is told the same. Undefined: nobody will. */
   readonly round?: number | undefined
 }
 
-export interface WorkContext {
+export interface WorkContext extends IntakeLimits {
   /** In milliseconds since 1970. */
   readonly nowMs: number
   /** Jobs that workers may have at the same time. */
   readonly leasesMax: number
-  /** Jobs that are not done, whatever becomes of them: none comes to them beyond that. */
-  readonly unfinishedMax: number
+  /** Of the topic. */
+  readonly partitionCount: number
 }
 
 export interface Leased {
   readonly offset: number
   readonly attempt: number
   readonly untilMs: number
+  readonly isSuspect: boolean
 }
 
 export interface WorkerAnswer {
@@ -110,22 +105,23 @@ export interface Worked {
 /** Jobs whose time is over, in one decision. */
 const DUE_MAX = 1000
 
-const READY: Omit<Job, 'attempts' | 'key' | 'attemptsMax'> = { state: 'ready', timeMs: 0, worker: '', leaseMs: 0, reason: '' }
-
 /** Throws `FENCED_LEADER_EPOCH` when a later leader was heard: what this one has may not be in the partition. */
 export function work(state: QueueState, request: WorkRequest, context: WorkContext): Worked {
   const { leader, round } = request
   const last = state.progress?.round
   if (last !== undefined && last.id === round) return { records: [], answers: tellAgain(state, request.calls, last) }
-  const draft = new Draft(state, request.seen.from, leader?.epoch)
+  const draft = new Draft(state, { offset: request.seen.from, partitionCount: context.partitionCount }, leader?.epoch)
   const isHeir = leader === undefined || succeed(draft, leader)
-  if (isHeir) draft.forgetBelow(request.logStartOffset)
   endWaits(state, draft, context.nowMs)
   const refusals = request.calls.map(({ worker, settlements }) =>
-    settlements.map((settlement) => settle(draft, worker, settlement, context.nowMs)),
+    settlements.map((settlement) => settle(draft, worker, settlement, request.logStartOffset, context.nowMs)),
   )
-  if (request.calls.some(({ retryNow }) => retryNow)) endPauses(state, draft)
-  if (isHeir) draft.look(request.seen, context.unfinishedMax)
+  if (request.calls.some(({ retryNow }) => retryNow)) endPauses(draft)
+  if (isHeir) {
+    expire(draft, request.logStartOffset, context.nowMs)
+    if (request.rescanned !== undefined) refill(draft, request.rescanned, context.unfinishedMax)
+    admit(draft, request.seen, context)
+  }
   const leased = isHeir ? lease(state, draft, request.calls, context) : []
   const answers = request.calls.map((_, at) => ({ refusals: refusals[at] ?? [], leased: leased[at] ?? [] }))
   draft.round = round === undefined ? undefined : { id: round, answers: answers.map(kept) }
@@ -147,7 +143,7 @@ function tellAgain(state: QueueState, calls: readonly WorkerCall[], { answers }:
       refusals: settlements.map(({ offset }, place) => (lost.includes(place) ? notWith(offset) : undefined)),
       leased: leased.flatMap((offset) => {
         const job = state.job(offset)
-        return job?.state === 'leased' && job.worker === worker ? [{ offset, attempt: job.attempts, untilMs: job.timeMs }] : []
+        return job?.state === 'leased' && job.worker === worker ? [leaseOf(offset, job)] : []
       }),
     }
   })
@@ -160,43 +156,9 @@ function notWith(offset: number): TidemarkError {
 /** Leases that ran out and pauses that are over. */
 export function passTime(state: QueueState, nowMs: number): readonly QueueRecord[] {
   if ((state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) return []
-  const draft = new Draft(state, 0)
+  const draft = new Draft(state)
   endWaits(state, draft, nowMs)
   return draft.records()
-}
-
-/** Dead jobs that were set aside are done, unless the partition has lost them meanwhile and the job is another one. */
-export function setAside(
-  state: QueueState,
-  jobs: readonly (Pick<Job, 'attempts' | 'timeMs'> & { readonly offset: number })[],
-): readonly QueueRecord[] {
-  const draft = new Draft(state, 0)
-  for (const { offset, attempts, timeMs } of jobs) {
-    const job = draft.job(offset)
-    if (job?.state === 'dead' && job.attempts === attempts && job.timeMs === timeMs) draft.set(offset, undefined)
-  }
-  return draft.records()
-}
-
-/** Jobs that wait are done, and so is everything below `upTo` that nobody has looked at. `from`: where the work begins if it has not yet. */
-export function purge(state: QueueState, { from, upTo }: Pick<Seen, 'from' | 'upTo'>): { records: readonly QueueRecord[]; purged: number } {
-  const draft = new Draft(state, from)
-  let purged = Math.max(0, upTo - (state.progress?.nextOffset ?? from))
-  for (const number of [...state.blockNumbers()])
-    for (const [place, job] of state.block(number).entries())
-      if (job?.state === 'ready') {
-        draft.set(number * BLOCK_OFFSETS + place, undefined)
-        purged++
-      }
-  draft.look({ from: state.progress?.nextOffset ?? from, upTo, jobs: [] }, 0)
-  return { records: draft.records(), purged }
-}
-
-/** The topic is gone, and with it the queue. */
-export function forget(state: QueueState): readonly QueueRecord[] {
-  if (state.isGone) return []
-  const blocks = [...state.blockNumbers()].map((block): QueueRecord => ({ kind: 'block', ...state.place, block, value: null }))
-  return [...blocks, { kind: 'progress', ...state.place, value: null }]
 }
 
 /** False: it has to say first how much it has of what an earlier leader told of. */
@@ -217,207 +179,99 @@ function endWaits(state: QueueState, draft: Draft, nowMs: number): void {
     const job = draft.job(offset) as Job
     if (draft.isLost(offset)) draft.set(offset, undefined)
     else if (job.state === 'ready') draft.set(offset, { ...job, timeMs: 0 })
-    else draft.set(offset, again(job, nowMs, 0, 'its worker was not heard of within the lease'))
+    else {
+      draft.set(offset, afterExpiry(job, nowMs))
+      if (job.isolation !== 'pending') draft.totals.failed++
+    }
   }
 }
 
-function endPauses(state: QueueState, draft: Draft): void {
-  for (const number of state.blockNumbers())
-    for (const place of state.block(number).keys()) {
-      const offset = number * BLOCK_OFFSETS + place
-      const job = draft.job(offset)
-      if (job?.state === 'ready' && job.timeMs > 0) draft.set(offset, { ...job, timeMs: 0 })
-    }
+function endPauses(draft: Draft): void {
+  for (const [offset, job] of draft.jobs()) if (job.state === 'ready' && job.timeMs > 0) draft.set(offset, { ...job, timeMs: 0 })
 }
 
-function settle(draft: Draft, worker: string, { offset, attempt, outcome }: Settlement, nowMs: number): TidemarkError | undefined {
+function settle(
+  draft: Draft,
+  worker: string,
+  { offset, attempt, outcome }: Settlement,
+  logStartOffset: number,
+  nowMs: number,
+): TidemarkError | undefined {
   const job = draft.job(offset)
   if (job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)) return notWith(offset)
   if (draft.isLost(offset)) {
     draft.set(offset, undefined)
     return new TidemarkError('INVALID_RECORD_STATE', `the partition has lost record ${offset}`, { outcome: 'failed' })
   }
+  const { totals } = draft
   switch (outcome.kind) {
     case 'done':
       draft.set(offset, undefined)
+      totals.completed++
+      totals.lastCompletedMs = nowMs
       break
     case 'retry':
-      draft.set(offset, again(job, nowMs, outcome.delayMs, outcome.reason))
+      draft.set(offset, afterRetry(job, nowMs, outcome.delayMs, outcome.reason))
+      totals.failed++
       break
     case 'reject':
-      draft.set(offset, dead(job, nowMs, outcome.reason))
+      draft.set(offset, afterReject(job, nowMs, outcome.reason))
+      totals.failed++
       break
     case 'return':
-      draft.set(offset, { ...job, ...READY, attempts: job.attempts - 1 })
+      draft.set(offset, afterRelease(job))
       break
-    case 'extend':
-      draft.set(offset, { ...job, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })
+    case 'extend': {
+      const isolation = outcome.isStart === true && job.isSuspect ? 'alone' : job.isolation
+      draft.set(offset, { ...job, isolation, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })
+      break
+    }
+    case 'gone':
+      draft.set(offset, undefined)
+      totals[offset < logStartOffset ? 'expired' : 'compacted']++
+      if (offset < logStartOffset) totals.lastExpiredMs = nowMs
       break
   }
   return undefined
 }
 
-function again(job: Job, nowMs: number, delayMs: number, reason: string): Job {
-  if (job.attempts >= job.attemptsMax) return dead(job, nowMs, reason)
-  return { ...job, ...READY, timeMs: delayMs > 0 ? nowMs + delayMs : 0 }
-}
-
-function dead(job: Job, nowMs: number, reason: string): Job {
-  return { ...job, state: 'dead', timeMs: nowMs, worker: '', leaseMs: 0, reason }
-}
-
-/** The oldest jobs go to who has asked first. */
+/** The oldest jobs go to the worker that asked first. A suspect is the only job in its response. */
 function lease(state: QueueState, draft: Draft, calls: readonly WorkerCall[], { nowMs, leasesMax }: WorkContext): Leased[][] {
   const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
   const max = Math.min(wantedCount, leasesMax - state.counts.leased)
   const offsets = max > 0 ? draft.available(max) : []
   let at = 0
   return calls.map(({ worker, wanted }) => {
-    const untilMs = nowMs + wanted.leaseMs
-    const taken = offsets.slice(at, at + wanted.max)
-    at += taken.length
-    return taken.map((offset) => {
+    const { leaseMs, attemptsMax } = wanted
+    const leased: Leased[] = []
+    for (; at < offsets.length && leased.length < wanted.max; at++) {
+      const offset = offsets[at] as number
       const job = draft.job(offset) as Job
-      const attempt = job.attempts + 1
-      const { leaseMs, attemptsMax } = wanted
-      draft.set(offset, { ...job, state: 'leased', attempts: attempt, timeMs: untilMs, worker, leaseMs, attemptsMax })
-      return { offset, attempt, untilMs }
-    })
+      if (leased.length > 0 && (job.isSuspect || leased[0]?.isSuspect === true)) break
+      const isolation = isolationOf(job, wanted)
+      const held: Job = {
+        ...job,
+        state: 'leased',
+        attempts: job.attempts + 1,
+        timeMs: nowMs + leaseMs,
+        worker,
+        leaseMs,
+        attemptsMax,
+        isolation,
+      }
+      draft.set(offset, held)
+      leased.push(leaseOf(offset, held))
+    }
+    return leased
   })
 }
 
-/** A state while it is changed. Copies the blocks that it changes. */
-class Draft {
-  readonly #state: QueueState
-  readonly #blocks = new Map<number, (Job | undefined)[]>()
-  /** Offsets that became ready in this draft. */
-  readonly #fresh = new Set<number>()
-  readonly #epoch: number | undefined
-  #start: number
-  #next: number
-  #leaderEpoch: number | undefined
-  /** Of the last request that changed something. */
-  round: Round | undefined
-
-  /** `from`: where the work begins if it has not yet. `epoch`: of the leader that tells of records. */
-  constructor(state: QueueState, from: number, epoch?: number) {
-    this.#state = state
-    this.#epoch = epoch
-    this.round = state.progress?.round
-    this.#leaderEpoch = state.progress === undefined ? epoch : state.progress.leaderEpoch
-    this.#start = state.progress?.startOffset ?? from
-    this.#next = state.progress?.nextOffset ?? from
-  }
-
-  job(offset: number): Job | undefined {
-    return this.#blocks.get(blockOf(offset))?.[offset % BLOCK_OFFSETS] ?? this.#unchanged(offset)
-  }
-
-  set(offset: number, job: Job | undefined): void {
-    const number = blockOf(offset)
-    const block = this.#blocks.get(number) ?? [...this.#state.block(number)]
-    this.#blocks.set(number, block)
-    block[offset % BLOCK_OFFSETS] = job
-    if (job?.state === 'ready' && job.timeMs === 0) this.#fresh.add(offset)
-    else this.#fresh.delete(offset)
-  }
-
-  #unchanged(offset: number): Job | undefined {
-    return this.#blocks.has(blockOf(offset)) ? undefined : this.#state.job(offset)
-  }
-
-  /** Of the leader that told of all records that were looked at. */
-  get leaderEpoch(): number | undefined {
-    return this.#leaderEpoch
-  }
-
-  /** A worker has it, and the partition does not. */
-  isLost(offset: number): boolean {
-    return offset >= this.#next
-  }
-
-  /**
-   * The leader of `epoch` has only the records below `offset` of those that were looked at: what comes behind them now nobody has seen. What
-   * workers have of the lost ones is kept until they tell of it, or their time is over. A new record in such a place gets a later attempt, so
-   * that no settlement of the lost one counts for it.
-   */
-  cut(offset: number, epoch: number): void {
-    this.#leaderEpoch = epoch
-    if (offset >= this.#next) return
-    for (const number of [...this.#state.blockNumbers()])
-      for (const [place, job] of this.#state.block(number).entries()) {
-        const at = number * BLOCK_OFFSETS + place
-        if (at >= offset && job !== undefined && job.state !== 'leased') this.set(at, undefined)
-      }
-    this.#next = offset
-    this.#start = Math.min(this.#start, offset)
-  }
-
-  /** What the log does not have any more cannot be worked on. */
-  forgetBelow(offset: number): void {
-    for (let at = this.#start; at < Math.min(offset, this.#next); at++) {
-      if (this.#state.block(blockOf(at)).every((job) => job === undefined)) at = (blockOf(at) + 1) * BLOCK_OFFSETS - 1
-      else if (this.job(at) !== undefined) this.set(at, undefined)
-    }
-    this.#start = Math.max(this.#start, offset)
-    if (offset > this.#next) this.#goOn(offset)
-  }
-
-  /** Takes in what comes next in the log. What others have seen before is known already. */
-  look({ from, upTo, jobs }: Seen, unfinishedMax: number): void {
-    if (from > this.#next || upTo <= this.#next) return
-    const { ready, delayed, leased, dead } = this.#state.counts
-    const room = Math.max(0, unfinishedMax - ready - delayed - leased - dead)
-    const fresh = jobs.filter(({ offset }) => offset >= this.#next)
-    for (const { offset, key } of fresh.slice(0, room))
-      this.set(offset, { ...READY, attempts: this.job(offset)?.attempts ?? 0, key, attemptsMax: 0 })
-    this.#goOn(fresh[room]?.offset ?? upTo)
-  }
-
-  #goOn(next: number): void {
-    this.#next = next
-    this.#leaderEpoch = this.#epoch
-  }
-
-  /** Of at most `max` jobs the offsets, the oldest first. */
-  available(max: number): number[] {
-    const known = this.#state.available(max).filter((offset) => isFree(this.job(offset)))
-    const keys = new Set<number>()
-    const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => this.#isOldest(offset, keys))
-    return [...new Set([...known, ...fresh])].sort((a, b) => a - b).slice(0, max)
-  }
-
-  /** `keys`: of jobs that come before it in this draft. One that follows on a job which was finished just now waits for the next request. */
-  #isOldest(offset: number, keys: Set<number>): boolean {
-    const key = this.job(offset)?.key ?? 0
-    if (key === 0) return true
-    const oldest = this.#state.oldestOfKey(key)
-    if (oldest !== undefined) return oldest === offset
-    const isFirst = !keys.has(key)
-    keys.add(key)
-    return isFirst
-  }
-
-  records(): QueueRecord[] {
-    const { place, progress } = this.#state
-    while (this.#start < this.#next && this.job(this.#start) === undefined) this.#start = this.#nextUnfinished(this.#start)
-    const isSame = progress?.startOffset === this.#start && progress.nextOffset === this.#next && progress.leaderEpoch === this.#leaderEpoch
-    if (this.#blocks.size === 0 && isSame) return []
-    const blocks = [...this.#blocks].map(([block, jobs]): QueueRecord => {
-      const value: Block | null = jobs.some((job) => job !== undefined) ? jobs : null
-      return { kind: 'block', ...place, block, value }
-    })
-    const { round } = this
-    const value: QueueProgress = { startOffset: this.#start, nextOffset: this.#next, leaderEpoch: this.#leaderEpoch, round }
-    return isSame && round === progress?.round ? blocks : [...blocks, { kind: 'progress', ...place, value }]
-  }
-
-  #nextUnfinished(offset: number): number {
-    const isWithin = this.#blocks.has(blockOf(offset)) || this.#state.block(blockOf(offset)).some((job) => job !== undefined)
-    return Math.min(this.#next, isWithin ? offset + 1 : (blockOf(offset) + 1) * BLOCK_OFFSETS)
-  }
+/** A worker that does not report starts is taken to work on one response at a time. */
+function isolationOf({ isSuspect }: Job, { max, reportsStart }: Wanted): Job['isolation'] {
+  if (reportsStart === true) return isSuspect ? 'pending' : 'shared'
+  return isSuspect || max === 1 ? 'alone' : 'shared'
 }
 
-function isFree(job: Job | undefined): boolean {
-  return job?.state === 'ready' && job.timeMs === 0
+function leaseOf(offset: number, { attempts, timeMs, isSuspect }: Job): Leased {
+  return { offset, attempt: attempts, untilMs: timeMs, isSuspect }
 }

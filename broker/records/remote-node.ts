@@ -9,7 +9,7 @@ import type { ListOffsetsPartition, ListOffsetsResult } from '../operations/logs
 import type { ProduceRequest } from '../operations/produce.ts'
 import type { PushDescription } from '../operations/push.ts'
 import type { WorkRequest as JobsRequest } from '../operations/queues.ts'
-import type { Decided, Peeked, QueueSummary } from '../queues/coordinator.ts'
+import type { Decided, Peeked, QueueListing, RetentionReport } from '../queues/coordinator.ts'
 import type { JobAnswer } from '../queues/partition-queue.ts'
 import type { QueuePlace } from '../queues/queue-state.ts'
 import type { WorkRequest } from '../queues/work.ts'
@@ -50,7 +50,12 @@ export interface RemoteNode {
   work(request: JobsRequest): Promise<JobAnswer>
   peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]>
   decideJobs(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided>
-  listQueues(group: string | undefined, topicId: string | undefined): Promise<readonly QueueSummary[]>
+  listQueues(group: string | undefined, topicId: string | undefined): Promise<QueueListing>
+  /** `offset` undefined: deletes the queue. */
+  resetQueue(topic: string, place: QueuePlace, offset: number | undefined): Promise<void>
+  /** For the leader of the partition: see `refresh` of `Queues`. */
+  refreshQueue(topic: string, place: QueuePlace): Promise<number>
+  reportRetention(place: QueuePlace, report: RetentionReport): Promise<void>
   peekQueue(place: QueuePlace, max: number): Promise<Peeked>
   purgeQueue(topic: string, place: QueuePlace, range: PurgedRange): Promise<number>
   delayRecords(request: DelayRequest): Promise<void>

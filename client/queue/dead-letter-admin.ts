@@ -175,7 +175,7 @@ class Letters {
       const taken = await this.#work(this.#done.splice(0), AT_ONCE)
       if (taken.length === 0) return undefined
       for (const { offset, attempt } of taken)
-        this.#held.set(offset, { offset, attempt, outcome: JobOutcome.RETURN, afterMs: 0, reason: '' })
+        this.#held.set(offset, { offset, attempt, outcome: JobOutcome.RETURN, afterMs: 0, reason: '', start: false, recordGone: false })
       this.#waiting = taken.filter(({ offset }) => offset < this.#place.end && !this.#seen.has(offset))
       for (const { offset } of taken) this.#seen.add(offset)
       // Whatever is behind the end has come since.
@@ -186,7 +186,7 @@ class Letters {
 
   done({ offset, attempt }: LeasedJob): void {
     this.#held.delete(offset)
-    this.#done.push({ offset, attempt, outcome: JobOutcome.DONE, afterMs: 0, reason: '' })
+    this.#done.push({ offset, attempt, outcome: JobOutcome.DONE, afterMs: 0, reason: '', start: false, recordGone: false })
   }
 
   async close(): Promise<void> {
@@ -211,6 +211,7 @@ class Letters {
       order: JobOrder.NONE,
       fromEnd: false,
       retryNow: false,
+      reportsStart: false,
     }
     // What is settled has to get through, also after an interrupt.
     const signal = maxJobs === 0 ? undefined : this.#signal

@@ -7,6 +7,8 @@ export class Lease {
   readonly partition: number
   readonly attempt: number
   readonly record: RecordView
+  /** Its leases keep expiring, so it may be what crashes its workers. See `startAlone` of `Worker`. */
+  readonly isSuspect: boolean
   /** Monotonic, as all times here. */
   readonly arrivedMs: number
   /** The job is this worker's at least until then. */
@@ -21,10 +23,11 @@ export class Lease {
   end: (() => TidemarkError) | undefined
   readonly #gone = new AbortController()
 
-  constructor(parts: Pick<Lease, 'partition' | 'attempt' | 'record' | 'arrivedMs' | 'untilMs'>) {
+  constructor(parts: Pick<Lease, 'partition' | 'attempt' | 'record' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {
     this.partition = parts.partition
     this.attempt = parts.attempt
     this.record = parts.record
+    this.isSuspect = parts.isSuspect
     this.arrivedMs = parts.arrivedMs
     this.untilMs = parts.untilMs
   }
@@ -45,6 +48,8 @@ export interface Settling {
   readonly outcome: JobOutcome
   readonly afterMs: number
   readonly reason: string
+  /** The extension with which a suspect starts. */
+  readonly isStart: boolean
   /** It fails when it has not got through by then. */
   readonly deadlineMs: number
   /** An earlier request with it was not answered. */

@@ -1,10 +1,12 @@
 /** Administration of queues: how much waits, what comes next, what was given up. */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
-import type { TidemarkError } from '../../protocol/errors.ts'
-import { type PeekedJob as WirePeeked, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
+import { parseTime, type Time } from '../../protocol/times.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
+import { checkKnown, type KnownOptions } from '../known-options.ts'
 import { askLeader, refusalOf } from '../leader-calls.ts'
 import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
@@ -29,6 +31,24 @@ export interface QueueDescription {
   readonly oldestMs: number
   /** An operator has paused the group: its workers get no jobs. */
   readonly paused: boolean
+  /** Jobs that were acknowledged. This and the next five totals count from the creation or the last reset of the queue. */
+  readonly completed: number
+  /** Attempts that failed: retries, rejections and expired leases. */
+  readonly failed: number
+  /** Jobs that were copied to the dead-letter topic. */
+  readonly deadLettered: number
+  /** Unfinished jobs that retention, or a request to delete records, removed from the log. */
+  readonly expired: number
+  /** Unfinished jobs that compaction removed from the log. */
+  readonly compacted: number
+  /** Jobs that a purge discarded. */
+  readonly purged: number
+  /** When a job was last acknowledged, in milliseconds since 1970. 0: never. */
+  readonly lastCompletedMs: number
+  /** When a job was last dead-lettered, in milliseconds since 1970. 0: never. */
+  readonly lastDeadLetterMs: number
+  /** Conditions that need an operator's attention, such as jobs that retention will soon delete. */
+  readonly warnings: readonly { readonly code: string; readonly message: string }[]
   /** Why nothing is known of the partition. */
   readonly error: TidemarkError | undefined
 }
@@ -43,6 +63,20 @@ export interface PeekedJob extends Message<Buffer, Buffer> {
   /** Why it is dead. */
   readonly reason: string
 }
+
+/** Where `reset` restarts a queue. `at`: the first record written at or after that time. */
+export type QueueResetTarget = 'earliest' | 'latest' | { readonly at: Time } | { readonly offset: bigint | number }
+
+/** The options of `reset`. */
+export interface QueueResetOptions {
+  /** Default: all. */
+  readonly partitions?: readonly number[]
+  /** Only returns the offsets. Default false. */
+  readonly dryRun?: boolean
+  readonly signal?: AbortSignal
+}
+
+const KNOWN_RESET: KnownOptions<QueueResetOptions> = { partitions: true, dryRun: true, signal: true }
 
 /** Administration of queues: `tidemark.admin.queues`. */
 export class QueueAdmin {
@@ -108,6 +142,37 @@ export class QueueAdmin {
     for (const { error } of answer.partitions) if (error !== undefined) throw fromErrorDetail(error)
     return answer.partitions.reduce((sum, { purged }) => sum + purged, 0)
   }
+
+  /**
+   * Restarts the queue: every record from `target` on is a new job, and earlier ones count as finished. Attempts and totals start at 0.
+   * Rejects with `NON_EMPTY_GROUP` while jobs are leased. Returns the new offsets.
+   */
+  async reset(
+    { topic, group }: QueueName,
+    target: QueueResetTarget,
+    options: QueueResetOptions = {},
+  ): Promise<{ readonly partition: number; readonly offset: bigint }[]> {
+    checkKnown(options, KNOWN_RESET, 'the reset of a queue')
+    const { partitions = [], dryRun = false, signal } = options
+    if (options.partitions?.length === 0) return []
+    const request = { topic, group, partitions: [...partitions], dryRun, target: targetOf(target, this.#client.runtime.clock.now()) }
+    const response = await this.#client.call('resetQueue', request, { signal })
+    return response.partitions.map(({ partition, offset }) => ({ partition, offset: BigInt(offset) }))
+  }
+
+  /** Deletes the state of the queue, but not its records or dead letters. Rejects with `NON_EMPTY_GROUP` while it has workers. */
+  async delete({ topic, group }: QueueName, { signal }: { readonly signal?: AbortSignal } = {}): Promise<void> {
+    await this.#client.call('deleteQueue', { topic, group }, { signal })
+  }
+}
+
+function targetOf(target: QueueResetTarget, nowMs: number): ResetQueueRequest['target'] {
+  if (target === 'earliest' || target === 'latest') return { $case: target, value: true }
+  const isObject = typeof target === 'object' && target !== null
+  if (isObject && 'at' in target) return { $case: 'timestampMs', value: parseTime(target.at, nowMs) }
+  const offset = isObject ? Number(target.offset) : Number.NaN
+  if (Number.isSafeInteger(offset) && offset >= 0) return { $case: 'offset', value: offset }
+  throw new TidemarkError('USAGE', "the target of a reset is 'earliest', 'latest', { at } or { offset } with an offset of 0 or more")
 }
 
 function peekedOf(topic: string, partition: number, { offset, record, attempts, state, worker, reason }: WirePeeked): PeekedJob {

@@ -1,5 +1,6 @@
 /** A topic that is read as a queue: each record is a job, which one worker of the group has at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { emitWarning } from '../../runtime/node.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
@@ -7,6 +8,7 @@ import { ReceiveSession } from './receive-session.ts'
 import { checkQueue, receiveSettings, workSettings } from './settings.ts'
 import type { JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, WorkOptions } from './types.ts'
 import { PATIENCE_MS, WorkSession } from './work-session.ts'
+import type { WorkerSettings } from './worker.ts'
 
 /** What ends with the connection. */
 export interface QueueSession {
@@ -41,7 +43,7 @@ export class Queue<K, V> {
   async work(handler: JobHandler<K, V>, options: WorkOptions<K, V> = {}): Promise<void> {
     // Otherwise every job would fail, and soon be a dead letter.
     if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work needs a function that handles a job')
-    const settings = { ...workSettings(options), ...this.#common(), patienceMs: PATIENCE_MS }
+    const settings = { ...workSettings(options), ...this.#common(options), patienceMs: PATIENCE_MS }
     const { signal, onError } = options
     const session = new WorkSession(this.#client, this.#ref, handler, { settings, onError })
     this.#opened(session)
@@ -62,7 +64,7 @@ export class Queue<K, V> {
   async *receive(options: ReceiveOptions = {}): AsyncGenerator<ReceivedJob<K, V>, void, undefined> {
     const taking = receiveSettings(options)
     const { signal } = options
-    const session = new ReceiveSession(this.#client, this.#ref, { ...taking, ...this.#common(), patienceMs: taking.leaseMs })
+    const session = new ReceiveSession(this.#client, this.#ref, { ...taking, ...this.#common(options), patienceMs: taking.leaseMs })
     this.#opened({ ended: session.ended, close: () => session.close().then(() => session.end()) })
     const stop = (): void => void session.close()
     if (signal?.aborted) stop()
@@ -77,7 +79,9 @@ export class Queue<K, V> {
     }
   }
 
-  #common(): { readonly group: string; readonly topic: string; readonly fromEnd: boolean } {
-    return { group: this.group, topic: this.#ref.name, fromEnd: this.#options.start === 'latest' }
+  #common({
+    onWarning = emitWarning,
+  }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'onWarning'> {
+    return { group: this.group, topic: this.#ref.name, fromEnd: this.#options.start === 'latest', onWarning }
   }
 }

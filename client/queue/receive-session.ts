@@ -74,6 +74,7 @@ export class ReceiveSession<K, V> {
         this.#asking = undefined
         continue
       }
+      if (lease.isSuspect) await this.#worker.startAlone(lease)
       if (!this.#worker.begin(lease)) continue
       try {
         const message = await decodeRecord(this.#ref, lease.partition, lease.record)

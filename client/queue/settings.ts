@@ -42,9 +42,17 @@ const KNOWN_WORK: KnownOptions<WorkOptions> = {
   timeout: true,
   closeTimeout: true,
   onError: true,
+  onWarning: true,
   signal: true,
 }
-const KNOWN_RECEIVE: KnownOptions<ReceiveOptions> = { max: true, ordering: true, attempts: true, lease: true, signal: true }
+const KNOWN_RECEIVE: KnownOptions<ReceiveOptions> = {
+  max: true,
+  ordering: true,
+  attempts: true,
+  lease: true,
+  onWarning: true,
+  signal: true,
+}
 
 /** Throws `USAGE`, `INVALID_GROUP_ID`. */
 export function checkQueue(options: QueueOptions): void {

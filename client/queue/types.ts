@@ -30,13 +30,13 @@ export interface QueueName {
 export interface QueueOptions {
   /** Those who share the jobs: 1 to 249 characters. Each group gets every record once. */
   readonly group: string
-  /** Where a new group begins in each partition. Default `earliest`. */
+  /** Where a new group begins. A partition that is added later is always read from its start. Default `earliest`. */
   readonly start?: 'earliest' | 'latest'
 }
 
 /** When a job is tried again. Durations are milliseconds or a text such as `'10s'`. */
 export interface RetryOptions {
-  /** How often a job may be handed out. Then it is set aside. Default 5. */
+  /** How many attempts may fail before the job is dead-lettered. A crash that another job may have caused does not count. Default 5. */
   readonly attempts?: number
   /** The pause after the first attempt. It doubles with each one. Default 10 s. */
   readonly backoff?: Duration
@@ -52,6 +52,8 @@ interface TakingOptions {
   readonly ordering?: 'none' | 'key'
   /** How long a worker that is not heard of keeps its jobs: 1 s to 12 h. Default 30 s. */
   readonly lease?: Duration
+  /** Called if the workers of the group disagree on `ordering`. Default: a process warning, which Node prints to standard error. */
+  readonly onWarning?: (message: string) => void
   /** Ends the work. */
   readonly signal?: AbortSignal
 }
@@ -76,7 +78,7 @@ export interface WorkOptions<K = unknown, V = unknown> extends TakingOptions {
 export interface ReceiveOptions extends TakingOptions {
   /** How many jobs are taken at once. Others cannot have them meanwhile. Default 1. */
   readonly max?: number
-  /** How often a job may be handed out. Then it is set aside. Default 5. */
+  /** How many attempts may fail before the job is dead-lettered. A crash that another job may have caused does not count. Default 5. */
   readonly attempts?: number
 }
 

@@ -33,6 +33,9 @@ export class WorkSession<K, V> {
   readonly #ended = Promise.withResolvers<void>()
   /** Jobs that were done since `sinceMs`, and in as long as `AHEAD_MS` before that. */
   #recent = { sinceMs: 0, doneCount: 0, beforeCount: 0 }
+  /** Suspects that wait to run alone; the first may be running. No other job starts while there are any. */
+  readonly #suspects: Lease[] = []
+  #isolated: Promise<void> = Promise.resolve()
   #failure: { readonly error: unknown } | undefined
   #closing: Promise<void> | undefined
 
@@ -48,8 +51,8 @@ export class WorkSession<K, V> {
     this.#settings = settings
     this.#onError = onError
     this.#worker = new Worker(client, settings, {
-      room: () => settings.concurrency + this.#aheadCount() - this.#pool.laneCount,
-      arrived: (lease) => this.#pool.add(`${lease.partition} ${lease.record.offset} ${lease.attempt}`, () => this.#handle(lease)),
+      room: () => (this.#suspects.length > 0 ? 0 : settings.concurrency + this.#aheadCount() - this.#pool.laneCount),
+      arrived: (lease) => this.#arrived(lease),
       failed: (error) => this.#fail(error),
     })
     this.#pool = new HandlerPool(settings.concurrency, () => this.#worker.schedule())
@@ -81,7 +84,7 @@ export class WorkSession<K, V> {
     const { closeTimeoutMs } = this.#settings
     this.#worker.stop()
     this.#pool.clear()
-    await atMost(timers, closeTimeoutMs, this.#pool.idle())
+    await atMost(timers, closeTimeoutMs, Promise.all([this.#pool.idle(), this.#isolated]))
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the work was ended'))
     // Handlers that heed the signal end in this turn.
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
@@ -93,6 +96,26 @@ export class WorkSession<K, V> {
   #fail(error: unknown): void {
     this.#failure ??= { error }
     void this.close()
+  }
+
+  #arrived(lease: Lease): void {
+    if (lease.isSuspect) {
+      if (this.#suspects.push(lease) === 1) this.#isolated = this.#runSuspects()
+    } else if (this.#suspects.length > 0) this.#worker.giveBack(lease)
+    else this.#pool.add(`${lease.partition} ${lease.record.offset} ${lease.attempt}`, () => this.#handle(lease))
+  }
+
+  /** Never rejects. A suspect is settled before the next job starts, or a crash in that job would count against it. */
+  async #runSuspects(): Promise<void> {
+    this.#worker.giveBackWaiting()
+    await this.#pool.idle()
+    for (let [lease] = this.#suspects; lease !== undefined; [lease] = this.#suspects) {
+      await this.#worker.startAlone(lease)
+      await this.#handle(lease)
+      await this.#worker.drained()
+      this.#suspects.shift()
+    }
+    this.#worker.schedule()
   }
 
   #aheadCount(): number {

@@ -41,6 +41,8 @@ export interface WorkerSettings extends TakingSettings {
   readonly fromEnd: boolean
   /** A job that was not begun for so long is given back. */
   readonly patienceMs: number
+  /** Called at most once. */
+  readonly onWarning: (message: string) => void
 }
 
 export interface WorkerEvents {
@@ -54,6 +56,7 @@ export interface WorkerEvents {
 export interface Told {
   readonly afterMs?: number
   readonly reason?: string
+  readonly isStart?: boolean
 }
 
 export class Worker {
@@ -66,6 +69,7 @@ export class Worker {
   #partitions: QueuePartition[] = []
   readonly #leases = new Set<Lease>()
   readonly #timers = new Set<Timer>()
+  #hasWarned = false
   /** Jobs that requests under way may bring. */
   #expectedCount = 0
   #state: 'new' | 'taking' | 'stopping' | 'ended' = 'new'
@@ -115,15 +119,30 @@ export class Worker {
     return true
   }
 
+  /**
+   * Call before `begin` of a suspect, when no other job is running. From then on an expiry of its lease counts against it, so the
+   * settlements of other jobs go first. If the start cannot be reported, the job is given back.
+   */
+  async startAlone(lease: Lease): Promise<void> {
+    await this.drained()
+    if (lease.state !== 'waiting') return
+    await this.settle(lease, JobOutcome.EXTEND, { afterMs: this.#settings.leaseMs, isStart: true }).catch(() => this.giveBack(lease))
+  }
+
+  /** Gives back the jobs that have not begun, except suspects. */
+  giveBackWaiting(): void {
+    for (const lease of [...this.#leases]) if (lease.state === 'waiting' && !lease.isSuspect) this.giveBack(lease)
+  }
+
   /** Tells what became of a job. Resolves when that is durable. Rejects with `INVALID_RECORD_STATE` when the job is not this worker's. */
-  settle(lease: Lease, outcome: JobOutcome, { afterMs = 0, reason = '' }: Told = {}): Promise<void> {
+  settle(lease: Lease, outcome: JobOutcome, { afterMs = 0, reason = '', isStart = false }: Told = {}): Promise<void> {
     if (this.#state === 'ended') lease.end ??= () => new TidemarkError('CLOSED', `${this.#nameOf(lease)}: the worker is closed`)
     if (lease.end !== undefined) return Promise.reject(lease.end())
     if (outcome !== JobOutcome.EXTEND) this.#over(lease, () => this.#gone(lease, 'was settled before'))
     const { promise, resolve, reject } = createDeferred<void>()
     const nowMs = this.#client.runtime.clock.monotonic()
     const deadlineMs = Math.max(nowMs + this.#client.requestTimeoutMs, lease.untilMs)
-    const settling = { lease, outcome, afterMs, reason, deadlineMs, mayBeDone: false, resolve, reject }
+    const settling = { lease, outcome, afterMs, reason, isStart, deadlineMs, mayBeDone: false, resolve, reject }
     this.#partitions.find(({ partition }) => partition === lease.partition)?.unsettled.push(settling)
     this.schedule()
     return promise
@@ -133,7 +152,7 @@ export class Worker {
   stop(): void {
     if (this.#state !== 'new' && this.#state !== 'taking') return
     this.#state = 'stopping'
-    for (const lease of [...this.#leases]) if (lease.state === 'waiting') this.#giveBack(lease)
+    for (const lease of [...this.#leases]) if (lease.state === 'waiting') this.giveBack(lease)
     this.schedule()
   }
 
@@ -207,12 +226,14 @@ export class Worker {
         topic,
         partition: partition.partition,
         worker: this.#id,
-        settlements: settlements.map(({ lease, outcome, afterMs, reason }) => ({
+        settlements: settlements.map(({ lease, outcome, afterMs, reason, isStart }) => ({
           offset: lease.record.offset,
           attempt: lease.attempt,
           outcome,
           afterMs,
           reason,
+          start: isStart,
+          recordGone: false,
         })),
         maxJobs,
         maxBytes: Math.ceil(AHEAD_BYTES_MAX / this.#partitions.length),
@@ -222,6 +243,7 @@ export class Worker {
         order,
         fromEnd,
         retryNow: false,
+        reportsStart: true,
       },
     )
     if (isParked) partition.parked = ask
@@ -254,6 +276,7 @@ export class Worker {
       this.#failed(ask, refusalOf(response.error))
       return
     }
+    if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
     const isTooSoon = ask.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - ask.sentMs < SOON_MS
     if (isTooSoon) this.#leaveAlone(partition)
     else partition.failureCount = 0
@@ -268,6 +291,15 @@ export class Worker {
       for (const job of response.jobs) this.#take(partition, job, ask.sentMs + response.waitedMs)
     }
     this.schedule()
+  }
+
+  #warn(message: string): void {
+    this.#hasWarned = true
+    try {
+      this.#settings.onWarning(message)
+    } catch (error) {
+      this.#events.failed(TidemarkError.from(error))
+    }
   }
 
   #settledAs(settling: Settling, isLost: boolean, sentMs: number): void {
@@ -286,18 +318,19 @@ export class Worker {
   }
 
   /** `answeredMs`: not later than that. */
-  #take({ partition }: QueuePartition, { offset, attempt, leaseMs, record }: LeasedJob, answeredMs: number): void {
+  #take({ partition }: QueuePartition, { offset, attempt, leaseMs, record, suspect }: LeasedJob, answeredMs: number): void {
     const arrivedMs = this.#client.runtime.clock.monotonic()
     const lease = new Lease({
       partition,
       attempt,
       record: { offset, ...fromRecordMessage(record) },
+      isSuspect: suspect,
       arrivedMs,
       untilMs: answeredMs + leaseMs,
     })
     this.#leases.add(lease)
     if (this.#state === 'taking') this.#events.arrived(lease)
-    else this.#giveBack(lease)
+    else this.giveBack(lease)
   }
 
   #lost(ask: Ask, error: TidemarkError): void {
@@ -386,14 +419,14 @@ export class Worker {
     const leftMs = lease.untilMs - nowMs
     // The node has the last word on a lease that the application keeps itself.
     if (leftMs <= (lease.isKept ? leaseMs / 10 : -leaseMs / 10)) this.#lose(lease, 'ran out')
-    else if (lease.state === 'waiting' && nowMs - lease.arrivedMs > patienceMs) this.#giveBack(lease)
+    else if (lease.state === 'waiting' && !lease.isSuspect && nowMs - lease.arrivedMs > patienceMs) this.giveBack(lease)
     else if (lease.isKept && !lease.isExtending && leftMs < (leaseMs * 2) / 3) {
       lease.isExtending = true
       this.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs }).catch(() => (lease.isExtending = false))
     }
   }
 
-  #giveBack(lease: Lease): void {
+  giveBack(lease: Lease): void {
     // If that does not get through, the lease runs out.
     this.settle(lease, JobOutcome.RETURN).catch(() => {})
   }

@@ -218,10 +218,11 @@ class ImageDraft {
     this.#topics.set(name, TopicDraft.create({ ...record, changedVersion: Math.max(record.changedVersion, version) }))
   }
 
-  #setConfig({ topicId, key, value, keptKey, keptValue }: TopicConfigRecord, version: number): void {
+  #setConfig({ topicId, key, value, keptKey, keptValue, addedKey, addedValue }: TopicConfigRecord, version: number): void {
     const topic = this.#topicOfId(topicId)
-    if (keptKey === undefined) topic.setConfig(key, value, version)
-    else topic.setConfig(keptKey, keptValue, version)
+    if (addedKey !== undefined) topic.setConfig(addedKey, addedValue, version)
+    else if (keptKey !== undefined) topic.setConfig(keptKey, keptValue, version)
+    else topic.setConfig(key, value, version)
   }
 
   #setPartition(record: PartitionRecord, version: number): void {

@@ -2,16 +2,20 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { parseGroupConfig } from '../../protocol/group-config.ts'
 import { validateGroupId } from '../../protocol/names.ts'
-import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { keptSetting, parseTopicConfig, type TopicConfig, topicSetting } from '../../protocol/topic-config.ts'
 import type { AlterConfig, AlterConfigResult, AlterConfigsRequest, AlterConfigsResponse } from '../requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
+import { checkAllNodesSupport, type Feature } from './feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from './image.ts'
 import { checkMinInsync, existingTopic, targetReplicas } from './lookup.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
 
 /** Characters of one value. No value that means anything has a tenth of that, and what is stored has to be bounded. */
 export const CONFIG_TEXT_MAX_LENGTH = 256
+
+/** Topic settings that older nodes do not know. */
+const ADDED_SETTINGS: ReadonlyMap<string, Feature> = new Map([['retention.hold.unfinished', 'retention-hold']])
 
 export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest): Decision<AlterConfigsResponse> {
   const records: MetadataRecord[] = []
@@ -43,6 +47,11 @@ export function readTopicConfig(texts: Readonly<Record<string, string>>): TopicC
   return parseTopicConfig(texts)
 }
 
+/** Throws `UPGRADE_REQUIRED` if a node of the cluster would ignore one of the settings. */
+export function checkSettingsSupported(image: MetadataImage, texts: Readonly<Record<string, string>>): void {
+  for (const [key, feature] of ADDED_SETTINGS) if (Object.hasOwn(texts, key)) checkAllNodesSupport(image, feature)
+}
+
 function checkLengths(texts: Readonly<Record<string, string>>): void {
   for (const [key, text] of Object.entries(texts)) {
     if (text.length > CONFIG_TEXT_MAX_LENGTH) {
@@ -55,9 +64,11 @@ function checkLengths(texts: Readonly<Record<string, string>>): void {
 }
 
 export function configRecord(topicId: string, key: string, value: string | undefined): MetadataRecord {
-  const isKept = keptSetting(key) !== undefined
-  const config = isKept ? { key: '', value: undefined, keptKey: key, keptValue: value } : { key, value }
-  return { record: { $case: 'topicConfig', value: { topicId, ...config } } }
+  const record = (fields: Omit<TopicConfigRecord, 'topicId'>): MetadataRecord => ({
+    record: { $case: 'topicConfig', value: { topicId, ...fields } },
+  })
+  if (ADDED_SETTINGS.has(key)) return record({ key: '', value: undefined, addedKey: key, addedValue: value })
+  return record(keptSetting(key) === undefined ? { key, value } : { key: '', value: undefined, keptKey: key, keptValue: value })
 }
 
 /** Sets how many replicas must be in sync. Internal topics are allowed. */
@@ -82,6 +93,7 @@ function alterTopicConfig(image: MetadataImage, wanted: AlterConfig, asOfVersion
   }
   const configs = changed(topic.configs, wanted)
   const config = readTopicConfig(configs)
+  checkSettingsSupported(image, wanted.set)
   // A topic may have been stored with a minimum that is too high. Its other settings can be changed all the same.
   if (config.minInsyncReplicas !== topic.config.minInsyncReplicas) checkReplicas(topic, config)
   return [

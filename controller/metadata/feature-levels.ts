@@ -20,6 +20,10 @@ interface FeatureRow {
 }
 
 const FEATURES = {
+  'key-backlogs': { level: 2, title: 'key backlogs in queues' },
+  'queue-origin': { level: 2, title: 'the partition count in the state of a queue' },
+  'queue-reset': { level: 2, title: 'the reset or deletion of a queue' },
+  'retention-hold': { level: 2, title: 'retention.hold.unfinished' },
   'relayed-caller': { level: 2, title: 'caller identity in relayed HTTP requests' },
   'session-key': { level: 2, title: 'session tokens signed with a session key' },
   'schedule-owners': { level: 2, title: 'schedule owners' },

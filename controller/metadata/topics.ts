@@ -15,7 +15,7 @@ import type {
   TopicResult,
   TopicResults,
 } from '../requests.ts'
-import { configRecord, readTopicConfig } from './configs.ts'
+import { checkSettingsSupported, configRecord, readTopicConfig } from './configs.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from './image.ts'
 import { checkMinInsync, checkUnchanged, existingTopic, hasRoom, isPresent, replicaCount, stayingBrokers } from './lookup.ts'
@@ -51,6 +51,7 @@ export function createTopics(image: MetadataImage, request: CreateTopicsRequest,
         refuseRepeated(wanted.name)
         checkName(image, wanted.name, taken)
         checkUnchanged(`topic ${wanted.name}`, removedVersion(image.removedTopics, wanted.name), request.asOfVersion)
+        checkSettingsSupported(image, wanted.configs)
         const result = createTopic(plan, wanted, context)
         taken.set(topicCollisionKey(wanted.name), wanted.name)
         return result

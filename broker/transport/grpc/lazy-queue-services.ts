@@ -3,7 +3,7 @@ import type { LazyService } from './lazy-service.ts'
 
 export const QUEUES: LazyService = {
   name: 'tidemark.v1.Queues',
-  calls: ['Work', 'DescribeQueues', 'PeekJobs', 'PurgeQueues'],
+  calls: ['Work', 'DescribeQueues', 'PeekJobs', 'PurgeQueues', 'ResetQueue', 'DeleteQueue'],
   streams: ['WorkStream'],
   async load(broker) {
     const [{ QueuesService }, { createQueuesService, createQueueStreams }] = await Promise.all([
@@ -17,7 +17,7 @@ export const QUEUES: LazyService = {
 
 export const QUEUE_COORDINATOR: LazyService = {
   name: 'tidemark.v1.QueueCoordinator',
-  calls: ['Decide', 'List', 'Peek', 'Purge'],
+  calls: ['Decide', 'List', 'Peek', 'Purge', 'Reset', 'ReportRetention', 'Refresh'],
   async load(broker) {
     const [{ QueueCoordinatorService }, { createQueueCoordinatorService }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts'),

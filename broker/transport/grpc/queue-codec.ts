@@ -7,14 +7,16 @@ import {
   JobOutcome,
   type PeekJobsResponse,
   type PurgeQueuesResponse,
-  QueueDescription as QueueDescriptionMessage,
+  type ResetQueueRequest as ResetQueueMessage,
   type Settlement as SettlementMessage,
   type WorkRequest as WorkRequestMessage,
   type WorkResponse,
 } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
 import type { PeekedJob, PurgeResult, QueueDescription } from '../../operations/describe-queues.ts'
+import type { OffsetTarget } from '../../operations/logs.ts'
 import type { WorkRequest } from '../../operations/queues.ts'
+import type { ResetQueueRequest } from '../../operations/reset-queues.ts'
 import type { JobAnswer } from '../../queues/partition-queue.ts'
 import type { Outcome, Settlement } from '../../queues/work.ts'
 
@@ -37,45 +39,74 @@ export function decodeWorkRequest(message: WorkRequestMessage): WorkRequest {
     isOrdered: order === JobOrder.KEY,
     fromEnd: options.fromEnd,
     retryNow: options.retryNow,
+    reportsStart: options.reportsStart,
   }
 }
 
 /** What one node asks another. */
-export function encodeWorkRequest({ settlements, isOrdered, ...request }: WorkRequest): WorkRequestMessage {
+export function encodeWorkRequest({ settlements, isOrdered, reportsStart = false, ...request }: WorkRequest): WorkRequestMessage {
   const order = isOrdered ? JobOrder.KEY : JobOrder.NONE
-  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), order }
+  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), order, reportsStart }
 }
 
 /** Throws the error that the other node answered with. */
-export function decodeWorkAnswer({ settlements }: WorkRequest, { error, jobs, lost, waitedMs }: WorkResponse): JobAnswer {
+export function decodeWorkAnswer({ settlements }: WorkRequest, { error, jobs, lost, waitedMs, warning }: WorkResponse): JobAnswer {
   if (error !== undefined) throw fromErrorDetail(error)
   const isLost = ({ offset, attempt }: Settlement): boolean => lost.some((one) => one.offset === offset && one.attempt === attempt)
   return {
-    jobs: jobs.map(({ offset, attempt, leaseMs, record }) => ({ attempt, leaseMs, record: { offset, ...fromRecordMessage(record) } })),
+    jobs: jobs.map(({ offset, attempt, leaseMs, record, suspect }) => ({
+      attempt,
+      leaseMs,
+      isSuspect: suspect,
+      record: { offset, ...fromRecordMessage(record) },
+    })),
     bytes: 0,
     lost: settlements.filter(isLost),
     waitedMs,
+    warning: warning || undefined,
   }
 }
 
 export function encodeWorkAnswer(correlationId: number, answer: JobAnswer | TidemarkError): WorkResponse {
-  if (TidemarkError.is(answer)) return { correlationId, error: toErrorDetail(answer), jobs: [], lost: [], waitedMs: 0 }
-  const { jobs, lost, waitedMs } = answer
+  if (TidemarkError.is(answer)) return { correlationId, error: toErrorDetail(answer), jobs: [], lost: [], waitedMs: 0, warning: '' }
+  const { jobs, lost, waitedMs, warning = '' } = answer
   return {
     correlationId,
     error: undefined,
-    jobs: jobs.map(({ attempt, leaseMs, record }) => ({ offset: record.offset, attempt, leaseMs, record: toRecordMessage(record) })),
+    jobs: jobs.map(({ attempt, leaseMs, record, isSuspect }) => ({
+      offset: record.offset,
+      attempt,
+      leaseMs,
+      suspect: isSuspect,
+      record: toRecordMessage(record),
+    })),
     lost: lost.map(({ offset, attempt }) => ({ offset, attempt })),
     waitedMs: Math.floor(waitedMs),
+    warning,
   }
 }
 
 export function encodeQueueDescriptions(queues: readonly QueueDescription[]): DescribeQueuesResponse {
   return {
-    queues: queues.map(({ isPaused, ...queue }) =>
-      QueueDescriptionMessage.fromPartial({ ...queue, error: toErrorDetail(queue.error), paused: isPaused }),
-    ),
+    queues: queues.map(({ isPaused, totals, warnings, ...queue }) => ({
+      ...queue,
+      ...totals,
+      warnings: [...warnings],
+      error: toErrorDetail(queue.error),
+      paused: isPaused,
+    })),
   }
+}
+
+export function decodeResetRequest({ target, dryRun, ...request }: ResetQueueMessage): ResetQueueRequest {
+  return { ...request, target: decodeTarget(target), isDryRun: dryRun }
+}
+
+function decodeTarget(target: ResetQueueMessage['target']): OffsetTarget {
+  if (target?.$case === 'offset') return { kind: 'offset', offset: target.value }
+  if (target?.$case === 'timestampMs') return { kind: 'timestamp', timestampMs: target.value }
+  if (target?.value === true) return { kind: target.$case }
+  throw new TidemarkError('INVALID_REQUEST', 'a reset needs a target: earliest, latest, timestamp_ms or offset', { outcome: 'failed' })
 }
 
 /** Throws the error in the response. */
@@ -98,14 +129,14 @@ export function encodePurgeResults(partitions: readonly PurgeResult[]): PurgeQue
 }
 
 /** Throws `INVALID_REQUEST` for an outcome that nobody knows. */
-export function decodeSettlement({ offset, attempt, outcome, afterMs, reason }: SettlementMessage): Settlement {
-  return { offset, attempt, outcome: decodeOutcome(outcome, afterMs, reason) }
+export function decodeSettlement(message: SettlementMessage): Settlement {
+  return { offset: message.offset, attempt: message.attempt, outcome: decodeOutcome(message) }
 }
 
-function decodeOutcome(outcome: JobOutcome, afterMs: number, reason: string): Outcome {
+function decodeOutcome({ outcome, afterMs, reason, start, recordGone }: SettlementMessage): Outcome {
   switch (outcome) {
     case JobOutcome.DONE:
-      return { kind: 'done' }
+      return { kind: recordGone ? 'gone' : 'done' }
     case JobOutcome.RETRY:
       return { kind: 'retry', delayMs: afterMs, reason }
     case JobOutcome.REJECT:
@@ -113,7 +144,7 @@ function decodeOutcome(outcome: JobOutcome, afterMs: number, reason: string): Ou
     case JobOutcome.RETURN:
       return { kind: 'return' }
     case JobOutcome.EXTEND:
-      return { kind: 'extend', leaseMs: afterMs }
+      return { kind: 'extend', leaseMs: afterMs, isStart: start }
     default:
       throw new TidemarkError('INVALID_REQUEST', `the outcome of a job is ${String(outcome)}, expected 1 to 5`, { outcome: 'failed' })
   }
@@ -125,6 +156,7 @@ const OUTCOMES: Readonly<Record<Outcome['kind'], JobOutcome>> = {
   reject: JobOutcome.REJECT,
   return: JobOutcome.RETURN,
   extend: JobOutcome.EXTEND,
+  gone: JobOutcome.DONE,
 }
 
 export function encodeSettlement({ offset, attempt, outcome }: Settlement): SettlementMessage {
@@ -134,5 +166,7 @@ export function encodeSettlement({ offset, attempt, outcome }: Settlement): Sett
     outcome: OUTCOMES[outcome.kind],
     afterMs: outcome.kind === 'retry' ? outcome.delayMs : outcome.kind === 'extend' ? outcome.leaseMs : 0,
     reason: 'reason' in outcome ? outcome.reason : '',
+    start: outcome.kind === 'extend' && outcome.isStart === true,
+    recordGone: outcome.kind === 'gone',
   }
 }

@@ -1,7 +1,13 @@
 /** What the leader of a partition asks of the node that keeps the state of a queue, on the wire and back. */
-import type { DecideJobsRequest, DecideJobsResponse } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
-import type { Decided } from '../../queues/coordinator.ts'
-import type { QueuePlace } from '../../queues/queue-state.ts'
+import type {
+  DecideJobsRequest,
+  DecideJobsResponse,
+  ListQueueStatesResponse,
+  RescannedRange,
+} from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
+import type { Decided, QueueListing } from '../../queues/coordinator.ts'
+import type { ScannedRange } from '../../queues/intake.ts'
+import { NO_TOTALS, type QueuePlace } from '../../queues/queue-state.ts'
 import type { WorkRequest } from '../../queues/work.ts'
 import { decodeSettlement, encodeSettlement } from './queue-codec.ts'
 
@@ -12,7 +18,7 @@ export interface DecideRequest {
 }
 
 export function encodeDecideRequest(topic: string, place: QueuePlace, request: WorkRequest): DecideJobsRequest {
-  const { leader, calls, seen, logStartOffset, round } = request
+  const { leader, calls, seen, rescanned, hasMixedOrdering = false, logStartOffset, round } = request
   return {
     ...place,
     topic,
@@ -23,6 +29,7 @@ export function encodeDecideRequest(topic: string, place: QueuePlace, request: W
       maxJobs: wanted.max,
       leaseMs: wanted.leaseMs,
       attemptsMax: wanted.attemptsMax,
+      reportsStart: wanted.reportsStart ?? false,
     })),
     seenFrom: seen.from,
     seenUpTo: seen.upTo,
@@ -33,29 +40,50 @@ export function encodeDecideRequest(topic: string, place: QueuePlace, request: W
     inheritedEpoch: leader?.inherited?.epoch,
     inheritedUpTo: leader?.inherited?.upTo ?? 0,
     round,
+    hasMixedOrdering,
+    rescanned: rescanned && {
+      from: rescanned.from,
+      upTo: rescanned.upTo,
+      offsets: rescanned.jobs.map(({ offset }) => offset),
+      keys: rescanned.jobs.map(({ key }) => key),
+    },
   }
 }
 
 export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
   const { group, topic, topicId, partition, calls, seenFrom, seenUpTo, offsets, keys, logStartOffset } = message
-  const { leaderEpoch, inheritedEpoch, inheritedUpTo, round } = message
+  const { leaderEpoch, inheritedEpoch, inheritedUpTo, round, rescanned, hasMixedOrdering } = message
   const inherited = inheritedEpoch === undefined ? undefined : { epoch: inheritedEpoch, upTo: inheritedUpTo }
   return {
     topic,
     place: { group, topicId, partition },
     request: {
-      calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow }) => ({
+      calls: calls.map(({ worker, settlements, maxJobs, leaseMs, attemptsMax, retryNow, reportsStart }) => ({
         worker,
         retryNow,
         settlements: settlements.map(decodeSettlement),
-        wanted: { max: maxJobs, leaseMs, attemptsMax },
+        wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
       })),
-      seen: { from: seenFrom, upTo: seenUpTo, jobs: offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0 })) },
+      seen: decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys }),
+      rescanned: rescanned && decodeRange(rescanned),
+      hasMixedOrdering,
       logStartOffset,
       leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },
       round,
     },
   }
+}
+
+function decodeRange({ from, upTo, offsets, keys }: RescannedRange): ScannedRange {
+  return { from, upTo, jobs: offsets.map((offset, at) => ({ offset, key: keys[at] ?? 0 })) }
+}
+
+export function encodeListing({ queues, loadedShards = [] }: QueueListing): ListQueueStatesResponse {
+  return { queues: queues.map((queue) => ({ ...queue, warnings: [...queue.warnings] })), loaded: { partitions: [...loadedShards] } }
+}
+
+export function decodeListing({ queues, loaded }: ListQueueStatesResponse): QueueListing {
+  return { queues: queues.map((queue) => ({ ...queue, totals: queue.totals ?? NO_TOTALS })), loadedShards: loaded?.partitions }
 }
 
 export function encodeDecided({ answers, readyCount, ...outlook }: Decided): DecideJobsResponse {

@@ -4,10 +4,13 @@ import type {
   PeekQueueStateRequest,
   PurgeQueueStateRequest,
   QueueCoordinatorServer,
+  RefreshQueueRequest,
+  ReportRetentionRequest,
+  ResetQueueStateRequest,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import type { Broker } from '../../broker.ts'
 import { handlersFor, same } from './calls.ts'
-import { decodeDecideRequest, encodeDecided } from './queue-coordinator-codec.ts'
+import { decodeDecideRequest, encodeDecided, encodeListing } from './queue-coordinator-codec.ts'
 
 export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorServer {
   const handle = handlersFor(broker)
@@ -21,18 +24,34 @@ export function createQueueCoordinatorService(broker: Broker): QueueCoordinatorS
       same,
       async (_, { queues }, { group, topicId }: ListQueueStatesRequest) =>
         queues.coordinator.list(group || undefined, topicId || undefined),
-      (found) => ({ queues: found }),
+      encodeListing,
     ),
     peek: handle(
       same,
       (_, { queues }, { maxJobs, ...place }: PeekQueueStateRequest) => queues.coordinator.peek(place, maxJobs),
-      ({ jobs, nextOffset }) => ({ jobs: [...jobs], nextOffset }),
+      (peeked) => ({ ...peeked, jobs: [...peeked.jobs] }),
     ),
     purge: handle(
       same,
       (_, { queues }, { topic, upTo, logStartOffset: from, ...place }: PurgeQueueStateRequest) =>
         queues.coordinator.purge(topic, place, { from, upTo }),
       (purged) => ({ purged }),
+    ),
+    reset: handle(
+      same,
+      (_, { queues }, { topic, offset, ...place }: ResetQueueStateRequest) => queues.coordinator.reset(topic, place, offset),
+      () => ({}),
+    ),
+    reportRetention: handle(
+      same,
+      (_, { queues }, { group, topicId, partition, ...report }: ReportRetentionRequest) =>
+        queues.coordinator.reportRetention({ group, topicId, partition }, report),
+      () => ({}),
+    ),
+    refresh: handle(
+      same,
+      async (_, { queues }, { topic, ...place }: RefreshQueueRequest) => queues.refresh(topic, place),
+      (waitingCount) => ({ waitingCount }),
     ),
   }
 }

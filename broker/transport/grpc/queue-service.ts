@@ -2,15 +2,23 @@
 import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { audited } from '../../audit/audited.ts'
-import { QUEUE_PURGE } from '../../audit/operation-changes.ts'
+import { QUEUE_DELETION, QUEUE_PURGE, QUEUE_RESET } from '../../audit/operation-changes.ts'
 import type { Broker } from '../../broker.ts'
 import { describeQueues, peekJobs, purgeQueues } from '../../operations/describe-queues.ts'
 import { work } from '../../operations/queues.ts'
+import { deleteQueue, resetQueue } from '../../operations/reset-queues.ts'
 import { ResponseShare } from '../../response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'
 import { AnswerStream, type Begin } from './answer-stream.ts'
 import { GrpcContext, handlersFor, same } from './calls.ts'
-import { decodeWorkRequest, encodePeekedJobs, encodePurgeResults, encodeQueueDescriptions, encodeWorkAnswer } from './queue-codec.ts'
+import {
+  decodeResetRequest,
+  decodeWorkRequest,
+  encodePeekedJobs,
+  encodePurgeResults,
+  encodeQueueDescriptions,
+  encodeWorkAnswer,
+} from './queue-codec.ts'
 import { statusOf } from './status.ts'
 
 /** What is wrong with one request is its answer, so that others of the stream go on. */
@@ -32,12 +40,16 @@ export function createQueueStreams(broker: Broker) {
   }
 }
 
-export function createQueuesService(broker: Broker): Pick<QueuesServer, 'work' | 'describeQueues' | 'peekJobs' | 'purgeQueues'> {
+export function createQueuesService(
+  broker: Broker,
+): Pick<QueuesServer, 'work' | 'describeQueues' | 'peekJobs' | 'purgeQueues' | 'resetQueue' | 'deleteQueue'> {
   const handle = handlersFor(broker)
   return {
     describeQueues: handle(same, describeQueues, encodeQueueDescriptions),
     peekJobs: handle(same, (...asked) => peekJobs(...asked).catch(TidemarkError.from), encodePeekedJobs),
     purgeQueues: handle(same, audited(purgeQueues, QUEUE_PURGE), encodePurgeResults),
+    resetQueue: handle(decodeResetRequest, audited(resetQueue, QUEUE_RESET), (partitions) => ({ partitions })),
+    deleteQueue: handle(same, audited(deleteQueue, QUEUE_DELETION), () => ({})),
     work: (call, callback) => {
       const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
       const pending = beginWork(new GrpcContext(call, broker), broker, memory, call.request, {

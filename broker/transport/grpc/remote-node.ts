@@ -12,7 +12,7 @@ import type { ListOffsetsPartition, ListOffsetsResult } from '../../operations/l
 import type { Hop, PeekRequest, PurgedRange, RemoteNode } from '../../records/remote-node.ts'
 import type { ProduceRequest } from '../../operations/produce.ts'
 import type { WorkRequest as JobsRequest } from '../../operations/queues.ts'
-import type { Decided, KeptJob, Peeked, QueueSummary } from '../../queues/coordinator.ts'
+import type { Decided, KeptJob, Peeked, QueueListing, RetentionReport } from '../../queues/coordinator.ts'
 import type { JobAnswer } from '../../queues/partition-queue.ts'
 import type { QueuePlace } from '../../queues/queue-state.ts'
 import type { WorkRequest } from '../../queues/work.ts'
@@ -90,15 +90,33 @@ export class GrpcRemoteNode implements RemoteNode {
     return decodeSchedules(await this.#call(SchedulesService.listSchedules, {}))
   }
 
-  async listQueues(group = '', topicId = ''): Promise<readonly QueueSummary[]> {
+  async listQueues(group = '', topicId = ''): Promise<QueueListing> {
+    const [{ QueueCoordinatorService }, { decodeListing }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts'),
+      import('./queue-coordinator-codec.ts'),
+    ])
+    return decodeListing(await this.#call(QueueCoordinatorService.list, { group, topicId }))
+  }
+
+  async resetQueue(topic: string, place: QueuePlace, offset: number | undefined): Promise<void> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    return (await this.#call(QueueCoordinatorService.list, { group, topicId })).queues
+    await this.#call(QueueCoordinatorService.reset, { ...place, topic, offset })
+  }
+
+  async refreshQueue(topic: string, place: QueuePlace): Promise<number> {
+    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
+    return (await this.#call(QueueCoordinatorService.refresh, { ...place, topic })).waitingCount
+  }
+
+  async reportRetention(place: QueuePlace, report: RetentionReport): Promise<void> {
+    const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
+    await this.#call(QueueCoordinatorService.reportRetention, { ...place, ...report })
   }
 
   async peekQueue(place: QueuePlace, maxJobs: number): Promise<Peeked> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
-    const { jobs, nextOffset } = await this.#call(QueueCoordinatorService.peek, { ...place, maxJobs })
-    return { jobs: jobs as readonly KeptJob[], nextOffset }
+    const { jobs, nextOffset, initialPartitionCount } = await this.#call(QueueCoordinatorService.peek, { ...place, maxJobs })
+    return { jobs: jobs as readonly KeptJob[], nextOffset, initialPartitionCount }
   }
 
   async purgeQueue(topic: string, place: QueuePlace, { from, upTo }: PurgedRange): Promise<number> {

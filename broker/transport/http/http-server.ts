@@ -11,7 +11,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { Lazy } from '../../../runtime/lazy.ts'
 import { type Access, ANONYMOUS, CLUSTER_NAME, FULL_ACCESS } from '../../access/access.ts'
-import { isNodeReady, type NodeHealth, nodeHealth } from '../../operations/health.ts'
+import { isNodeReady, type NodeHealth, nodeHealth, queueWarnings } from '../../operations/health.ts'
 import type { Broker } from '../../broker.ts'
 import type { ServedConsole } from '../../node-network.ts'
 import { peerOf } from '../port.ts'
@@ -149,7 +149,7 @@ async function healthFor(broker: Broker, exchange: Exchange, health: NodeHealth)
     const isHidden = topics.some((topic) => broker.view.image.topics.has(topic) && !access.allows('describe', 'topic', topic))
     return { code, message: isHidden ? `the details name a topic that ${access.principal} may not describe` : message }
   })
-  return healthBody({ ...health, reasons })
+  return healthBody({ ...health, reasons, warnings: [...health.warnings, ...queueWarnings(access, broker)] })
 }
 
 function refuse(exchange: Exchange, error: TidemarkError): void {

@@ -2,6 +2,7 @@
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { describe, type QueueDescription } from '../../operations/describe-queues.ts'
+import type { QueueTotals } from '../../queues/queue-state.ts'
 import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
 
 const FAMILIES: readonly Family<QueueDescription>[] = [
@@ -15,11 +16,27 @@ const FAMILIES: readonly Family<QueueDescription>[] = [
     read: ({ oldestAgeMs }) => oldestAgeMs / 1000,
   },
   { name: 'tidemark_queue_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ isPaused }) => Number(isPaused) },
+  total('completed', 'completed', 'Jobs that were acknowledged'),
+  total('failed_attempts', 'failed', 'Attempts that failed: retries, rejections and expired leases'),
+  total('dead_lettered', 'deadLettered', 'Jobs that were copied to the dead-letter topic'),
+  total('expired', 'expired', 'Unfinished jobs that retention, or a request to delete records, removed from the log'),
+  total('compacted', 'compacted', 'Unfinished jobs that compaction removed from the log'),
+  total('purged', 'purged', 'Jobs that a purge discarded'),
+  condition('retention_risk', 'QUEUE_RETENTION_RISK', 'Whether retention will soon delete unfinished jobs: 1 or 0'),
+  condition('limit_reached', 'QUEUE_LIMIT_REACHED', 'Whether jobs wait because of queues.unfinished or queues.leases: 1 or 0'),
 ]
+
+function total(name: string, field: keyof QueueTotals, help: string): Family<QueueDescription> {
+  return { name: `tidemark_queue_${name}_total`, help, type: 'counter', read: ({ totals }) => totals[field] }
+}
+
+function condition(name: string, code: string, help: string): Family<QueueDescription> {
+  return { name: `tidemark_queue_${name}`, help, read: ({ warnings }) => Number(warnings.some((warning) => warning.code === code)) }
+}
 
 /** The queues whose state this node keeps. Those whose partition has no leader that answers are left out. */
 export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
-  const queues = broker.queues.coordinator.list(undefined, undefined)
+  const { queues } = broker.queues.coordinator.list(undefined, undefined)
   const max = broker.config.limits.groupMetricsMax
   const named = (await describe(broker, queues.slice(0, max))).filter(({ error, topic }) => error === undefined && isShown(topic))
   const lines = [

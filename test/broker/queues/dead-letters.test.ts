@@ -56,5 +56,5 @@ it.each([{ highWatermark: 7 }, { isKnown: false }])(
 )
 
 it('a record that has taken the place of a lost one is not copied for it', async () => {
-  await expect(lettersWith({ epoch: 4 }).bury(JOBS)).resolves.toBeUndefined()
+  await expect(lettersWith({ epoch: 4 }).bury(JOBS)).resolves.toEqual(new Set())
 })

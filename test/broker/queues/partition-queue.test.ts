@@ -7,9 +7,10 @@ import { Purgatory } from '../../../broker/purgatory.ts'
 import { type JobAnswer, type JobRequest, PartitionQueue, type PartitionQueueParts } from '../../../broker/queues/partition-queue.ts'
 import type { WorkRequest } from '../../../broker/queues/work.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { silentLog } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 
-const NO_MORE = { nextOffset: 6, readyCount: 0, hasMore: false, isFull: false, nextChangeMs: undefined }
+const NO_MORE = { nextOffset: 6, readyCount: 0, hasMore: false, isFull: false, nextChangeMs: undefined, hasBacklogs: false }
 
 /** A queue of a partition with five records. */
 function queueWith(
@@ -25,6 +26,9 @@ function queueWith(
     random: { float: Math.random, bytes: randomBytes },
     purgatory: new Purgatory(time, time, 10),
     deadlines: new Deadlines(time, time),
+    isAddedLater: () => Promise.resolve(false),
+    mixedOrdering: '',
+    log: silentLog,
     ...parts,
   })
 }
@@ -50,7 +54,10 @@ it('a job whose record the node does not have goes back, and does not count as d
     // The node was deposed: the next leader has taken in a sixth record.
     decide: ({ calls }) => {
       asked.push(...calls.flatMap(({ settlements }) => settlements))
-      const answers = calls.map(({ wanted }) => ({ lost: [], leased: wanted.max > 0 ? [{ offset: 5, attempt: 1, leaseMs: 1000 }] : [] }))
+      const answers = calls.map(({ wanted }) => ({
+        lost: [],
+        leased: wanted.max > 0 ? [{ offset: 5, attempt: 1, leaseMs: 1000, isSuspect: false }] : [],
+      }))
       return Promise.resolve({ answers, ...NO_MORE })
     },
   })
@@ -72,7 +79,10 @@ it('a job that nobody waits for any more goes back, also when the node has cease
     },
     decide: ({ calls }) => {
       returned.push(...calls.flatMap(({ settlements }) => settlements.map(({ offset }) => offset)))
-      const answers = calls.map(({ wanted }) => ({ lost: [], leased: wanted.max > 0 ? [{ offset: 4, attempt: 1, leaseMs: 1000 }] : [] }))
+      const answers = calls.map(({ wanted }) => ({
+        lost: [],
+        leased: wanted.max > 0 ? [{ offset: 4, attempt: 1, leaseMs: 1000, isSuspect: false }] : [],
+      }))
       if (calls.some(({ wanted }) => wanted.max > 0)) {
         call.cancel()
         isLeader = false
@@ -141,7 +151,7 @@ it('asks for the same again until the coordinator answers, and gives back what n
       returned.push(...calls.flatMap(({ settlements }) => settlements.map(({ offset }) => offset)))
       if (returned.length === 0) rounds.push(round)
       if (rounds.length < 4) return Promise.reject(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS'))
-      const leased = (max: number) => (max > 0 ? [{ offset: 4, attempt: 1, leaseMs: 1000 }] : [])
+      const leased = (max: number) => (max > 0 ? [{ offset: 4, attempt: 1, leaseMs: 1000, isSuspect: false }] : [])
       return Promise.resolve({ answers: calls.map(({ wanted }) => ({ lost: [], leased: leased(wanted.max) })), ...NO_MORE })
     },
   })

@@ -1,63 +1,8 @@
 /** Whatever workers do and whatever time it is: each job is with one worker at most, and what is done stays done. */
 import { describe, expect, it } from 'vitest'
-import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
-import { type Job, type QueueRecord, QueueState } from '../../../broker/queues/queue-state.ts'
-import {
-  type Outcome,
-  passTime,
-  setAside,
-  type Settlement,
-  work,
-  type WorkerAnswer,
-  type WorkRequest,
-} from '../../../broker/queues/work.ts'
+import { type Outcome, passTime } from '../../../broker/queues/work.ts'
 import { fc } from '../../../scripts/properties.ts'
-
-const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
-const LIMITS = { leasesMax: 1000, unfinishedMax: 100_000 }
-
-/** A partition with `count` records, and the state of the work on it: kept as records, which are read back now and then. */
-class Played {
-  state = new QueueState(PLACE)
-  nowMs = 1000
-  readonly log = new Map<string, QueueRecord>()
-  readonly #keyOf: (offset: number) => number
-  count: number
-
-  constructor(count: number, keyOf: (offset: number) => number = () => 0) {
-    this.count = count
-    this.#keyOf = keyOf
-  }
-
-  write(records: readonly QueueRecord[]): void {
-    for (const record of records) {
-      const { key, value } = encodeRecord(record)
-      this.log.set(key.toString('hex'), record)
-      this.state.apply(decodeRecord(key, value))
-    }
-  }
-
-  /** Another node takes over. */
-  reload(): void {
-    this.state = new QueueState(PLACE)
-    for (const record of this.log.values()) this.state.apply(record)
-  }
-
-  get dead() {
-    return [...this.state.dead].map((offset) => ({ offset, ...(this.state.job(offset) as Job) }))
-  }
-
-  work(worker: string, max: number, settlements: readonly Settlement[] = [], changes: Partial<WorkRequest> = {}) {
-    const from = this.state.progress?.nextOffset ?? 0
-    const upTo = Math.min(this.count, from + max)
-    const jobs = Array.from({ length: upTo - from }, (_, at) => ({ offset: from + at, key: this.#keyOf(from + at) }))
-    const wanted = { max, leaseMs: 30, attemptsMax: 3 }
-    const request = { calls: [{ worker, settlements, wanted }], seen: { from, upTo, jobs }, logStartOffset: 0, ...changes }
-    const { records, answers } = work(this.state, request, { nowMs: this.nowMs, ...LIMITS })
-    this.write(records)
-    return answers[0] as WorkerAnswer
-  }
-}
+import { Played } from './played.ts'
 
 const done: Outcome = { kind: 'done' }
 
@@ -75,7 +20,7 @@ describe('a job', () => {
       ).leased,
     ).toEqual([])
     played.nowMs += 1000
-    expect(played.work('a', 9).leased).toEqual([{ offset: 2, attempt: 2, untilMs: played.nowMs + 30 }])
+    expect(played.work('a', 9).leased).toEqual([{ offset: 2, attempt: 2, untilMs: played.nowMs + 30, isSuspect: false }])
   })
 
   it('that is given back was not tried', () => {
@@ -92,8 +37,8 @@ describe('a job', () => {
       played.work('a', 0, [{ offset: 0, attempt, outcome: { kind: 'retry', delayMs: 0, reason: `no ${attempt}` } }])
     }
     expect(played.state.job(0)).toMatchObject({ state: 'dead', reason: 'no 3' })
-    played.write(setAside(played.state, played.dead))
-    expect(played.state.progress).toEqual({ startOffset: 1, nextOffset: 1 })
+    played.bury()
+    expect(played.state.progress).toMatchObject({ startOffset: 1, nextOffset: 1 })
     expect(played.state.counts).toEqual({ ready: 0, delayed: 0, leased: 0, dead: 0 })
   })
 
@@ -130,12 +75,29 @@ describe('a job', () => {
     expect(played.work('c', 2).leased).toMatchObject([{ offset: 1, attempt: 2 }])
   })
 
-  it('that the log has lost holds up nothing', () => {
+  it('expires when the log no longer has it, unless its worker still finishes it', () => {
     const played = new Played(10)
     played.work('a', 5)
-    expect(played.work('b', 1, [], { logStartOffset: 4 }).leased).toMatchObject([{ offset: 5 }])
-    expect(played.state.progress).toEqual({ startOffset: 4, nextOffset: 6 })
-    expect(played.work('a', 0, [{ offset: 0, attempt: 1, outcome: done }]).refusals).toMatchObject([{ code: 'INVALID_RECORD_STATE' }])
+    played.work('a', 0, [{ offset: 3, attempt: 1, outcome: { kind: 'retry', delayMs: 1e6, reason: 'r' } }])
+    played.logStartOffset = 7
+    expect(played.work('b', 1).leased).toMatchObject([{ offset: 7 }])
+    expect(played.totals).toMatchObject({ expired: 3, lastExpiredMs: played.nowMs })
+    expect(played.work('a', 0, [{ offset: 0, attempt: 1, outcome: done }]).refusals).toEqual([undefined])
+    played.nowMs += 1000
+    expect(played.work('b', 1).leased).toMatchObject([{ offset: 7, attempt: 2 }])
+    expect(played.totals).toMatchObject({ completed: 1, expired: 6 })
+    expect(played.state.progress).toMatchObject({ startOffset: 7 })
+  })
+
+  it.each<Outcome>([
+    { kind: 'reject', reason: '' },
+    { kind: 'retry', delayMs: 0, reason: ' ' },
+  ])('always has a reason when it is dead: $kind', (outcome) => {
+    const played = new Played(1)
+    played.wanted.attemptsMax = 1
+    played.work('a', 1)
+    played.work('a', 0, [{ offset: 0, attempt: 1, outcome }])
+    expect(played.state.job(0)).toMatchObject({ state: 'dead', reason: expect.stringContaining('without a reason') })
   })
 })
 
@@ -198,7 +160,7 @@ describe('an unclean election', () => {
       heard(1),
     )
     expect(played.work('b', 9, [], heard(2, 5)).leased).toEqual([])
-    expect(played.state.progress).toEqual({ startOffset: 2, nextOffset: 5, leaderEpoch: 2 })
+    expect(played.state.progress).toMatchObject({ startOffset: 2, nextOffset: 5, leaderEpoch: 2 })
     // Record 2 is still there and has to be set aside, record 8 is not.
     expect([...played.state.dead]).toEqual([2])
     played.count = 7
@@ -255,7 +217,7 @@ describe('the leader of a partition', () => {
     played.work('a', 5, [], { leader: { epoch: 1 } })
     expect(played.work('b', 5).leased).toHaveLength(5)
     expect(played.work('b', 5, [], { leader: { epoch: 2, inherited: { epoch: 1, upTo: 5 } } }).leased).toEqual([])
-    expect(played.state.progress).toEqual({ startOffset: 0, nextOffset: 10 })
+    expect(played.state.progress).toMatchObject({ startOffset: 0, nextOffset: 10, leaderEpoch: undefined })
   })
 })
 
@@ -311,19 +273,19 @@ describe('jobs', () => {
         for (const { worker, max, settled, passedMs, isReloaded, isSetAside } of steps) {
           played.nowMs += passedMs
           if (isReloaded) played.reload()
-          if (isSetAside) played.write(setAside(played.state, played.dead))
+          if (isSetAside) played.bury()
           take(worker, max, settled)
         }
         for (let round = 0; round < 5000 && (played.state.progress?.startOffset ?? 0) < 150; round++) {
           played.nowMs += 50
-          played.write(setAside(played.state, played.dead))
+          played.bury()
           take(
             'a',
             10,
             Array.from({ length: 10 }, () => done),
           )
         }
-        expect(played.state.progress).toEqual({ startOffset: 150, nextOffset: 150 })
+        expect(played.state.progress).toMatchObject({ startOffset: 150, nextOffset: 150 })
         expect([...played.log.values()].filter(({ kind, value }) => kind === 'block' && value !== null)).toEqual([])
       }),
       { numRuns: 60 },

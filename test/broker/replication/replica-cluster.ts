@@ -284,7 +284,7 @@ export class ReplicaCluster {
     // Memory for a few keys only.
     const limits = { compactionMemoryBytes: 6 * 24, compactionBytesPerSecond: 0 }
     return [
-      new RetentionLoop(registry, counters, runtime, compactionCheckMs),
+      new RetentionLoop(registry, counters, runtime, compactionCheckMs, () => undefined),
       new CompactionLoop(registry, counters.compaction, runtime, { compactionCheckMs, limits }),
     ]
   }

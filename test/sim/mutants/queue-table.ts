@@ -13,8 +13,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q02',
     what: 'a lease that is extended ends when it would have ended',
     file: 'broker/queues/work.ts',
-    find: 'draft.set(offset, { ...job, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })',
-    replace: 'draft.set(offset, { ...job, leaseMs: outcome.leaseMs })',
+    find: 'draft.set(offset, { ...job, isolation, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })',
+    replace: 'draft.set(offset, { ...job, isolation, leaseMs: outcome.leaseMs })',
     tests: ['test/broker/queues/work.test.ts'],
   },
   {
@@ -36,14 +36,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q05',
     what: 'records that nobody could be given yet are passed over',
-    file: 'broker/queues/work.ts',
-    find: 'of fresh.slice(0, room))',
-    replace: 'of fresh.slice(0, Math.min(room, 2)))',
+    file: 'broker/queues/intake.ts',
+    find: '    if (offset < next) continue\n',
+    replace: '    if (offset < next || offset >= draft.nextOffset + 2) continue\n',
   },
   {
     id: 'Q06',
     what: 'of two jobs with one key the younger is handed out beside the older',
-    file: 'broker/queues/work.ts',
+    file: 'broker/queues/draft.ts',
     find: '    if (oldest !== undefined) return oldest === offset\n',
     replace: '',
     tests: ['test/broker/queues/work.test.ts'],
@@ -60,7 +60,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     what: 'what was given up counts as done before its copy is durable',
     file: 'broker/queues/coordinator.ts',
     find: 'await this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: state.progress?.leaderEpoch, jobs })',
-    replace: 'this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: undefined, jobs }).catch(() => undefined)',
+    replace: '(this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: undefined, jobs }).catch(() => undefined), new Set(offsets))',
   },
   {
     id: 'Q09',

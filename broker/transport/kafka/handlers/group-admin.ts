@@ -5,7 +5,7 @@ import { TidemarkError } from '../../../../protocol/errors.ts'
 import { CONSUMER_PROTOCOL, writeAssignment, writeSubscription } from '../../../groups/consumer-protocol.ts'
 import { describeGroups, type GroupDescription, type MemberDescription } from '../../../operations/describe-groups.ts'
 import { deleteGroups, type GroupStateName, listGroups } from '../../../operations/groups.ts'
-import { listShareGroups } from '../../../operations/list-share-groups.ts'
+import { isLoadingQueues, listShareGroups } from '../../../operations/list-share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE } from '../errors.ts'
@@ -46,8 +46,9 @@ export async function handleListGroups(
       protocolType: SHARE,
       groupType: SHARE,
     }))
+    const isLoading = loadingPartitions.length > 0 || isLoadingQueues(broker)
     return {
-      errorCode: loadingPartitions.length === 0 ? KAFKA_CODE.none : groupCodeOf(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')),
+      errorCode: isLoading ? groupCodeOf(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')) : KAFKA_CODE.none,
       groups: [...found, ...shared].filter(
         ({ groupState, groupType }) => isWanted(groupState, statesFilter) && isWanted(groupType, typesFilter),
       ),

@@ -162,7 +162,12 @@ export interface TopicConfigRecord {
    * way they see that nothing is reset.
    */
   keptKey?: string | undefined;
-  keptValue?: string | undefined;
+  keptValue?:
+    | string
+    | undefined;
+  /** A setting that was added with feature level 2 or later, in place of the four fields above. Older nodes ignore the record. */
+  addedKey?: string | undefined;
+  addedValue?: string | undefined;
 }
 
 /** A setting of a group. */
@@ -1739,7 +1744,15 @@ export const RemoveTopicRecord: MessageFns<RemoveTopicRecord> = {
 };
 
 function createBaseTopicConfigRecord(): TopicConfigRecord {
-  return { topicId: "", key: "", value: undefined, keptKey: undefined, keptValue: undefined };
+  return {
+    topicId: "",
+    key: "",
+    value: undefined,
+    keptKey: undefined,
+    keptValue: undefined,
+    addedKey: undefined,
+    addedValue: undefined,
+  };
 }
 
 export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
@@ -1758,6 +1771,12 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
     }
     if (message.keptValue !== undefined) {
       writer.uint32(42).string(message.keptValue);
+    }
+    if (message.addedKey !== undefined) {
+      writer.uint32(50).string(message.addedKey);
+    }
+    if (message.addedValue !== undefined) {
+      writer.uint32(58).string(message.addedValue);
     }
     return writer;
   },
@@ -1815,6 +1834,22 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
             message.keptValue = reader.string();
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.addedKey = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 58) {
+              break;
+            }
+
+            message.addedValue = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1837,6 +1872,8 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
     message.value = object.value ?? undefined;
     message.keptKey = object.keptKey ?? undefined;
     message.keptValue = object.keptValue ?? undefined;
+    message.addedKey = object.addedKey ?? undefined;
+    message.addedValue = object.addedValue ?? undefined;
     return message;
   },
 };

@@ -4,7 +4,8 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
-import { Settlement } from "./queues.ts";
+import { QueueTotals } from "./queue_records.ts";
+import { QueueWarning, Settlement } from "./queues.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -40,7 +41,24 @@ export interface DecideJobsRequest {
    * Stands for this request. Whoever gets no answer asks the same again with the same id, and nothing is decided twice. Absent: as often as
    * it is asked.
    */
-  round?: number | undefined;
+  round?:
+    | number
+    | undefined;
+  /** The records from `rescan_offset` of the previous response on. */
+  rescanned:
+    | RescannedRange
+    | undefined;
+  /** The workers disagree on whether jobs are ordered by key. */
+  hasMixedOrdering: boolean;
+}
+
+/** The records of a range that was scanned before, for the keys that have a backlog. */
+export interface RescannedRange {
+  from: number;
+  /** Exclusive. */
+  upTo: number;
+  offsets: number[];
+  keys: number[];
 }
 
 /** What one worker wants. */
@@ -51,6 +69,7 @@ export interface WorkerCall {
   leaseMs: number;
   attemptsMax: number;
   retryNow: boolean;
+  reportsStart: boolean;
 }
 
 /** What was decided, once it is committed. */
@@ -70,7 +89,13 @@ export interface DecideJobsResponse {
   /** Workers have as many as they may: they have to settle some before there are more. */
   isFull: boolean;
   /** Of the leader that told of the records below `next_offset`. When that is not the node that asks, nothing was handed out. */
-  leaderEpoch?: number | undefined;
+  leaderEpoch?:
+    | number
+    | undefined;
+  /** Some keys have a backlog, so the leader must report the key of every record. */
+  hasBacklogs: boolean;
+  /** Where to scan the log again for a key whose backlog is needed. Absent: nowhere. */
+  rescanOffset?: number | undefined;
 }
 
 /** What one worker gets. */
@@ -85,6 +110,7 @@ export interface DecidedLease {
   offset: number;
   attempt: number;
   leaseMs: number;
+  isSuspect: boolean;
 }
 
 /** Which queues to list. */
@@ -97,6 +123,13 @@ export interface ListQueueStatesRequest {
 /** The queues of which the node keeps the state. */
 export interface ListQueueStatesResponse {
   queues: QueueSummary[];
+  /** Absent in the responses of earlier versions. */
+  loaded: LoadedPartitions | undefined;
+}
+
+/** The partitions of `__queue_state` that a listing covers. */
+export interface LoadedPartitions {
+  partitions: number[];
 }
 
 /** How far a group has come with a partition. */
@@ -110,6 +143,8 @@ export interface QueueSummary {
   delayed: number;
   leased: number;
   dead: number;
+  totals: QueueTotals | undefined;
+  warnings: QueueWarning[];
 }
 
 /** Whose jobs to show. */
@@ -124,7 +159,11 @@ export interface PeekQueueStateRequest {
 export interface PeekQueueStateResponse {
   jobs: KeptJob[];
   /** Where the records begin that nobody has looked at; absent: nobody has begun. */
-  nextOffset?: number | undefined;
+  nextOffset?:
+    | number
+    | undefined;
+  /** How many partitions the topic had when the queue was created. Absent: unknown. */
+  initialPartitionCount?: number | undefined;
 }
 
 /** An unfinished job. */
@@ -153,6 +192,50 @@ export interface PurgeQueueStateResponse {
   purged: number;
 }
 
+/** Which queue to restart or delete. */
+export interface ResetQueueStateRequest {
+  group: string;
+  topic: string;
+  topicId: string;
+  partition: number;
+  /** Absent: the queue is deleted. */
+  offset?: number | undefined;
+}
+
+/** The change is committed. */
+export interface ResetQueueStateResponse {
+}
+
+/** The result of a retention check on the leader of a partition. */
+export interface ReportRetentionRequest {
+  group: string;
+  topicId: string;
+  partition: number;
+  logStartOffset: number;
+  /** Retention will soon delete the records below this offset. */
+  atRiskOffset: number;
+  /** For how long that holds unless it is reported again. */
+  validMs: number;
+}
+
+/** Expired jobs are counted. */
+export interface ReportRetentionResponse {
+}
+
+/** Whose cached position to drop. */
+export interface RefreshQueueRequest {
+  group: string;
+  topic: string;
+  topicId: string;
+  partition: number;
+}
+
+/** The position is dropped. */
+export interface RefreshQueueResponse {
+  /** Requests of workers that are waiting for jobs. */
+  waitingCount: number;
+}
+
 function createBaseDecideJobsRequest(): DecideJobsRequest {
   return {
     group: "",
@@ -169,6 +252,8 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     inheritedEpoch: undefined,
     inheritedUpTo: 0,
     round: undefined,
+    rescanned: undefined,
+    hasMixedOrdering: false,
   };
 }
 
@@ -223,6 +308,12 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.round !== undefined) {
       writer.uint32(112).uint64(message.round);
+    }
+    if (message.rescanned !== undefined) {
+      RescannedRange.encode(message.rescanned, writer.uint32(122).fork()).join();
+    }
+    if (message.hasMixedOrdering !== false) {
+      writer.uint32(128).bool(message.hasMixedOrdering);
     }
     return writer;
   },
@@ -372,6 +463,22 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             message.round = longToNumber(reader.uint64());
             continue;
           }
+          case 15: {
+            if (tag !== 122) {
+              break;
+            }
+
+            message.rescanned = RescannedRange.decode(reader, reader.uint32());
+            continue;
+          }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.hasMixedOrdering = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -403,12 +510,135 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     message.inheritedEpoch = object.inheritedEpoch ?? undefined;
     message.inheritedUpTo = object.inheritedUpTo ?? 0;
     message.round = object.round ?? undefined;
+    message.rescanned = (object.rescanned !== undefined && object.rescanned !== null)
+      ? RescannedRange.fromPartial(object.rescanned)
+      : undefined;
+    message.hasMixedOrdering = object.hasMixedOrdering ?? false;
+    return message;
+  },
+};
+
+function createBaseRescannedRange(): RescannedRange {
+  return { from: 0, upTo: 0, offsets: [], keys: [] };
+}
+
+export const RescannedRange: MessageFns<RescannedRange> = {
+  encode(message: RescannedRange, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.from !== 0) {
+      writer.uint32(8).uint64(message.from);
+    }
+    if (message.upTo !== 0) {
+      writer.uint32(16).uint64(message.upTo);
+    }
+    if (message.offsets.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.offsets) {
+        writer.uint64(v);
+      }
+      writer.join();
+    }
+    if (message.keys.length !== 0) {
+      writer.uint32(34).fork();
+      for (const v of message.keys) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RescannedRange {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRescannedRange();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.from = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.upTo = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.offsets.push(longToNumber(reader.uint64()));
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.offsets.push(longToNumber(reader.uint64()));
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 4: {
+            if (tag === 32) {
+              message.keys.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 34) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.keys.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RescannedRange>, I>>(base?: I): RescannedRange {
+    return RescannedRange.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RescannedRange>, I>>(object: I): RescannedRange {
+    const message = createBaseRescannedRange();
+    message.from = object.from ?? 0;
+    message.upTo = object.upTo ?? 0;
+    message.offsets = object.offsets?.map((e) => e) || [];
+    message.keys = object.keys?.map((e) => e) || [];
     return message;
   },
 };
 
 function createBaseWorkerCall(): WorkerCall {
-  return { worker: "", settlements: [], maxJobs: 0, leaseMs: 0, attemptsMax: 0, retryNow: false };
+  return { worker: "", settlements: [], maxJobs: 0, leaseMs: 0, attemptsMax: 0, retryNow: false, reportsStart: false };
 }
 
 export const WorkerCall: MessageFns<WorkerCall> = {
@@ -430,6 +660,9 @@ export const WorkerCall: MessageFns<WorkerCall> = {
     }
     if (message.retryNow !== false) {
       writer.uint32(48).bool(message.retryNow);
+    }
+    if (message.reportsStart !== false) {
+      writer.uint32(56).bool(message.reportsStart);
     }
     return writer;
   },
@@ -495,6 +728,14 @@ export const WorkerCall: MessageFns<WorkerCall> = {
             message.retryNow = reader.bool();
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.reportsStart = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -518,6 +759,7 @@ export const WorkerCall: MessageFns<WorkerCall> = {
     message.leaseMs = object.leaseMs ?? 0;
     message.attemptsMax = object.attemptsMax ?? 0;
     message.retryNow = object.retryNow ?? false;
+    message.reportsStart = object.reportsStart ?? false;
     return message;
   },
 };
@@ -531,6 +773,8 @@ function createBaseDecideJobsResponse(): DecideJobsResponse {
     nextChangeMs: undefined,
     isFull: false,
     leaderEpoch: undefined,
+    hasBacklogs: false,
+    rescanOffset: undefined,
   };
 }
 
@@ -556,6 +800,12 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     }
     if (message.leaderEpoch !== undefined) {
       writer.uint32(56).uint32(message.leaderEpoch);
+    }
+    if (message.hasBacklogs !== false) {
+      writer.uint32(64).bool(message.hasBacklogs);
+    }
+    if (message.rescanOffset !== undefined) {
+      writer.uint32(72).uint64(message.rescanOffset);
     }
     return writer;
   },
@@ -629,6 +879,22 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
             message.leaderEpoch = reader.uint32();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.hasBacklogs = reader.bool();
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.rescanOffset = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -653,6 +919,8 @@ export const DecideJobsResponse: MessageFns<DecideJobsResponse> = {
     message.nextChangeMs = object.nextChangeMs ?? undefined;
     message.isFull = object.isFull ?? false;
     message.leaderEpoch = object.leaderEpoch ?? undefined;
+    message.hasBacklogs = object.hasBacklogs ?? false;
+    message.rescanOffset = object.rescanOffset ?? undefined;
     return message;
   },
 };
@@ -739,7 +1007,7 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
 };
 
 function createBaseDecidedLease(): DecidedLease {
-  return { offset: 0, attempt: 0, leaseMs: 0 };
+  return { offset: 0, attempt: 0, leaseMs: 0, isSuspect: false };
 }
 
 export const DecidedLease: MessageFns<DecidedLease> = {
@@ -752,6 +1020,9 @@ export const DecidedLease: MessageFns<DecidedLease> = {
     }
     if (message.leaseMs !== 0) {
       writer.uint32(24).uint32(message.leaseMs);
+    }
+    if (message.isSuspect !== false) {
+      writer.uint32(32).bool(message.isSuspect);
     }
     return writer;
   },
@@ -793,6 +1064,14 @@ export const DecidedLease: MessageFns<DecidedLease> = {
             message.leaseMs = reader.uint32();
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isSuspect = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -813,6 +1092,7 @@ export const DecidedLease: MessageFns<DecidedLease> = {
     message.offset = object.offset ?? 0;
     message.attempt = object.attempt ?? 0;
     message.leaseMs = object.leaseMs ?? 0;
+    message.isSuspect = object.isSuspect ?? false;
     return message;
   },
 };
@@ -885,13 +1165,16 @@ export const ListQueueStatesRequest: MessageFns<ListQueueStatesRequest> = {
 };
 
 function createBaseListQueueStatesResponse(): ListQueueStatesResponse {
-  return { queues: [] };
+  return { queues: [], loaded: undefined };
 }
 
 export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
   encode(message: ListQueueStatesResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.queues) {
       QueueSummary.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.loaded !== undefined) {
+      LoadedPartitions.encode(message.loaded, writer.uint32(18).fork()).join();
     }
     return writer;
   },
@@ -917,6 +1200,14 @@ export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
             message.queues.push(QueueSummary.decode(reader, reader.uint32()));
             continue;
           }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.loaded = LoadedPartitions.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -935,6 +1226,78 @@ export const ListQueueStatesResponse: MessageFns<ListQueueStatesResponse> = {
   fromPartial<I extends Exact<DeepPartial<ListQueueStatesResponse>, I>>(object: I): ListQueueStatesResponse {
     const message = createBaseListQueueStatesResponse();
     message.queues = object.queues?.map((e) => QueueSummary.fromPartial(e)) || [];
+    message.loaded = (object.loaded !== undefined && object.loaded !== null)
+      ? LoadedPartitions.fromPartial(object.loaded)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseLoadedPartitions(): LoadedPartitions {
+  return { partitions: [] };
+}
+
+export const LoadedPartitions: MessageFns<LoadedPartitions> = {
+  encode(message: LoadedPartitions, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partitions.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.partitions) {
+        writer.int32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): LoadedPartitions {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseLoadedPartitions();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.partitions.push(reader.int32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.partitions.push(reader.int32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<LoadedPartitions>, I>>(base?: I): LoadedPartitions {
+    return LoadedPartitions.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<LoadedPartitions>, I>>(object: I): LoadedPartitions {
+    const message = createBaseLoadedPartitions();
+    message.partitions = object.partitions?.map((e) => e) || [];
     return message;
   },
 };
@@ -950,6 +1313,8 @@ function createBaseQueueSummary(): QueueSummary {
     delayed: 0,
     leased: 0,
     dead: 0,
+    totals: undefined,
+    warnings: [],
   };
 }
 
@@ -981,6 +1346,12 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     if (message.dead !== 0) {
       writer.uint32(72).uint64(message.dead);
+    }
+    if (message.totals !== undefined) {
+      QueueTotals.encode(message.totals, writer.uint32(82).fork()).join();
+    }
+    for (const v of message.warnings) {
+      QueueWarning.encode(v!, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -1070,6 +1441,22 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.dead = longToNumber(reader.uint64());
             continue;
           }
+          case 10: {
+            if (tag !== 82) {
+              break;
+            }
+
+            message.totals = QueueTotals.decode(reader, reader.uint32());
+            continue;
+          }
+          case 11: {
+            if (tag !== 90) {
+              break;
+            }
+
+            message.warnings.push(QueueWarning.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1096,6 +1483,10 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     message.delayed = object.delayed ?? 0;
     message.leased = object.leased ?? 0;
     message.dead = object.dead ?? 0;
+    message.totals = (object.totals !== undefined && object.totals !== null)
+      ? QueueTotals.fromPartial(object.totals)
+      : undefined;
+    message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
     return message;
   },
 };
@@ -1192,7 +1583,7 @@ export const PeekQueueStateRequest: MessageFns<PeekQueueStateRequest> = {
 };
 
 function createBasePeekQueueStateResponse(): PeekQueueStateResponse {
-  return { jobs: [], nextOffset: undefined };
+  return { jobs: [], nextOffset: undefined, initialPartitionCount: undefined };
 }
 
 export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
@@ -1202,6 +1593,9 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
     }
     if (message.nextOffset !== undefined) {
       writer.uint32(16).uint64(message.nextOffset);
+    }
+    if (message.initialPartitionCount !== undefined) {
+      writer.uint32(24).uint32(message.initialPartitionCount);
     }
     return writer;
   },
@@ -1235,6 +1629,14 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
             message.nextOffset = longToNumber(reader.uint64());
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.initialPartitionCount = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1254,6 +1656,7 @@ export const PeekQueueStateResponse: MessageFns<PeekQueueStateResponse> = {
     const message = createBasePeekQueueStateResponse();
     message.jobs = object.jobs?.map((e) => KeptJob.fromPartial(e)) || [];
     message.nextOffset = object.nextOffset ?? undefined;
+    message.initialPartitionCount = object.initialPartitionCount ?? undefined;
     return message;
   },
 };
@@ -1531,6 +1934,456 @@ export const PurgeQueueStateResponse: MessageFns<PurgeQueueStateResponse> = {
   },
 };
 
+function createBaseResetQueueStateRequest(): ResetQueueStateRequest {
+  return { group: "", topic: "", topicId: "", partition: 0, offset: undefined };
+}
+
+export const ResetQueueStateRequest: MessageFns<ResetQueueStateRequest> = {
+  encode(message: ResetQueueStateRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(26).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(32).int32(message.partition);
+    }
+    if (message.offset !== undefined) {
+      writer.uint32(40).uint64(message.offset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ResetQueueStateRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseResetQueueStateRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ResetQueueStateRequest>, I>>(base?: I): ResetQueueStateRequest {
+    return ResetQueueStateRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ResetQueueStateRequest>, I>>(object: I): ResetQueueStateRequest {
+    const message = createBaseResetQueueStateRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? undefined;
+    return message;
+  },
+};
+
+function createBaseResetQueueStateResponse(): ResetQueueStateResponse {
+  return {};
+}
+
+export const ResetQueueStateResponse: MessageFns<ResetQueueStateResponse> = {
+  encode(_: ResetQueueStateResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ResetQueueStateResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseResetQueueStateResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ResetQueueStateResponse>, I>>(base?: I): ResetQueueStateResponse {
+    return ResetQueueStateResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ResetQueueStateResponse>, I>>(_: I): ResetQueueStateResponse {
+    const message = createBaseResetQueueStateResponse();
+    return message;
+  },
+};
+
+function createBaseReportRetentionRequest(): ReportRetentionRequest {
+  return { group: "", topicId: "", partition: 0, logStartOffset: 0, atRiskOffset: 0, validMs: 0 };
+}
+
+export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
+  encode(message: ReportRetentionRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(18).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(24).int32(message.partition);
+    }
+    if (message.logStartOffset !== 0) {
+      writer.uint32(32).uint64(message.logStartOffset);
+    }
+    if (message.atRiskOffset !== 0) {
+      writer.uint32(40).uint64(message.atRiskOffset);
+    }
+    if (message.validMs !== 0) {
+      writer.uint32(48).uint64(message.validMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReportRetentionRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReportRetentionRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.logStartOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.atRiskOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.validMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ReportRetentionRequest>, I>>(base?: I): ReportRetentionRequest {
+    return ReportRetentionRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ReportRetentionRequest>, I>>(object: I): ReportRetentionRequest {
+    const message = createBaseReportRetentionRequest();
+    message.group = object.group ?? "";
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    message.logStartOffset = object.logStartOffset ?? 0;
+    message.atRiskOffset = object.atRiskOffset ?? 0;
+    message.validMs = object.validMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseReportRetentionResponse(): ReportRetentionResponse {
+  return {};
+}
+
+export const ReportRetentionResponse: MessageFns<ReportRetentionResponse> = {
+  encode(_: ReportRetentionResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ReportRetentionResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseReportRetentionResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ReportRetentionResponse>, I>>(base?: I): ReportRetentionResponse {
+    return ReportRetentionResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ReportRetentionResponse>, I>>(_: I): ReportRetentionResponse {
+    const message = createBaseReportRetentionResponse();
+    return message;
+  },
+};
+
+function createBaseRefreshQueueRequest(): RefreshQueueRequest {
+  return { group: "", topic: "", topicId: "", partition: 0 };
+}
+
+export const RefreshQueueRequest: MessageFns<RefreshQueueRequest> = {
+  encode(message: RefreshQueueRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.topicId !== "") {
+      writer.uint32(26).string(message.topicId);
+    }
+    if (message.partition !== 0) {
+      writer.uint32(32).int32(message.partition);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RefreshQueueRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRefreshQueueRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.topicId = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RefreshQueueRequest>, I>>(base?: I): RefreshQueueRequest {
+    return RefreshQueueRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RefreshQueueRequest>, I>>(object: I): RefreshQueueRequest {
+    const message = createBaseRefreshQueueRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.topicId = object.topicId ?? "";
+    message.partition = object.partition ?? 0;
+    return message;
+  },
+};
+
+function createBaseRefreshQueueResponse(): RefreshQueueResponse {
+  return { waitingCount: 0 };
+}
+
+export const RefreshQueueResponse: MessageFns<RefreshQueueResponse> = {
+  encode(message: RefreshQueueResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.waitingCount !== 0) {
+      writer.uint32(8).uint32(message.waitingCount);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): RefreshQueueResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseRefreshQueueResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.waitingCount = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<RefreshQueueResponse>, I>>(base?: I): RefreshQueueResponse {
+    return RefreshQueueResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<RefreshQueueResponse>, I>>(object: I): RefreshQueueResponse {
+    const message = createBaseRefreshQueueResponse();
+    message.waitingCount = object.waitingCount ?? 0;
+    return message;
+  },
+};
+
 /** Between nodes: the leader of a partition asks the node that keeps the state of the queue. For nodes only. */
 export type QueueCoordinatorService = typeof QueueCoordinatorService;
 export const QueueCoordinatorService = {
@@ -1580,6 +2433,41 @@ export const QueueCoordinatorService = {
       Buffer.from(PurgeQueueStateResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PurgeQueueStateResponse => PurgeQueueStateResponse.decode(value),
   },
+  /** Restarts a queue at an offset, or deletes it. */
+  reset: {
+    path: "/tidemark.v1.QueueCoordinator/Reset" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ResetQueueStateRequest): Buffer =>
+      Buffer.from(ResetQueueStateRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ResetQueueStateRequest => ResetQueueStateRequest.decode(value),
+    responseSerialize: (value: ResetQueueStateResponse): Buffer =>
+      Buffer.from(ResetQueueStateResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ResetQueueStateResponse => ResetQueueStateResponse.decode(value),
+  },
+  /** Reports what retention has deleted, and whether it is about to delete unfinished jobs. */
+  reportRetention: {
+    path: "/tidemark.v1.QueueCoordinator/ReportRetention" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ReportRetentionRequest): Buffer =>
+      Buffer.from(ReportRetentionRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ReportRetentionRequest => ReportRetentionRequest.decode(value),
+    responseSerialize: (value: ReportRetentionResponse): Buffer =>
+      Buffer.from(ReportRetentionResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ReportRetentionResponse => ReportRetentionResponse.decode(value),
+  },
+  /** Sent to the leader of the partition, not to the coordinator: drops the position that the leader has cached. */
+  refresh: {
+    path: "/tidemark.v1.QueueCoordinator/Refresh" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: RefreshQueueRequest): Buffer => Buffer.from(RefreshQueueRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): RefreshQueueRequest => RefreshQueueRequest.decode(value),
+    responseSerialize: (value: RefreshQueueResponse): Buffer =>
+      Buffer.from(RefreshQueueResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): RefreshQueueResponse => RefreshQueueResponse.decode(value),
+  },
 } as const;
 
 export interface QueueCoordinatorServer extends UntypedServiceImplementation {
@@ -1591,6 +2479,12 @@ export interface QueueCoordinatorServer extends UntypedServiceImplementation {
   peek: handleUnaryCall<PeekQueueStateRequest, PeekQueueStateResponse>;
   /** Makes an end of all jobs below an offset that wait. */
   purge: handleUnaryCall<PurgeQueueStateRequest, PurgeQueueStateResponse>;
+  /** Restarts a queue at an offset, or deletes it. */
+  reset: handleUnaryCall<ResetQueueStateRequest, ResetQueueStateResponse>;
+  /** Reports what retention has deleted, and whether it is about to delete unfinished jobs. */
+  reportRetention: handleUnaryCall<ReportRetentionRequest, ReportRetentionResponse>;
+  /** Sent to the leader of the partition, not to the coordinator: drops the position that the leader has cached. */
+  refresh: handleUnaryCall<RefreshQueueRequest, RefreshQueueResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

@@ -55,7 +55,50 @@ export interface QueueProgressValue {
     | number
     | undefined;
   /** What the leader of the partition was answered last, in case that it did not hear it. Absent: nothing that matters. */
-  round: QueueRound | undefined;
+  round:
+    | QueueRound
+    | undefined;
+  /** Absent in the records of versions that do not count. */
+  totals: QueueTotals | undefined;
+  backlogs: QueueKeyBacklog[];
+  /**
+   * Present if there are backlogs: the end of the scanned records. `next_offset` is then the lowest offset of a backlog, so that a version
+   * that does not know backlogs loses none of their jobs.
+   */
+  scannedOffset?:
+    | number
+    | undefined;
+  /** How many partitions the topic had when the queue was created. Absent: unknown. */
+  initialPartitionCount?:
+    | number
+    | undefined;
+  /** A redrive that was begun and has to be completed after a failover. */
+  intent?: Buffer | undefined;
+}
+
+/** What has become of the jobs of a queue since its creation or its last reset. */
+export interface QueueTotals {
+  completed: number;
+  deadLettered: number;
+  expired: number;
+  compacted: number;
+  purged: number;
+  /** Attempts, not jobs. */
+  failed: number;
+  /** This and the next two: in milliseconds since 1970; 0: never. */
+  lastCompletedMs: number;
+  lastDeadLetterMs: number;
+  lastExpiredMs: number;
+}
+
+/** The unfinished jobs of one key that have no entry in a block: all scanned records with that key from `offset` on. */
+export interface QueueKeyBacklog {
+  /** The hash of the key. */
+  key: number;
+  offset: number;
+  count: number;
+  /** The start of the log has passed `offset`, so `count` may include expired jobs. */
+  isTrimmed: boolean;
 }
 
 /** A decision about what several workers asked for. */
@@ -97,6 +140,12 @@ export interface QueueBlockValue {
   reasons: { [key: number]: string };
   /** For how long a worker has it. Empty: nobody has anything. */
   leasesMs: number[];
+  /** Leases that expired while the worker may have had other jobs. Empty: all are 0. */
+  excusedCounts: number[];
+  /** 1: the job is delivered alone. 2: its worker has not started it yet. 4: an expiry of the lease counts against it. Empty: all are 0. */
+  flags: number[];
+  /** Offsets, from the start of the block, of records that were finished before they were scanned. Independent of the other lists. */
+  finished: number[];
 }
 
 export interface QueueBlockValue_ReasonsEntry {
@@ -222,7 +271,17 @@ export const QueueRecordKey: MessageFns<QueueRecordKey> = {
 };
 
 function createBaseQueueProgressValue(): QueueProgressValue {
-  return { startOffset: 0, nextOffset: 0, leaderEpoch: undefined, round: undefined };
+  return {
+    startOffset: 0,
+    nextOffset: 0,
+    leaderEpoch: undefined,
+    round: undefined,
+    totals: undefined,
+    backlogs: [],
+    scannedOffset: undefined,
+    initialPartitionCount: undefined,
+    intent: undefined,
+  };
 }
 
 export const QueueProgressValue: MessageFns<QueueProgressValue> = {
@@ -238,6 +297,21 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.round !== undefined) {
       QueueRound.encode(message.round, writer.uint32(34).fork()).join();
+    }
+    if (message.totals !== undefined) {
+      QueueTotals.encode(message.totals, writer.uint32(42).fork()).join();
+    }
+    for (const v of message.backlogs) {
+      QueueKeyBacklog.encode(v!, writer.uint32(50).fork()).join();
+    }
+    if (message.scannedOffset !== undefined) {
+      writer.uint32(56).uint64(message.scannedOffset);
+    }
+    if (message.initialPartitionCount !== undefined) {
+      writer.uint32(64).uint32(message.initialPartitionCount);
+    }
+    if (message.intent !== undefined) {
+      writer.uint32(74).bytes(message.intent);
     }
     return writer;
   },
@@ -287,6 +361,46 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             message.round = QueueRound.decode(reader, reader.uint32());
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.totals = QueueTotals.decode(reader, reader.uint32());
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.backlogs.push(QueueKeyBacklog.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.scannedOffset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.initialPartitionCount = reader.uint32();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.intent = Buffer.from(reader.bytes());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -310,6 +424,265 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     message.round = (object.round !== undefined && object.round !== null)
       ? QueueRound.fromPartial(object.round)
       : undefined;
+    message.totals = (object.totals !== undefined && object.totals !== null)
+      ? QueueTotals.fromPartial(object.totals)
+      : undefined;
+    message.backlogs = object.backlogs?.map((e) => QueueKeyBacklog.fromPartial(e)) || [];
+    message.scannedOffset = object.scannedOffset ?? undefined;
+    message.initialPartitionCount = object.initialPartitionCount ?? undefined;
+    message.intent = object.intent ?? undefined;
+    return message;
+  },
+};
+
+function createBaseQueueTotals(): QueueTotals {
+  return {
+    completed: 0,
+    deadLettered: 0,
+    expired: 0,
+    compacted: 0,
+    purged: 0,
+    failed: 0,
+    lastCompletedMs: 0,
+    lastDeadLetterMs: 0,
+    lastExpiredMs: 0,
+  };
+}
+
+export const QueueTotals: MessageFns<QueueTotals> = {
+  encode(message: QueueTotals, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.completed !== 0) {
+      writer.uint32(8).uint64(message.completed);
+    }
+    if (message.deadLettered !== 0) {
+      writer.uint32(16).uint64(message.deadLettered);
+    }
+    if (message.expired !== 0) {
+      writer.uint32(24).uint64(message.expired);
+    }
+    if (message.compacted !== 0) {
+      writer.uint32(32).uint64(message.compacted);
+    }
+    if (message.purged !== 0) {
+      writer.uint32(40).uint64(message.purged);
+    }
+    if (message.failed !== 0) {
+      writer.uint32(48).uint64(message.failed);
+    }
+    if (message.lastCompletedMs !== 0) {
+      writer.uint32(56).uint64(message.lastCompletedMs);
+    }
+    if (message.lastDeadLetterMs !== 0) {
+      writer.uint32(64).uint64(message.lastDeadLetterMs);
+    }
+    if (message.lastExpiredMs !== 0) {
+      writer.uint32(72).uint64(message.lastExpiredMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueTotals {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueTotals();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.completed = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.deadLettered = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.expired = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.compacted = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.purged = longToNumber(reader.uint64());
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.failed = longToNumber(reader.uint64());
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.lastCompletedMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.lastDeadLetterMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.lastExpiredMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueTotals>, I>>(base?: I): QueueTotals {
+    return QueueTotals.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueTotals>, I>>(object: I): QueueTotals {
+    const message = createBaseQueueTotals();
+    message.completed = object.completed ?? 0;
+    message.deadLettered = object.deadLettered ?? 0;
+    message.expired = object.expired ?? 0;
+    message.compacted = object.compacted ?? 0;
+    message.purged = object.purged ?? 0;
+    message.failed = object.failed ?? 0;
+    message.lastCompletedMs = object.lastCompletedMs ?? 0;
+    message.lastDeadLetterMs = object.lastDeadLetterMs ?? 0;
+    message.lastExpiredMs = object.lastExpiredMs ?? 0;
+    return message;
+  },
+};
+
+function createBaseQueueKeyBacklog(): QueueKeyBacklog {
+  return { key: 0, offset: 0, count: 0, isTrimmed: false };
+}
+
+export const QueueKeyBacklog: MessageFns<QueueKeyBacklog> = {
+  encode(message: QueueKeyBacklog, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== 0) {
+      writer.uint32(8).uint32(message.key);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(16).uint64(message.offset);
+    }
+    if (message.count !== 0) {
+      writer.uint32(24).uint64(message.count);
+    }
+    if (message.isTrimmed !== false) {
+      writer.uint32(32).bool(message.isTrimmed);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueKeyBacklog {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueKeyBacklog();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.key = reader.uint32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.count = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.isTrimmed = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueKeyBacklog>, I>>(base?: I): QueueKeyBacklog {
+    return QueueKeyBacklog.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueKeyBacklog>, I>>(object: I): QueueKeyBacklog {
+    const message = createBaseQueueKeyBacklog();
+    message.key = object.key ?? 0;
+    message.offset = object.offset ?? 0;
+    message.count = object.count ?? 0;
+    message.isTrimmed = object.isTrimmed ?? false;
     return message;
   },
 };
@@ -488,6 +861,9 @@ function createBaseQueueBlockValue(): QueueBlockValue {
     workers: [],
     reasons: {},
     leasesMs: [],
+    excusedCounts: [],
+    flags: [],
+    finished: [],
   };
 }
 
@@ -551,6 +927,27 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
     if (message.leasesMs.length !== 0) {
       writer.uint32(82).fork();
       for (const v of message.leasesMs) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.excusedCounts.length !== 0) {
+      writer.uint32(90).fork();
+      for (const v of message.excusedCounts) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.flags.length !== 0) {
+      writer.uint32(98).fork();
+      for (const v of message.flags) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.finished.length !== 0) {
+      writer.uint32(106).fork();
+      for (const v of message.finished) {
         writer.uint32(v);
       }
       writer.join();
@@ -734,6 +1131,60 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
 
             break;
           }
+          case 11: {
+            if (tag === 88) {
+              message.excusedCounts.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 90) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.excusedCounts.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 12: {
+            if (tag === 96) {
+              message.flags.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 98) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.flags.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 13: {
+            if (tag === 104) {
+              message.finished.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 106) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.finished.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -769,6 +1220,9 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
       {},
     );
     message.leasesMs = object.leasesMs?.map((e) => e) || [];
+    message.excusedCounts = object.excusedCounts?.map((e) => e) || [];
+    message.flags = object.flags?.map((e) => e) || [];
+    message.finished = object.finished?.map((e) => e) || [];
     return message;
   },
 };

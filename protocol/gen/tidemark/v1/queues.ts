@@ -76,6 +76,11 @@ export interface WorkRequest {
   fromEnd: boolean;
   /** Jobs that wait to be tried again can be taken at once, by whoever asks: what kept them from being done is mended. */
   retryNow: boolean;
+  /**
+   * The worker runs a job that is marked `suspect` alone, and first extends its lease with `start`. Until then an expiry of that lease is
+   * not an attempt. False: a suspect counts as started when it is delivered.
+   */
+  reportsStart: boolean;
 }
 
 /** What became of a job. */
@@ -88,6 +93,10 @@ export interface Settlement {
   afterMs: number;
   /** RETRY, REJECT: why, for people. */
   reason: string;
+  /** EXTEND: the worker is about to run this suspect, and runs no other job. */
+  start: boolean;
+  /** DONE, between nodes: the job was not delivered because its record is no longer in the log. */
+  recordGone: boolean;
 }
 
 /** Jobs, and what became of the settlements. */
@@ -103,6 +112,8 @@ export interface WorkResponse {
    * them, however long the answer was on its way.
    */
   waitedMs: number;
+  /** A problem with the configuration of the workers, for the application's log. Empty: none. */
+  warning: string;
 }
 
 /** One job, with its record. */
@@ -112,7 +123,11 @@ export interface LeasedJob {
   attempt: number;
   /** How long the worker has it from now on. */
   leaseMs: number;
-  record: Record | undefined;
+  record:
+    | Record
+    | undefined;
+  /** Its leases keep expiring, so it may be what crashes its workers. It is the only job in the response, and should be run alone. */
+  suspect: boolean;
 }
 
 /** A record as its producer wrote it. */
@@ -248,6 +263,51 @@ export interface PurgeResult {
   purged: number;
 }
 
+/** Where to restart a queue. */
+export interface ResetQueueRequest {
+  group: string;
+  topic: string;
+  /** Empty: all. */
+  partitions: number[];
+  target:
+    | //
+    /** The start of the log. */
+    { $case: "earliest"; value: boolean }
+    | //
+    /** The end of the log. */
+    { $case: "latest"; value: boolean }
+    | //
+    /** The first record whose timestamp is at least this, in milliseconds since 1970, or the end of the log if there is none. */
+    { $case: "timestampMs"; value: number }
+    | //
+    /** Must be within the log. */
+    { $case: "offset"; value: number }
+    | undefined;
+  /** Only returns the offsets. */
+  dryRun: boolean;
+}
+
+/** The new positions. */
+export interface ResetQueueResponse {
+  partitions: QueuePosition[];
+}
+
+/** Where a queue restarts in one partition. */
+export interface QueuePosition {
+  partition: number;
+  offset: number;
+}
+
+/** Which queue to delete. */
+export interface DeleteQueueRequest {
+  group: string;
+  topic: string;
+}
+
+/** The queue is deleted. */
+export interface DeleteQueueResponse {
+}
+
 function createBaseWorkRequest(): WorkRequest {
   return {
     correlationId: 0,
@@ -264,6 +324,7 @@ function createBaseWorkRequest(): WorkRequest {
     order: 0,
     fromEnd: false,
     retryNow: false,
+    reportsStart: false,
   };
 }
 
@@ -310,6 +371,9 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     }
     if (message.retryNow !== false) {
       writer.uint32(112).bool(message.retryNow);
+    }
+    if (message.reportsStart !== false) {
+      writer.uint32(120).bool(message.reportsStart);
     }
     return writer;
   },
@@ -439,6 +503,14 @@ export const WorkRequest: MessageFns<WorkRequest> = {
             message.retryNow = reader.bool();
             continue;
           }
+          case 15: {
+            if (tag !== 120) {
+              break;
+            }
+
+            message.reportsStart = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -470,12 +542,13 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     message.order = object.order ?? 0;
     message.fromEnd = object.fromEnd ?? false;
     message.retryNow = object.retryNow ?? false;
+    message.reportsStart = object.reportsStart ?? false;
     return message;
   },
 };
 
 function createBaseSettlement(): Settlement {
-  return { offset: 0, attempt: 0, outcome: 0, afterMs: 0, reason: "" };
+  return { offset: 0, attempt: 0, outcome: 0, afterMs: 0, reason: "", start: false, recordGone: false };
 }
 
 export const Settlement: MessageFns<Settlement> = {
@@ -494,6 +567,12 @@ export const Settlement: MessageFns<Settlement> = {
     }
     if (message.reason !== "") {
       writer.uint32(42).string(message.reason);
+    }
+    if (message.start !== false) {
+      writer.uint32(48).bool(message.start);
+    }
+    if (message.recordGone !== false) {
+      writer.uint32(56).bool(message.recordGone);
     }
     return writer;
   },
@@ -551,6 +630,22 @@ export const Settlement: MessageFns<Settlement> = {
             message.reason = reader.string();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.start = reader.bool();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.recordGone = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -573,12 +668,14 @@ export const Settlement: MessageFns<Settlement> = {
     message.outcome = object.outcome ?? 0;
     message.afterMs = object.afterMs ?? 0;
     message.reason = object.reason ?? "";
+    message.start = object.start ?? false;
+    message.recordGone = object.recordGone ?? false;
     return message;
   },
 };
 
 function createBaseWorkResponse(): WorkResponse {
-  return { correlationId: 0, error: undefined, jobs: [], lost: [], waitedMs: 0 };
+  return { correlationId: 0, error: undefined, jobs: [], lost: [], waitedMs: 0, warning: "" };
 }
 
 export const WorkResponse: MessageFns<WorkResponse> = {
@@ -597,6 +694,9 @@ export const WorkResponse: MessageFns<WorkResponse> = {
     }
     if (message.waitedMs !== 0) {
       writer.uint32(40).uint32(message.waitedMs);
+    }
+    if (message.warning !== "") {
+      writer.uint32(50).string(message.warning);
     }
     return writer;
   },
@@ -654,6 +754,14 @@ export const WorkResponse: MessageFns<WorkResponse> = {
             message.waitedMs = reader.uint32();
             continue;
           }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.warning = reader.string();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -678,12 +786,13 @@ export const WorkResponse: MessageFns<WorkResponse> = {
     message.jobs = object.jobs?.map((e) => LeasedJob.fromPartial(e)) || [];
     message.lost = object.lost?.map((e) => LostJob.fromPartial(e)) || [];
     message.waitedMs = object.waitedMs ?? 0;
+    message.warning = object.warning ?? "";
     return message;
   },
 };
 
 function createBaseLeasedJob(): LeasedJob {
-  return { offset: 0, attempt: 0, leaseMs: 0, record: undefined };
+  return { offset: 0, attempt: 0, leaseMs: 0, record: undefined, suspect: false };
 }
 
 export const LeasedJob: MessageFns<LeasedJob> = {
@@ -699,6 +808,9 @@ export const LeasedJob: MessageFns<LeasedJob> = {
     }
     if (message.record !== undefined) {
       Record.encode(message.record, writer.uint32(34).fork()).join();
+    }
+    if (message.suspect !== false) {
+      writer.uint32(40).bool(message.suspect);
     }
     return writer;
   },
@@ -748,6 +860,14 @@ export const LeasedJob: MessageFns<LeasedJob> = {
             message.record = Record.decode(reader, reader.uint32());
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.suspect = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -771,6 +891,7 @@ export const LeasedJob: MessageFns<LeasedJob> = {
     message.record = (object.record !== undefined && object.record !== null)
       ? Record.fromPartial(object.record)
       : undefined;
+    message.suspect = object.suspect ?? false;
     return message;
   },
 };
@@ -2001,6 +2122,415 @@ export const PurgeResult: MessageFns<PurgeResult> = {
   },
 };
 
+function createBaseResetQueueRequest(): ResetQueueRequest {
+  return { group: "", topic: "", partitions: [], target: undefined, dryRun: false };
+}
+
+export const ResetQueueRequest: MessageFns<ResetQueueRequest> = {
+  encode(message: ResetQueueRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    if (message.partitions.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.partitions) {
+        writer.int32(v);
+      }
+      writer.join();
+    }
+    switch (message.target?.$case) {
+      case "earliest":
+        writer.uint32(32).bool(message.target.value);
+        break;
+      case "latest":
+        writer.uint32(40).bool(message.target.value);
+        break;
+      case "timestampMs":
+        writer.uint32(48).uint64(message.target.value);
+        break;
+      case "offset":
+        writer.uint32(56).uint64(message.target.value);
+        break;
+    }
+    if (message.dryRun !== false) {
+      writer.uint32(64).bool(message.dryRun);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ResetQueueRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseResetQueueRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.partitions.push(reader.int32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.partitions.push(reader.int32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.target = { $case: "earliest", value: reader.bool() };
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.target = { $case: "latest", value: reader.bool() };
+            continue;
+          }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.target = { $case: "timestampMs", value: longToNumber(reader.uint64()) };
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.target = { $case: "offset", value: longToNumber(reader.uint64()) };
+            continue;
+          }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.dryRun = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ResetQueueRequest>, I>>(base?: I): ResetQueueRequest {
+    return ResetQueueRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ResetQueueRequest>, I>>(object: I): ResetQueueRequest {
+    const message = createBaseResetQueueRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    message.partitions = object.partitions?.map((e) => e) || [];
+    switch (object.target?.$case) {
+      case "earliest": {
+        if (object.target?.value !== undefined && object.target?.value !== null) {
+          message.target = { $case: "earliest", value: object.target.value };
+        }
+        break;
+      }
+      case "latest": {
+        if (object.target?.value !== undefined && object.target?.value !== null) {
+          message.target = { $case: "latest", value: object.target.value };
+        }
+        break;
+      }
+      case "timestampMs": {
+        if (object.target?.value !== undefined && object.target?.value !== null) {
+          message.target = { $case: "timestampMs", value: object.target.value };
+        }
+        break;
+      }
+      case "offset": {
+        if (object.target?.value !== undefined && object.target?.value !== null) {
+          message.target = { $case: "offset", value: object.target.value };
+        }
+        break;
+      }
+    }
+    message.dryRun = object.dryRun ?? false;
+    return message;
+  },
+};
+
+function createBaseResetQueueResponse(): ResetQueueResponse {
+  return { partitions: [] };
+}
+
+export const ResetQueueResponse: MessageFns<ResetQueueResponse> = {
+  encode(message: ResetQueueResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.partitions) {
+      QueuePosition.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ResetQueueResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseResetQueueResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.partitions.push(QueuePosition.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ResetQueueResponse>, I>>(base?: I): ResetQueueResponse {
+    return ResetQueueResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ResetQueueResponse>, I>>(object: I): ResetQueueResponse {
+    const message = createBaseResetQueueResponse();
+    message.partitions = object.partitions?.map((e) => QueuePosition.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseQueuePosition(): QueuePosition {
+  return { partition: 0, offset: 0 };
+}
+
+export const QueuePosition: MessageFns<QueuePosition> = {
+  encode(message: QueuePosition, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.partition !== 0) {
+      writer.uint32(8).int32(message.partition);
+    }
+    if (message.offset !== 0) {
+      writer.uint32(16).uint64(message.offset);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueuePosition {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueuePosition();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.partition = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.offset = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueuePosition>, I>>(base?: I): QueuePosition {
+    return QueuePosition.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueuePosition>, I>>(object: I): QueuePosition {
+    const message = createBaseQueuePosition();
+    message.partition = object.partition ?? 0;
+    message.offset = object.offset ?? 0;
+    return message;
+  },
+};
+
+function createBaseDeleteQueueRequest(): DeleteQueueRequest {
+  return { group: "", topic: "" };
+}
+
+export const DeleteQueueRequest: MessageFns<DeleteQueueRequest> = {
+  encode(message: DeleteQueueRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.group !== "") {
+      writer.uint32(10).string(message.group);
+    }
+    if (message.topic !== "") {
+      writer.uint32(18).string(message.topic);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeleteQueueRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeleteQueueRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.group = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<DeleteQueueRequest>, I>>(base?: I): DeleteQueueRequest {
+    return DeleteQueueRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<DeleteQueueRequest>, I>>(object: I): DeleteQueueRequest {
+    const message = createBaseDeleteQueueRequest();
+    message.group = object.group ?? "";
+    message.topic = object.topic ?? "";
+    return message;
+  },
+};
+
+function createBaseDeleteQueueResponse(): DeleteQueueResponse {
+  return {};
+}
+
+export const DeleteQueueResponse: MessageFns<DeleteQueueResponse> = {
+  encode(_: DeleteQueueResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DeleteQueueResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDeleteQueueResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<DeleteQueueResponse>, I>>(base?: I): DeleteQueueResponse {
+    return DeleteQueueResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<DeleteQueueResponse>, I>>(_: I): DeleteQueueResponse {
+    const message = createBaseDeleteQueueResponse();
+    return message;
+  },
+};
+
 /**
  * A topic read as a queue: its records are jobs, each with one worker of a group at a time. The leader of a partition answers for it; any other
  * node refuses with NOT_LEADER and, where it knows, who leads.
@@ -2066,6 +2596,26 @@ export const QueuesService = {
     responseSerialize: (value: PurgeQueuesResponse): Buffer => Buffer.from(PurgeQueuesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PurgeQueuesResponse => PurgeQueuesResponse.decode(value),
   },
+  /** Restarts a queue at another position: every record from there on is a new job. Refused while jobs are leased. Any node answers. */
+  resetQueue: {
+    path: "/tidemark.v1.Queues/ResetQueue" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ResetQueueRequest): Buffer => Buffer.from(ResetQueueRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ResetQueueRequest => ResetQueueRequest.decode(value),
+    responseSerialize: (value: ResetQueueResponse): Buffer => Buffer.from(ResetQueueResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ResetQueueResponse => ResetQueueResponse.decode(value),
+  },
+  /** Deletes the state of a queue, but not its records or dead letters. Refused while it has workers. Any node answers. */
+  deleteQueue: {
+    path: "/tidemark.v1.Queues/DeleteQueue" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: DeleteQueueRequest): Buffer => Buffer.from(DeleteQueueRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): DeleteQueueRequest => DeleteQueueRequest.decode(value),
+    responseSerialize: (value: DeleteQueueResponse): Buffer => Buffer.from(DeleteQueueResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): DeleteQueueResponse => DeleteQueueResponse.decode(value),
+  },
 } as const;
 
 export interface QueuesServer extends UntypedServiceImplementation {
@@ -2086,6 +2636,10 @@ export interface QueuesServer extends UntypedServiceImplementation {
   peekJobs: handleUnaryCall<PeekJobsRequest, PeekJobsResponse>;
   /** Makes an end of all jobs that wait: they count as done. Those that workers have are not touched. Any node answers. */
   purgeQueues: handleUnaryCall<PurgeQueuesRequest, PurgeQueuesResponse>;
+  /** Restarts a queue at another position: every record from there on is a new job. Refused while jobs are leased. Any node answers. */
+  resetQueue: handleUnaryCall<ResetQueueRequest, ResetQueueResponse>;
+  /** Deletes the state of a queue, but not its records or dead letters. Refused while it has workers. Any node answers. */
+  deleteQueue: handleUnaryCall<DeleteQueueRequest, DeleteQueueResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

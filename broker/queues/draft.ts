@@ -1,0 +1,215 @@
+/** The state of a queue while one decision changes it. Copies the blocks that it changes, and yields the records to write. Pure. */
+import {
+  type Block,
+  BLOCK_OFFSETS,
+  blockOf,
+  isUnfinished,
+  type Job,
+  type KeyBacklog,
+  NO_TOTALS,
+  type QueueProgress,
+  type QueueRecord,
+  type QueueState,
+  type QueueTotals,
+  type Round,
+} from './queue-state.ts'
+
+/** Applies only if the queue does not exist yet. */
+export interface QueueOrigin {
+  readonly offset: number
+  readonly partitionCount?: number | undefined
+}
+
+export class Draft {
+  readonly #state: QueueState
+  readonly #blocks = new Map<number, (Job | undefined)[]>()
+  /** Offsets that became ready in this draft. */
+  readonly #fresh = new Set<number>()
+  /** By key: how many tracked jobs this draft has added or removed. */
+  readonly #keyChanges = new Map<number, number>()
+  readonly #epoch: number | undefined
+  readonly #initialPartitionCount: number | undefined
+  #start: number
+  #next: number
+  #leaderEpoch: number | undefined
+  #trackedCount: number
+  /** The last request that changed something. */
+  round: Round | undefined
+  intent: Buffer | undefined
+  readonly totals: { -readonly [Name in keyof QueueTotals]: number }
+  /** By key. */
+  readonly backlogs: Map<number, KeyBacklog>
+
+  /** `epoch`: of the partition leader that reports the records. */
+  constructor(state: QueueState, origin: QueueOrigin = { offset: 0 }, epoch?: number) {
+    const { progress } = state
+    this.#state = state
+    this.#epoch = epoch
+    this.#initialPartitionCount = progress === undefined ? origin.partitionCount : progress.initialPartitionCount
+    this.#leaderEpoch = progress === undefined ? epoch : progress.leaderEpoch
+    this.#start = progress?.startOffset ?? origin.offset
+    this.#next = progress?.nextOffset ?? origin.offset
+    this.#trackedCount = state.trackedCount
+    this.round = progress?.round
+    this.intent = progress?.intent
+    this.totals = { ...(progress?.totals ?? NO_TOTALS) }
+    this.backlogs = new Map(progress?.backlogs.map((backlog) => [backlog.key, backlog]))
+  }
+
+  get startOffset(): number {
+    return this.#start
+  }
+
+  get nextOffset(): number {
+    return this.#next
+  }
+
+  /** Of the leader that reported the records below `nextOffset`. */
+  get leaderEpoch(): number | undefined {
+    return this.#leaderEpoch
+  }
+
+  /** Unfinished jobs that have an entry in a block. */
+  get trackedCount(): number {
+    return this.#trackedCount
+  }
+
+  trackedCountOf(key: number): number {
+    return this.#state.trackedCountOf(key) + (this.#keyChanges.get(key) ?? 0)
+  }
+
+  job(offset: number): Job | undefined {
+    return this.#block(blockOf(offset))[offset % BLOCK_OFFSETS]
+  }
+
+  set(offset: number, job: Job | undefined): void {
+    const number = blockOf(offset)
+    const block = this.#blocks.get(number) ?? [...this.#state.block(number)]
+    const before = block[offset % BLOCK_OFFSETS]
+    this.#blocks.set(number, block)
+    block[offset % BLOCK_OFFSETS] = job
+    this.#trackedCount += Number(isUnfinished(job)) - Number(isUnfinished(before))
+    if (before?.key !== job?.key) {
+      this.#countKey(before, -1)
+      this.#countKey(job, 1)
+    }
+    if (isFree(job)) this.#fresh.add(offset)
+    else this.#fresh.delete(offset)
+  }
+
+  /** The jobs in a range of offsets, in no particular order. The caller may change them while it iterates. */
+  *jobs(from = 0, upTo = Number.POSITIVE_INFINITY): Generator<readonly [offset: number, job: Job]> {
+    for (const number of this.#blockNumbers(from, upTo))
+      for (const [place, job] of this.#block(number).entries()) {
+        const offset = number * BLOCK_OFFSETS + place
+        if (job !== undefined && offset >= from && offset < upTo) yield [offset, job]
+      }
+  }
+
+  /** A worker has leased the job, and the partition has lost its record. */
+  isLost(offset: number): boolean {
+    return offset >= this.#next
+  }
+
+  /** Everything below `offset` has been scanned. */
+  advanceTo(offset: number): void {
+    this.#next = offset
+    this.#leaderEpoch = this.#epoch
+  }
+
+  /**
+   * The leader of `epoch` has only those scanned records that are below `offset`; what follows them in its log is new. A leased job whose
+   * record is lost is kept until its worker settles it or the lease expires. A new record at that offset gets a higher attempt number, so
+   * that a settlement of the lost record does not apply to it.
+   */
+  cut(offset: number, epoch: number): void {
+    this.#leaderEpoch = epoch
+    if (offset >= this.#next) return
+    for (const [at, job] of this.jobs(offset)) if (job.state !== 'leased') this.set(at, undefined)
+    for (const backlog of this.backlogs.values()) if (backlog.offset >= offset) this.backlogs.delete(backlog.key)
+    this.#next = offset
+    this.#start = Math.min(this.#start, offset)
+  }
+
+  /** The offsets of at most `max` jobs that can be leased, the oldest first. */
+  available(max: number): number[] {
+    const known = this.#state.available(max).filter((offset) => isFree(this.job(offset)))
+    const keys = new Set<number>()
+    const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => this.#isOldest(offset, keys))
+    return [...new Set([...known, ...fresh])].sort((a, b) => a - b).slice(0, max)
+  }
+
+  records(): QueueRecord[] {
+    const { place, progress } = this.#state
+    const backlogs = [...this.backlogs.values()]
+    const value: QueueProgress = {
+      startOffset: this.#firstJob(Math.min(this.#next, ...backlogs.map(({ offset }) => offset))),
+      nextOffset: this.#next,
+      leaderEpoch: this.#leaderEpoch,
+      round: this.round,
+      intent: this.intent,
+      initialPartitionCount: this.#initialPartitionCount,
+      totals: this.totals,
+      backlogs,
+    }
+    const isSame = progress !== undefined && isSameProgress(progress, value)
+    if (this.#blocks.size === 0 && isSame) return []
+    const blocks = [...this.#blocks].map(
+      ([block, jobs]): QueueRecord => ({ kind: 'block', ...place, block, value: jobs.some((job) => job !== undefined) ? jobs : null }),
+    )
+    return isSame && value.round === progress.round ? blocks : [...blocks, { kind: 'progress', ...place, value }]
+  }
+
+  #block(number: number): Block {
+    return this.#blocks.get(number) ?? this.#state.block(number)
+  }
+
+  /** In ascending order. Costs no more than the smaller of the range and the number of blocks. */
+  #blockNumbers(from: number, upTo: number): number[] {
+    const [first, last] = [blockOf(from), blockOf(upTo - 1)]
+    if (last - first < this.#state.blockCount) return Array.from({ length: Math.max(0, last - first + 1) }, (_, at) => first + at)
+    const all = new Set([...this.#state.blockNumbers(), ...this.#blocks.keys()])
+    return [...all].filter((number) => number >= first && number <= last).sort((a, b) => a - b)
+  }
+
+  /** The offset of the oldest tracked job, or `limit` if there is none below it. */
+  #firstJob(limit: number): number {
+    // Usually the start stays where it is or moves a short way.
+    const near = Math.min(limit, this.#start + BLOCK_OFFSETS)
+    for (let offset = this.#start; offset < near; offset++) if (this.job(offset) !== undefined) return offset
+    const [first] = this.jobs(near, limit)
+    return first?.[0] ?? limit
+  }
+
+  #countKey(job: Job | undefined, by: number): void {
+    if (job !== undefined && job.key !== 0) this.#keyChanges.set(job.key, (this.#keyChanges.get(job.key) ?? 0) + by)
+  }
+
+  /** `keys`: of the older jobs in this draft. A job whose predecessor was finished in this draft waits for the next request. */
+  #isOldest(offset: number, keys: Set<number>): boolean {
+    const key = this.job(offset)?.key ?? 0
+    if (key === 0) return true
+    const oldest = this.#state.oldestOfKey(key)
+    if (oldest !== undefined) return oldest === offset
+    const isFirst = !keys.has(key)
+    keys.add(key)
+    return isFirst
+  }
+}
+
+function isFree(job: Job | undefined): boolean {
+  return job?.state === 'ready' && job.timeMs === 0
+}
+
+/** Ignores the round, which is only written together with a change. */
+function isSameProgress(a: QueueProgress, b: QueueProgress): boolean {
+  return (
+    a.startOffset === b.startOffset &&
+    a.nextOffset === b.nextOffset &&
+    a.leaderEpoch === b.leaderEpoch &&
+    a.intent === b.intent &&
+    (Object.keys(NO_TOTALS) as (keyof QueueTotals)[]).every((name) => a.totals[name] === b.totals[name]) &&
+    a.backlogs.length === b.backlogs.length &&
+    a.backlogs.every((backlog, at) => backlog === b.backlogs[at])
+  )
+}

@@ -1,0 +1,95 @@
+/** Decisions that finish or discard jobs without a worker. Pure. */
+import { Draft } from './draft.ts'
+import { expire } from './intake.ts'
+import { FINISHED_JOB, type Job, NO_TOTALS, type QueueRecord, type QueueState } from './queue-state.ts'
+
+export interface FinishRequest {
+  readonly logStartOffset: number
+  /** Offsets of committed records, in any order. They may be far ahead of `nextOffset`. */
+  readonly offsets: readonly number[]
+  /** Replaces `intent` of the progress. */
+  readonly intent: Buffer | undefined
+}
+
+/** Counts the jobs as completed, whether or not they were scanned or leased. Creates the queue if necessary. */
+export function finishJobs(state: QueueState, { logStartOffset, offsets, intent }: FinishRequest): readonly QueueRecord[] {
+  const draft = new Draft(state, { offset: logStartOffset })
+  draft.intent = intent
+  for (const offset of new Set(offsets)) {
+    if (offset < draft.startOffset || !state.isUnfinished(offset)) continue
+    draft.set(offset, offset < draft.nextOffset ? undefined : FINISHED_JOB)
+    draft.totals.completed++
+  }
+  expire(draft, logStartOffset, draft.totals.lastExpiredMs)
+  for (let next = draft.nextOffset; draft.job(next)?.state === 'finished'; next++) {
+    draft.set(next, undefined)
+    draft.advanceTo(next + 1)
+  }
+  return draft.records()
+}
+
+export interface BuriedJob extends Pick<Job, 'attempts' | 'timeMs'> {
+  readonly offset: number
+  /** `deadLettered` if it was copied, otherwise why its record was no longer in the log. */
+  readonly fate: 'deadLettered' | 'expired' | 'compacted'
+}
+
+/** Finishes dead jobs. One whose record was lost meanwhile, and whose offset belongs to another job now, is left alone. */
+export function finishDead(state: QueueState, jobs: readonly BuriedJob[], nowMs: number): readonly QueueRecord[] {
+  if (state.isGone) return []
+  const draft = new Draft(state)
+  for (const { offset, attempts, timeMs, fate } of jobs) {
+    const job = draft.job(offset)
+    if (job?.state !== 'dead' || job.attempts !== attempts || job.timeMs !== timeMs) continue
+    draft.set(offset, undefined)
+    draft.totals[fate]++
+    if (fate === 'deadLettered') draft.totals.lastDeadLetterMs = nowMs
+    if (fate === 'expired') draft.totals.lastExpiredMs = nowMs
+  }
+  return draft.records()
+}
+
+/** Counts the jobs below the start of the log as expired. */
+export function expireJobs(state: QueueState, logStartOffset: number, nowMs: number): readonly QueueRecord[] {
+  if (state.isGone) return []
+  const draft = new Draft(state)
+  expire(draft, logStartOffset, nowMs)
+  return draft.records()
+}
+
+/** Discards all waiting jobs, including the unscanned records below `upTo`. `from` is the start of the log. */
+export function purge(
+  state: QueueState,
+  { from, upTo }: { readonly from: number; readonly upTo: number },
+  nowMs: number,
+): { readonly records: readonly QueueRecord[]; readonly purged: number } {
+  const draft = new Draft(state, { offset: from })
+  expire(draft, from, nowMs)
+  let purged = Math.max(0, upTo - draft.nextOffset)
+  for (const [offset, job] of draft.jobs()) {
+    const isPassed = job.state === 'finished' && offset < upTo
+    if (job.state !== 'ready' && !isPassed) continue
+    draft.set(offset, undefined)
+    purged += isPassed ? -1 : 1
+  }
+  for (const { count } of draft.backlogs.values()) purged += count
+  draft.backlogs.clear()
+  if (upTo > draft.nextOffset) draft.advanceTo(upTo)
+  draft.totals.purged += purged
+  return { records: draft.records(), purged }
+}
+
+/** Removes the queue. The progress comes last, so that the records can be written in several batches. */
+export function forget(state: QueueState): readonly QueueRecord[] {
+  if (state.isGone) return []
+  const blocks = [...state.blockNumbers()].map((block): QueueRecord => ({ kind: 'block', ...state.place, block, value: null }))
+  return [...blocks, { kind: 'progress', ...state.place, value: null }]
+}
+
+/** Restarts the queue at `offset`, without tracked jobs and totals. The progress comes last, as in `forget`. */
+export function restart(state: QueueState, offset: number, partitionCount: number): readonly QueueRecord[] {
+  const { progress, place } = state
+  const initialPartitionCount = progress === undefined ? partitionCount : progress.initialPartitionCount
+  const value = { startOffset: offset, nextOffset: offset, initialPartitionCount, totals: NO_TOTALS, backlogs: [] }
+  return [...forget(state).slice(0, -1), { kind: 'progress', ...place, value }]
+}

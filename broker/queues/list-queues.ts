@@ -1,0 +1,40 @@
+/** Collects the queues of the cluster from their coordinators. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Broker } from '../broker.ts'
+import { THIS_NODE } from '../records/router.ts'
+import type { QueueListing, QueueSummary } from './coordinator.ts'
+
+/** How long to wait for another node. */
+const TIMEOUT_MS = 5000
+
+export interface QueueFilter {
+  readonly group?: string | undefined
+  readonly topicId?: string | undefined
+}
+
+/** The result is complete: while a coordinator is loading or down, this retries for `retryMs` and then rejects with a retriable error. */
+export async function listQueues(broker: Broker, filter: QueueFilter, retryMs: number): Promise<QueueSummary[]> {
+  await broker.catchUp.knowing([broker.queues.coordinator.topic.name])
+  return broker.router.retry(THIS_NODE, retryMs, () => listOnce(broker, filter))
+}
+
+async function listOnce({ router, queues: { coordinator } }: Broker, { group, topicId }: QueueFilter): Promise<QueueSummary[]> {
+  const topic = coordinator.topic.name
+  const shards = coordinator.topic.metadata?.partitions.map((_, partition) => ({ topic, partition })) ?? []
+  const lists = [...router.byLeader(shards)].map(async ([nodeId, led]) => {
+    if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'some queues have no coordinator at the moment')
+    const { queues, loadedShards } = await router.toNode<QueueListing>(THIS_NODE, nodeId, {
+      kind: 'read',
+      timeoutMs: TIMEOUT_MS,
+      local: () => coordinator.list(group, topicId),
+      remote: (node) => node.listQueues(group, topicId),
+    })
+    // A shard that has just moved may be listed by two nodes.
+    if (loadedShards !== undefined && loadedShards.toSorted((a, b) => a - b).join() !== led.map(({ partition }) => partition).join())
+      throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `node ${nodeId} is still loading the queues that it coordinates`, {
+        retryAfterMs: 50,
+      })
+    return queues
+  })
+  return (await Promise.all(lists)).flat()
+}

@@ -1,0 +1,117 @@
+/**
+ * Keeps retention from deleting unfinished jobs unnoticed. Runs on the leader of a partition, around each retention check: it holds
+ * retention back where the topic says so, warns elsewhere, and has the coordinator count the jobs that were deleted.
+ */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Broker } from '../broker.ts'
+import type { Partition } from '../partition.ts'
+import { THIS_NODE } from '../records/router.ts'
+import type { QueueSummary, RetentionReport } from './coordinator.ts'
+import { listQueues } from './list-queues.ts'
+import { retentionRiskMessage } from './warnings.ts'
+
+/** Jobs are at risk when retention would delete them if its limits were this share of what they are. */
+const RISK_SHARE = 0.75
+
+/** A warning outlasts a check that is late or fails. */
+const VALID_CHECKS = 3
+
+/** A condition that persists is logged again after this time. */
+const LOG_AGAIN_MS = 3_600_000
+
+const TIMEOUT_MS = 5000
+
+/** By topic id. Undefined: some coordinator did not respond. */
+type Listed = ReadonlyMap<string, readonly QueueSummary[]> | undefined
+
+export class RetentionGuard {
+  readonly #broker: Broker
+  /** The start of the log that the coordinators know of. */
+  readonly #reportedStart = new WeakMap<Partition, number>()
+  /** When (monotonic) each condition was logged. */
+  readonly #loggedMs = new Map<string, number>()
+  /** Fetched at most once per pass, and only if needed. */
+  #listed: Promise<Listed> | undefined
+
+  constructor(broker: Broker) {
+    this.#broker = broker
+  }
+
+  beginPass(): void {
+    const nowMs = this.#broker.runtime.clock.monotonic()
+    this.#listed = undefined
+    for (const [condition, ms] of this.#loggedMs) if (nowMs - ms > LOG_AGAIN_MS) this.#loggedMs.delete(condition)
+  }
+
+  /** Returns how many segments were deleted. */
+  async applyRetention(partition: Partition): Promise<number> {
+    const { log, highWatermark } = partition
+    const atRiskOffset = await log.retentionOffset(highWatermark, RISK_SHARE)
+    const isUnchanged = log.logStartOffset === (this.#reportedStart.get(partition) ?? 0)
+    if (atRiskOffset <= log.logStartOffset && isUnchanged) return log.applyRetention(log.logStartOffset)
+    const isHeld = log.config.holdsUnfinished
+    this.#listed ??= this.#list()
+    const listed = await this.#listed
+    // A follower takes the start of its log from the leader.
+    if (!partition.isLeader || partition.log !== log) return 0
+    const ofTopic = listed?.get(partition.topicId) ?? []
+    const queues = ofTopic.filter((queue) => queue.partition === partition.partition)
+    if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
+    const limit = isHeld ? this.#holdOffset(partition, listed && ofTopic, atRiskOffset) : highWatermark
+    const deletedCount = await log.applyRetention(Math.min(highWatermark, limit))
+    const { logStartOffset } = log
+    const report = { logStartOffset, atRiskOffset: isHeld ? 0 : atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
+    const affected = queues.filter(({ startOffset }) => startOffset < Math.max(logStartOffset, report.atRiskOffset))
+    const reported = await Promise.all(affected.map((queue) => this.#report(queue, report)))
+    if (listed !== undefined && reported.every(Boolean)) this.#reportedStart.set(partition, logStartOffset)
+    return deletedCount
+  }
+
+  async #list(): Promise<Listed> {
+    try {
+      return Map.groupBy(await listQueues(this.#broker, {}, 0), ({ topicId }) => topicId)
+    } catch (error) {
+      this.#broker.runtime.log.debug('retention.queues-unknown', { error: TidemarkError.from(error).message })
+      return undefined
+    }
+  }
+
+  /** The oldest unfinished job. A group that has not begun with this partition has finished nothing, and neither has an absent one. */
+  #holdOffset({ topic, partition, name, log }: Partition, ofTopic: readonly QueueSummary[] | undefined, atRiskOffset: number): number {
+    const starts = new Map(ofTopic?.map(({ group }) => [group, log.logStartOffset]))
+    for (const queue of ofTopic ?? []) if (queue.partition === partition) starts.set(queue.group, queue.startOffset)
+    const [group, offset = log.logStartOffset] = [...starts].sort(([, a], [, b]) => a - b)[0] ?? []
+    if (ofTopic !== undefined && offset < atRiskOffset && this.#isNew(`held ${name} ${group}`))
+      this.#broker.runtime.log.info('retention.held', { topic, partition, group, offset })
+    return offset
+  }
+
+  #warn({ topic, partition, name, log }: Partition, { group, startOffset }: QueueSummary): void {
+    if (!this.#isNew(`risk ${name} ${group}`)) return
+    const hint = retentionRiskMessage({ group, partition: name }, Math.max(startOffset, log.logStartOffset))
+    this.#broker.runtime.log.warn('queue.retention-risk', { group, topic, partition, hint })
+  }
+
+  #isNew(condition: string): boolean {
+    if (this.#loggedMs.has(condition)) return false
+    this.#loggedMs.set(condition, this.#broker.runtime.clock.monotonic())
+    return true
+  }
+
+  /** False if it failed: the next check repeats it. */
+  async #report({ group, topicId, partition }: QueueSummary, report: RetentionReport): Promise<boolean> {
+    const { router, queues } = this.#broker
+    const place = { group, topicId, partition }
+    try {
+      await router.toLeader(THIS_NODE, await queues.coordinatorOf(place), {
+        kind: 'idempotent',
+        timeoutMs: TIMEOUT_MS,
+        local: () => queues.coordinator.reportRetention(place, report),
+        remote: (node) => node.reportRetention(place, report),
+      })
+      return true
+    } catch {
+      return false
+    }
+  }
+}

@@ -1,0 +1,59 @@
+/** The conditions of a queue that need an operator's attention, as health, stats and the console show them. Pure. */
+import { isoOf } from '../../protocol/times.ts'
+import type { QueueSettings } from '../config.ts'
+import type { LiveQueue } from './live-queue.ts'
+
+/** How long the loss of jobs stays a warning. The totals keep it for good. */
+const EXPIRED_WARNING_MS = 24 * 3_600_000
+
+/** Workers whose requests are this close in time count as working together. Longer than a long poll of the library. */
+export const MIXED_ORDERING_WINDOW_MS = 60_000
+
+export interface QueueWarning {
+  /** Stable, for programs. */
+  readonly code: string
+  readonly message: string
+}
+
+/** `partition`: such as `orders-0`. */
+export interface QueueLabel {
+  readonly group: string
+  readonly partition: string
+}
+
+export function retentionRiskMessage({ group, partition }: QueueLabel, startOffset: number): string {
+  return `retention will soon delete unfinished jobs of group ${group} in ${partition}, from offset ${startOffset} on; process them, raise the retention, or set retention.hold.unfinished=true on the topic`
+}
+
+export function mixedOrderingMessage({ group, partition }: QueueLabel): string {
+  return `the workers of group ${group} in ${partition} disagree on ordering, so jobs with the same key may run out of order; give all workers the same ordering option`
+}
+
+export function warningsOf(
+  { state, retentionRisk, mixedOrderingUntilMs }: LiveQueue,
+  topic: string,
+  { unfinished, leases }: Pick<QueueSettings, 'unfinished' | 'leases'>,
+  nowMs: number,
+): QueueWarning[] {
+  const { place, progress } = state
+  if (progress === undefined) return []
+  const label = { group: place.group, partition: `${topic}-${place.partition}` }
+  const queue = `group ${label.group} in ${label.partition}`
+  const { expired, lastExpiredMs } = progress.totals
+  const warnings: QueueWarning[] = []
+  if (nowMs < retentionRisk.untilMs && progress.startOffset < retentionRisk.offset)
+    warnings.push({ code: 'QUEUE_RETENTION_RISK', message: retentionRiskMessage(label, progress.startOffset) })
+  if (expired > 0 && nowMs - lastExpiredMs < EXPIRED_WARNING_MS) {
+    const message = `${expired} unfinished jobs of ${queue} were deleted from the log, most recently at ${isoOf(lastExpiredMs)}; retention.hold.unfinished=true on the topic keeps retention from doing so`
+    warnings.push({ code: 'QUEUE_JOBS_EXPIRED', message })
+  }
+  if (state.trackedCount >= unfinished) {
+    const message = `${queue} has reached queues.unfinished (${unfinished}), so newer jobs wait until older ones finish; fix the failing jobs or raise the setting`
+    warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
+  } else if (state.counts.leased >= leases) {
+    const message = `${queue} has reached queues.leases (${leases}), so workers wait for jobs; add partitions or raise the setting`
+    warnings.push({ code: 'QUEUE_LIMIT_REACHED', message })
+  }
+  if (nowMs < mixedOrderingUntilMs) warnings.push({ code: 'QUEUE_ORDERING_MISMATCH', message: mixedOrderingMessage(label) })
+  return warnings
+}

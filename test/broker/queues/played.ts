@@ -1,0 +1,75 @@
+/** A partition and the state of a queue on it, driven as the leader of the partition does. Every record is encoded and decoded. */
+import { finishDead } from '../../../broker/queues/finish-jobs.ts'
+import { rescanOffset, type ScannedRange } from '../../../broker/queues/intake.ts'
+import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
+import { type Job, NO_TOTALS, type QueueRecord, QueueState } from '../../../broker/queues/queue-state.ts'
+import { type Settlement, work, type WorkerAnswer, type WorkRequest } from '../../../broker/queues/work.ts'
+
+const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
+
+export class Played {
+  state = new QueueState(PLACE)
+  nowMs = 1000
+  count: number
+  logStartOffset = 0
+  /** Records that the leader reads ahead. Undefined: as many as the worker wants. */
+  scanCount: number | undefined
+  readonly compacted = new Set<number>()
+  readonly limits = { leasesMax: 1000, unfinishedMax: 100_000, allowsBacklogs: true, partitionCount: 1 }
+  readonly wanted = { leaseMs: 30, attemptsMax: 3, reportsStart: false }
+  /** The state topic after compaction. */
+  readonly log = new Map<string, QueueRecord>()
+  readonly #keyOf: (offset: number) => number
+
+  constructor(count: number, keyOf: (offset: number) => number = () => 0) {
+    this.count = count
+    this.#keyOf = keyOf
+  }
+
+  get totals() {
+    return this.state.progress?.totals ?? NO_TOTALS
+  }
+
+  write(records: readonly QueueRecord[]): void {
+    for (const record of records) {
+      const { key, value } = encodeRecord(record)
+      this.log.set(key.toString('hex'), record)
+      this.state.apply(decodeRecord(key, value))
+    }
+  }
+
+  /** Another node takes over. */
+  reload(): void {
+    this.state = new QueueState(PLACE)
+    for (const record of this.log.values()) this.state.apply(record)
+  }
+
+  /** The dead jobs were copied to the dead-letter topic. Returns their offsets. */
+  bury(): number[] {
+    const jobs = [...this.state.dead].map((offset) => ({ offset, ...(this.state.job(offset) as Job), fate: 'deadLettered' as const }))
+    this.write(finishDead(this.state, jobs, this.nowMs))
+    return jobs.map(({ offset }) => offset)
+  }
+
+  work(worker: string, max: number, settlements: readonly Settlement[] = [], changes: Partial<WorkRequest> = {}): WorkerAnswer {
+    const count = this.scanCount ?? max
+    const rescan = rescanOffset(this.state, this.limits.unfinishedMax)
+    const request = {
+      calls: [{ worker, settlements, wanted: { ...this.wanted, max } }],
+      seen: this.#scan(this.state.progress?.nextOffset ?? 0, count),
+      rescanned: rescan === undefined ? undefined : this.#scan(rescan, count),
+      logStartOffset: this.logStartOffset,
+      ...changes,
+    }
+    const { records, answers } = work(this.state, request, { nowMs: this.nowMs, ...this.limits })
+    this.write(records)
+    return answers[0] as WorkerAnswer
+  }
+
+  #scan(offset: number, count: number): ScannedRange {
+    const from = Math.max(offset, this.logStartOffset)
+    const upTo = Math.min(this.count, from + count)
+    const offsets = Array.from({ length: upTo - from }, (_, at) => from + at).filter((one) => !this.compacted.has(one))
+    return { from, upTo, jobs: offsets.map((one) => ({ offset: one, key: this.#keyOf(one) })) }
+  }
+}
