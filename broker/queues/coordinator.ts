@@ -80,7 +80,7 @@ export interface Decided {
 }
 
 /** How far a group has come with a partition. */
-export interface QueueSummary extends QueuePlace, QueueCounts, Pick<QueueProgress, 'startOffset' | 'nextOffset'> {
+export interface QueueSummary extends QueuePlace, QueueCounts, Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount'> {
   readonly totals: QueueTotals
   readonly warnings: readonly QueueWarning[]
 }
@@ -99,6 +99,8 @@ export interface RetentionReport {
   readonly atRiskOffset: number
   /** For how long that holds unless it is reported again. */
   readonly validMs: number
+  /** The partition was added after the group began, and no worker has reached it yet: the queue is created at offset 0. */
+  readonly createsQueue: boolean
 }
 
 /** An unfinished job. */
@@ -200,16 +202,18 @@ export class QueueCoordinator {
   /** The queues in the shards that this node has loaded. Undefined: of every group, of every topic. */
   list(group: string | undefined, topicId: string | undefined): QueueListing {
     const { view, settings } = this.#parts
+    // A partition whose log was opened after the last metadata change has no shard yet.
+    this.#shards.review()
     const shards = this.shards()
     const queues = shards.flatMap((shard) =>
       [...shard.entities.values()].flatMap((queue): QueueSummary[] => {
         const { place, counts, progress } = queue.state
         const isWanted = (group ?? place.group) === place.group && (topicId ?? place.topicId) === place.topicId
         if (!isWanted || progress === undefined) return []
-        const { startOffset, nextOffset, totals, backlogs } = progress
+        const { startOffset, nextOffset, initialPartitionCount, totals, backlogs } = progress
         const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
         const warnings = warningsOf(queue, view.image.topicNamesById.get(place.topicId) ?? '', settings, this.#nowMs(shard))
-        return [{ ...place, ...counts, ready, startOffset, nextOffset, totals, warnings }]
+        return [{ ...place, ...counts, ready, startOffset, nextOffset, initialPartitionCount, totals, warnings }]
       }),
     )
     return { queues, loadedShards: shards.map(({ partition }) => partition) }
@@ -266,11 +270,11 @@ export class QueueCoordinator {
     })
   }
 
-  async reportRetention(place: QueuePlace, { logStartOffset, atRiskOffset, validMs }: RetentionReport): Promise<void> {
+  async reportRetention(place: QueuePlace, { logStartOffset, atRiskOffset, validMs, createsQueue }: RetentionReport): Promise<void> {
     const key = queueKey(place)
     await this.#change(await this.#shards.shardOf(key), key, (queue, nowMs) => {
       queue.retentionRisk = { offset: atRiskOffset, untilMs: nowMs + validMs }
-      return { records: expireJobs(queue.state, logStartOffset, nowMs), answer: () => undefined }
+      return { records: queue.isGone && !createsQueue ? [] : expireJobs(queue.state, logStartOffset, nowMs), answer: () => undefined }
     })
   }
 

@@ -49,9 +49,8 @@ export function finishDead(state: QueueState, jobs: readonly BuriedJob[], nowMs:
   return draft.records()
 }
 
-/** Counts the jobs below the start of the log as expired. */
+/** Counts the jobs below the start of the log as expired. A queue that does not exist is created at offset 0. */
 export function expireJobs(state: QueueState, logStartOffset: number, nowMs: number): readonly QueueRecord[] {
-  if (state.isGone) return []
   const draft = new Draft(state)
   expire(draft, logStartOffset, nowMs)
   return draft.records()

@@ -428,9 +428,9 @@ export class PartitionQueue {
     const { partition } = this.#parts
     if (this.#known === undefined) {
       // Where the work has come to is not known yet. If it has not begun, it begins here.
-      const { highWatermark } = partition
-      const isFromEnd = calls.some(({ request }) => request.fromEnd) && highWatermark > 0 && !(await this.#parts.isAddedLater())
-      const from = isFromEnd ? highWatermark : partition.log.logStartOffset
+      const start = calls.some(({ request }) => request.fromEnd) ? partition.highWatermark : partition.log.logStartOffset
+      // Every record of a partition that was added later is a job, even one that retention has deleted: it counts as expired.
+      const from = start > 0 && (await this.#parts.isAddedLater()) ? 0 : start
       return { from, upTo: from, jobs: [] }
     }
     const { nextOffset, hasMore, isFull, readyCount, hasBacklogs } = this.#known

@@ -203,7 +203,7 @@ export class QueueState {
 
   /** When the next job has to be looked at (milliseconds since 1970): a lease runs out, or a pause is over. Undefined: none. */
   get nextTimeMs(): number | undefined {
-    return this.#timed.first((offset, timeMs) => this.job(offset)?.timeMs === timeMs)?.order
+    return this.#timed.first((offset, timeMs) => this.#waitsUntil(offset, timeMs))?.order
   }
 
   /** Undefined: done, or not looked at. */
@@ -255,7 +255,7 @@ export class QueueState {
     this.#timed.take(
       (timeMs) => timeMs <= nowMs && offsets.size < max,
       (offset, timeMs) => {
-        if (this.job(offset)?.timeMs !== timeMs) return 'forget'
+        if (!this.#waitsUntil(offset, timeMs)) return 'forget'
         offsets.add(offset)
         return 'keep'
       },
@@ -274,6 +274,12 @@ export class QueueState {
           number,
           block.map((job) => (job?.state === 'leased' ? { ...job, timeMs: nowMs + job.leaseMs } : job)),
         )
+  }
+
+  /** A job that dies at the very moment at which its lease expires keeps that time. */
+  #waitsUntil(offset: number, timeMs: number): boolean {
+    const job = this.job(offset)
+    return job?.timeMs === timeMs && job.state !== 'dead'
   }
 
   #setBlock(number: number, block: Block): void {

@@ -8,6 +8,7 @@ import type { Partition } from '../partition.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { QueueSummary, RetentionReport } from './coordinator.ts'
 import { listQueues } from './list-queues.ts'
+import type { QueuePlace } from './queue-state.ts'
 import { retentionRiskMessage } from './warnings.ts'
 
 /** Jobs are at risk when retention would delete them if its limits were this share of what they are. */
@@ -23,6 +24,12 @@ const TIMEOUT_MS = 5000
 
 /** By topic id. Undefined: some coordinator did not respond. */
 type Listed = ReadonlyMap<string, readonly QueueSummary[]> | undefined
+
+interface QueueAt extends QueuePlace {
+  readonly startOffset: number
+  /** It has no state yet. */
+  readonly isAbsent: boolean
+}
 
 export class RetentionGuard {
   readonly #broker: Broker
@@ -55,14 +62,14 @@ export class RetentionGuard {
     // A follower takes the start of its log from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
     const ofTopic = listed?.get(partition.topicId) ?? []
-    const queues = ofTopic.filter((queue) => queue.partition === partition.partition)
+    const queues = queuesAt(partition.partition, ofTopic)
     if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
     const limit = isHeld ? this.#holdOffset(partition, listed && ofTopic, atRiskOffset) : highWatermark
     const deletedCount = await log.applyRetention(Math.min(highWatermark, limit))
     const { logStartOffset } = log
     const report = { logStartOffset, atRiskOffset: isHeld ? 0 : atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
     const affected = queues.filter(({ startOffset }) => startOffset < Math.max(logStartOffset, report.atRiskOffset))
-    const reported = await Promise.all(affected.map((queue) => this.#report(queue, report)))
+    const reported = await Promise.all(affected.map((queue) => this.#report(queue, { ...report, createsQueue: queue.isAbsent })))
     if (listed !== undefined && reported.every(Boolean)) this.#reportedStart.set(partition, logStartOffset)
     return deletedCount
   }
@@ -86,7 +93,7 @@ export class RetentionGuard {
     return offset
   }
 
-  #warn({ topic, partition, name, log }: Partition, { group, startOffset }: QueueSummary): void {
+  #warn({ topic, partition, name, log }: Partition, { group, startOffset }: QueueAt): void {
     if (!this.#isNew(`risk ${name} ${group}`)) return
     const hint = retentionRiskMessage({ group, partition: name }, Math.max(startOffset, log.logStartOffset))
     this.#broker.runtime.log.warn('queue.retention-risk', { group, topic, partition, hint })
@@ -99,7 +106,7 @@ export class RetentionGuard {
   }
 
   /** False if it failed: the next check repeats it. */
-  async #report({ group, topicId, partition }: QueueSummary, report: RetentionReport): Promise<boolean> {
+  async #report({ group, topicId, partition }: QueueAt, report: RetentionReport): Promise<boolean> {
     const { router, queues } = this.#broker
     const place = { group, topicId, partition }
     try {
@@ -114,4 +121,13 @@ export class RetentionGuard {
       return false
     }
   }
+}
+
+/** The queues of a partition, including those of groups that began before it was added and have not reached it yet. */
+function queuesAt(partition: number, ofTopic: readonly QueueSummary[]): QueueAt[] {
+  const present = ofTopic.filter((queue) => queue.partition === partition)
+  const absent = ofTopic.filter(
+    (first) => first.partition === 0 && partition >= (first.initialPartitionCount ?? Number.POSITIVE_INFINITY) && !present.some(({ group }) => group === first.group),
+  )
+  return [...present.map((queue) => ({ ...queue, isAbsent: false })), ...absent.map((first) => ({ ...first, partition, startOffset: 0, isAbsent: true }))]
 }

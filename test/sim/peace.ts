@@ -44,7 +44,7 @@ export async function checkGroupPeace(cluster: SimCluster, group: GroupWorkload)
 }
 
 /** Every record has been worked on, and the cluster knows that it is done. */
-export async function checkQueuePeace(cluster: SimCluster, queue: QueueWorkload): Promise<void> {
+export async function checkQueuePeace(cluster: SimCluster, queue: Pick<QueueWorkload, 'unfinished'>): Promise<void> {
   const untilMs = cluster.time.nowMs + HEAL_MS
   for (let left = await cluster.run(queue.unfinished()); left !== undefined; left = await cluster.run(queue.unfinished())) {
     if (cluster.time.nowMs > untilMs) throw new Broken(`jobs are left: ${left}`)

@@ -48,6 +48,8 @@ class JobChecks {
   readonly #lettersEnd: ((partition: number) => number) | undefined
   readonly #holders = new Map<string, { readonly worker: string; readonly attempt: number; readonly believes: () => boolean }[]>()
   readonly #acknowledged = new Set<string>()
+  /** Retries that the cluster has confirmed. Expired leases may be excused, so the attempt number says nothing. */
+  readonly #failures = new Map<string, number>()
   readonly #worked = new Set<string>()
   readonly #values = new Map<string, string>()
   /** What was handed out, by partition and key. */
@@ -69,7 +71,7 @@ class JobChecks {
       this.#broke(`${name} is with ${other.worker} (attempt ${other.attempt}), and ${worker} gets it (attempt ${job.attempt})`)
     this.#holders.set(name, [...(this.#holders.get(name) ?? []), { worker, attempt: job.attempt, believes }])
     this.#values.set(name, String(job.value))
-    if (job.attempt > ATTEMPTS) this.#broke(`${name} is handed out for time ${job.attempt}`)
+    if ((this.#failures.get(name) ?? 0) >= ATTEMPTS) this.#broke(`${name} is delivered after ${ATTEMPTS} failed attempts`)
     if (this.#lettersEnd !== undefined) this.#checkOrder(name, job, this.#lettersEnd(job.partition))
   }
 
@@ -98,6 +100,12 @@ class JobChecks {
     const later = this.#holders.get(name)?.find(({ attempt }) => attempt > job.attempt)
     if (later !== undefined) this.#broke(`${name} was given to ${later.worker}, and after that ${worker} is told that it has done it`)
     this.#acknowledged.add(name)
+  }
+
+  retried(job: AnyJob): void {
+    const count = (this.#failures.get(nameOf(job)) ?? 0) + 1
+    this.#failures.set(nameOf(job), count)
+    if (count === ATTEMPTS) this.gaveUp(job)
   }
 
   /** The worker was told that nobody gets the job again. */
@@ -204,7 +212,8 @@ class SimWorker {
         const luck = this.#chance()
         if (luck < 0.13) {
           await (luck < 0.03 ? job.reject('never') : job.retry({ after: '50ms' }))
-          if (luck < 0.03 || job.attempt === ATTEMPTS) this.#checks.gaveUp(job)
+          if (luck < 0.03) this.#checks.gaveUp(job)
+          else this.#checks.retried(job)
         } else {
           this.#checks.worked(job)
           await job.ack()

@@ -3,6 +3,7 @@ import { SimCluster } from './cluster.ts'
 import { Faults } from './faults.ts'
 import { GroupWorkload } from './group-workload.ts'
 import { History } from './history.ts'
+import { ACCOUNTING_CONFIG, JobAccounting } from './job-accounting.ts'
 import { SimKafkaProducer } from './kafka-producer.ts'
 import { Operator } from './operator.ts'
 import { checkGroupPeace, checkPeace, checkQueuePeace } from './peace.ts'
@@ -39,7 +40,8 @@ const TOPICS = ['orders', 'audit'] as const
 const FAULT_MS = 6000
 
 export async function runSeed({ seed, faultMs = FAULT_MS, calm = 1, isShipped = false, print }: RunOptions): Promise<RunResult> {
-  const cluster = new SimCluster({ seed, isShipped, nodeCount: seed % 5 === 0 ? 4 : 3, ...(print !== undefined && { print }) })
+  const config = hasAccounting(seed) ? ACCOUNTING_CONFIG : {}
+  const cluster = new SimCluster({ seed, isShipped, config, nodeCount: seed % 5 === 0 ? 4 : 3, ...(print !== undefined && { print }) })
   const history = new History()
   const faults = new Faults(cluster, streamOf(seed, 'faults'))
   let failure: Error | undefined
@@ -88,6 +90,8 @@ async function play(
   group?.start()
   const queue = seed % 4 === 1 ? new QueueWorkload(cluster, streamOf(seed, 'queue'), 'orders') : undefined
   queue?.start()
+  const accounting = hasAccounting(seed) ? new JobAccounting(cluster) : undefined
+  await accounting?.start()
   const until = cluster.time.nowMs + faultMs
   while (cluster.time.nowMs < until) {
     await cluster.advance(slower * (chance() < 0.2 ? between(chance, 500, 1500) : between(chance, 5, 250)))
@@ -98,7 +102,13 @@ async function play(
   for (const producer of producers) producer.stop()
   group?.stop()
   queue?.stop()
+  accounting?.stop()
   await checkPeace(cluster, history, TOPICS)
   if (group !== undefined) await checkGroupPeace(cluster, group)
   if (queue !== undefined) await checkQueuePeace(cluster, queue)
+  if (accounting !== undefined) await checkQueuePeace(cluster, accounting)
+}
+
+function hasAccounting(seed: number): boolean {
+  return seed % 8 === 7
 }

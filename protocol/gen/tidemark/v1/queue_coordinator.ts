@@ -145,6 +145,8 @@ export interface QueueSummary {
   dead: number;
   totals: QueueTotals | undefined;
   warnings: QueueWarning[];
+  /** How many partitions the topic had when the queue was created. Absent: unknown. */
+  initialPartitionCount?: number | undefined;
 }
 
 /** Whose jobs to show. */
@@ -216,6 +218,8 @@ export interface ReportRetentionRequest {
   atRiskOffset: number;
   /** For how long that holds unless it is reported again. */
   validMs: number;
+  /** The partition was added after the group began, and no worker has reached it yet: the queue is created at offset 0. */
+  createsQueue: boolean;
 }
 
 /** Expired jobs are counted. */
@@ -1315,6 +1319,7 @@ function createBaseQueueSummary(): QueueSummary {
     dead: 0,
     totals: undefined,
     warnings: [],
+    initialPartitionCount: undefined,
   };
 }
 
@@ -1352,6 +1357,9 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     for (const v of message.warnings) {
       QueueWarning.encode(v!, writer.uint32(90).fork()).join();
+    }
+    if (message.initialPartitionCount !== undefined) {
+      writer.uint32(96).uint32(message.initialPartitionCount);
     }
     return writer;
   },
@@ -1457,6 +1465,14 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.warnings.push(QueueWarning.decode(reader, reader.uint32()));
             continue;
           }
+          case 12: {
+            if (tag !== 96) {
+              break;
+            }
+
+            message.initialPartitionCount = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1487,6 +1503,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
       ? QueueTotals.fromPartial(object.totals)
       : undefined;
     message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
+    message.initialPartitionCount = object.initialPartitionCount ?? undefined;
     return message;
   },
 };
@@ -2081,7 +2098,7 @@ export const ResetQueueStateResponse: MessageFns<ResetQueueStateResponse> = {
 };
 
 function createBaseReportRetentionRequest(): ReportRetentionRequest {
-  return { group: "", topicId: "", partition: 0, logStartOffset: 0, atRiskOffset: 0, validMs: 0 };
+  return { group: "", topicId: "", partition: 0, logStartOffset: 0, atRiskOffset: 0, validMs: 0, createsQueue: false };
 }
 
 export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
@@ -2103,6 +2120,9 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
     }
     if (message.validMs !== 0) {
       writer.uint32(48).uint64(message.validMs);
+    }
+    if (message.createsQueue !== false) {
+      writer.uint32(56).bool(message.createsQueue);
     }
     return writer;
   },
@@ -2168,6 +2188,14 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
             message.validMs = longToNumber(reader.uint64());
             continue;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.createsQueue = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2191,6 +2219,7 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
     message.logStartOffset = object.logStartOffset ?? 0;
     message.atRiskOffset = object.atRiskOffset ?? 0;
     message.validMs = object.validMs ?? 0;
+    message.createsQueue = object.createsQueue ?? false;
     return message;
   },
 };

@@ -1,0 +1,77 @@
+/** A crash exhausts the attempts of the job that causes it, and of no other. */
+import { describe, expect, it } from 'vitest'
+import { type Leased, passTime, type Settlement } from '../../../broker/queues/work.ts'
+import { Played } from './played.ts'
+
+const ack = ({ offset, attempt }: Leased): Settlement => ({ offset, attempt, outcome: { kind: 'done' } })
+const start = ({ offset, attempt }: Leased): Settlement => ({ offset, attempt, outcome: { kind: 'extend', leaseMs: 30, isStart: true } })
+
+/** Exactly when the leases end. */
+function expireLeases(played: Played): void {
+  played.nowMs += played.wanted.leaseMs
+  played.write(passTime(played.state, played.nowMs))
+  played.reload()
+}
+
+describe.each([false, true])('a worker that reports starts: %s', (reportsStart) => {
+  it.each([
+    { attemptsMax: 1, crashCount: 2 },
+    { attemptsMax: 2, crashCount: 2 },
+    { attemptsMax: 5, crashCount: 5 },
+  ])('with $attemptsMax attempts, the culprit crashes it $crashCount times and is the only dead letter', ({ attemptsMax, crashCount }) => {
+    const played = new Played(30)
+    Object.assign(played.wanted, { attemptsMax, reportsStart })
+    const dead: number[] = []
+    let crashes = 0
+    while (played.state.progress?.startOffset !== 30) {
+      const { leased } = played.work('w', 10)
+      if (leased.some(({ isSuspect }) => isSuspect)) {
+        expect(leased).toHaveLength(1)
+        if (reportsStart) played.work('w', 0, leased.map(start))
+      }
+      if (leased.some(({ offset }) => offset === 14)) {
+        crashes++
+        expireLeases(played)
+      } else played.work('w', 0, leased.map(ack))
+      dead.push(...played.bury())
+    }
+    expect({ dead, crashes }).toEqual({ dead: [14], crashes: crashCount })
+    expect(played.totals).toMatchObject({ completed: 29, deadLettered: 1 })
+  })
+})
+
+it('one crash isolates no job, and takes none of its attempts', () => {
+  const played = new Played(2)
+  played.work('a', 2)
+  expireLeases(played)
+  for (const attempt of [2, 3, 4]) {
+    const { leased } = played.work('b', 2)
+    expect(leased).toMatchObject([0, 1].map((offset) => ({ offset, attempt, isSuspect: false })))
+    played.work(
+      'b',
+      0,
+      leased.map(({ offset }) => ({ offset, attempt, outcome: { kind: 'retry', delayMs: 0, reason: 'no' } })),
+    )
+  }
+  expect(played.bury()).toEqual([0, 1])
+})
+
+it('the expiry of a suspect that was never started is no attempt', () => {
+  const played = new Played(2)
+  Object.assign(played.wanted, { attemptsMax: 2, reportsStart: true })
+  played.work('a', 2)
+  for (let count = 0; count < 5; count++) {
+    expireLeases(played)
+    expect(played.work('a', 2).leased).toMatchObject([{ offset: 0, attempt: 2, isSuspect: true }])
+  }
+})
+
+it('a job that dies at the moment at which its lease expires stays dead', () => {
+  const played = new Played(1)
+  played.wanted.attemptsMax = 1
+  played.work('a', 1)
+  played.nowMs += played.wanted.leaseMs
+  played.write(passTime(played.state, played.nowMs))
+  expect(played.work('a', 1).leased).toEqual([])
+  expect(played.state.job(0)).toMatchObject({ state: 'dead', reason: expect.stringContaining('lease expired') })
+})
