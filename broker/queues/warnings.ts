@@ -22,7 +22,7 @@ export interface QueueLabel {
 }
 
 export function retentionRiskMessage({ group, partition }: QueueLabel, startOffset: number): string {
-  return `retention will soon delete unfinished jobs of group ${group} in ${partition}, from offset ${startOffset} on; process them, raise the retention, or set retention.hold.unfinished=true on the topic`
+  return `retention will soon delete unfinished jobs of group ${group} in ${partition}, from offset ${startOffset} on; process them, set retention.hold.unfinished=true on the topic, or delete the queue if it is no longer used`
 }
 
 export function mixedOrderingMessage({ group, partition }: QueueLabel): string {

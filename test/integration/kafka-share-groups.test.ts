@@ -56,6 +56,9 @@ class Member {
     return new Member(client, group, memberId, (await tm.admin.describeTopic(topic)).topicId)
   }
 
+  /** The partition that it works on. */
+  partition = 0
+
   async fetch(more: Partial<Draft<typeof SHARE_FETCH.request>> = {}, ...acknowledged: Acknowledged[]) {
     const isNew = this.#epoch === 0
     const answer = await this.client.ask(SHARE_FETCH, 2, {
@@ -91,7 +94,7 @@ class Member {
       lastOffset,
       acknowledgeTypes,
     }))
-    return [{ topicId: this.#topicId, partitions: [{ partitionIndex: 0, acknowledgementBatches }] }]
+    return [{ topicId: this.#topicId, partitions: [{ partitionIndex: this.partition, acknowledgementBatches }] }]
   }
 
   /** As `first-last×deliveries`, and the values of these records. */
@@ -126,6 +129,17 @@ async function configure(group: string, settings: Readonly<Record<string, string
 }
 
 describe('a member of a share group', () => {
+  it('that starts at the latest offset gets every record of a partition that is added later', async () => {
+    await tm.admin.createTopic('grown', { partitions: 1 })
+    await tm.producer().send('grown', { value: 'old' })
+    const [first, later] = await Promise.all([Member.of('grown', 'first', 'grown'), Member.of('grown', 'later', 'grown')])
+    expect(await first.fetch()).toMatchObject({ errorCode: 0, values: [] })
+    await tm.admin.growTopic('grown', 2)
+    await tm.producer().send('grown', { value: 'new', partition: 1 })
+    later.partition = 1
+    expect(await later.fetch({ maxWaitMs: 30_000 })).toMatchObject({ values: ['new'] })
+  })
+
   it('takes whole batches, with what is its own in them, and shares a batch with others', async () => {
     await filled('shared', 10)
     const [one, other] = await Promise.all([Member.of('shared', 'one', 'shared'), Member.of('shared', 'other', 'shared')])

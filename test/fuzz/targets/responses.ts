@@ -112,6 +112,8 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   work: [({ admin }) => admin.queues.deadLetters.redrive(QUEUE, { max: 3 })],
   describeQueues: [({ admin }) => admin.queues.describe()],
   peekJobs: [({ admin }) => admin.queues.peek(QUEUE, 0)],
+  resetQueue: [({ admin }) => admin.queues.reset(QUEUE, 'earliest')],
+  deleteQueue: [({ admin }) => admin.queues.delete(QUEUE)],
   purgeQueues: [({ admin }) => admin.queues.purge(QUEUE)],
   fetch: [firstMessage],
 }

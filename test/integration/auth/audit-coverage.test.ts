@@ -72,6 +72,8 @@ function grpcSteps(receiver: string): Step[] {
     RESET,
     ['Groups/DeleteGroups', { groups: ['readers'] }, 'delete group readers', GROUP],
     ['Queues/PurgeQueues', { group: 'workers', topic: 'orders' }, 'purge group workers'],
+    ['Queues/ResetQueue', { group: 'workers', topic: 'orders', latest: true }, 'reset-queue group workers'],
+    ['Queues/DeleteQueue', { group: 'workers', topic: 'orders' }, 'delete-queue group workers'],
     ['Cluster/AlterConfigs', { resources: [pause] }, 'alter-configs group workers'],
     ['Push/CreateSubscription', { subscription }, 'create push hook'],
     ['Push/UpdateSubscription', { name: 'hook', url: `${secretUrl}2`, headers: { 'x-key': SECRET } }, 'alter push hook'],

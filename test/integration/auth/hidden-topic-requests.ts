@@ -68,6 +68,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
   const special: Readonly<Record<string, object>> = {
     Heartbeat: { group: 'sweep', memberId: 'sweep', topicPattern: '.*' },
     PurgeQueues: { partitions: [] },
+    ResetQueue: { partitions: [], target: { $case: 'earliest', value: true } },
     ChangeSchedule: { action: 1 },
     AlterQuorum: { action: 2, nodeId: 99 },
     CreateToken: { user: 'sweep' },
