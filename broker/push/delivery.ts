@@ -1,49 +1,56 @@
 /**
- * One push subscription at work on one node: takes the records of the partitions that the node leads as jobs of a queue, sends each, and
- * settles it by what the receiver answers.
+ * Delivers one push subscription on one node: leases the records of the partitions that the node leads as queue jobs, sends each, and settles
+ * it according to the response.
  *
- * Each is sent at least once, and those of one key one after the other: that, leases, attempts and dead letters are the queue's doing.
+ * The queue provides at-least-once delivery, per-key order, retries and dead letters. `CircuitBreaker` decides when to back off.
  */
 import { deletedOwnerOf, type StoredSubscription } from '../../controller/metadata/push.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
 import { ownerAccess } from '../access/owner-access.ts'
 import type { Broker } from '../broker.ts'
-import { setPaused } from '../group-config.ts'
+import { groupConfigOf, setPaused } from '../group-config.ts'
 import { receiveJobs, type ReceivedJob, settleJobs, type Worker } from '../operations/jobs.ts'
 import { nodeContext } from '../operations/node-context.ts'
 import type { Outcome, Settlement } from '../queues/work.ts'
+import { CircuitBreaker, type RequestKind } from './circuit-breaker.ts'
 import type { Endpoint, Posted } from './endpoint.ts'
 import { Filter } from './filter.ts'
 import type { PushAttempt, PushHistory } from './history.ts'
+import { LeaseKeeper, leaseDurationMs } from './lease-keeper.ts'
 import { messageOf } from './message.ts'
 import { pauseAfter, retryAfterMs } from './pace.ts'
-import { Patience } from './patience.ts'
 import { Settler } from './settler.ts'
 
-/** One request for records waits so long; then the next one does. */
+/** Duration of one long poll for records. */
 const WAIT_MS = 30_000
 
-/** Settling a record may take so long. */
-const SETTLE_MS = 10_000
+/** Records leased per request slot, so that the next record is at hand when a request ends. */
+const PREFETCH_PER_REQUEST = 3
 
-/** For each request that may be under way so many records are taken: the next are there when one is done, and few requests bring many. */
-const TAKEN_PER_REQUEST = 3
+/** The most jobs or settlements that one queue request may carry. */
+const BATCH_MAX = 1000
 
-/** As many as one request to a queue may name. */
-const TOGETHER_MAX = 1000
-
-/** After a 410, until the nodes have heard that the group is paused. */
+/** Backoff after a 410, until all nodes know that the group is paused. */
 const GONE_MS = 1000
 
-/** After an error that keeps records from being taken. */
+/** Backoff after leasing has failed. */
 const TROUBLE_PAUSE_MS = 1000
 
-/** Records that a filter looks at together. */
-const LOOKED_AT_MAX = 500
+/** Largest batch leased while no record matches the filter. */
+const FILTER_BATCH_MAX = 500
 
-/** The receiver wants no more, ever. */
+/** How far into the backlog the search for a probe goes. */
+const SCAN_RECORDS_MAX = 10_000
+const SCAN_BYTES_MAX = 32 * 1024 * 1024
+
+/** Minimum interval between two searches for a probe. Each record of the last search adds a millisecond. */
+const SCAN_INTERVAL_MS = 500
+
 const GONE = 410
+
+/** With these statuses, `retry-after` applies to the endpoint and not only to the record. */
+const THROTTLING: ReadonlySet<number> = new Set([429, 503])
 
 const PURPOSE = 'push subscriptions'
 
@@ -58,7 +65,7 @@ export interface PushProgress {
   readonly underWay: number
   /** Why nothing is sent at the moment; empty: that is not so. */
   readonly trouble: string
-  /** Until when the address is left alone, in milliseconds since 1970; 0: it is not. */
+  /** End of the current backoff from a failing endpoint, in milliseconds since 1970; 0 if there is none. */
   readonly heldUntilMs: number
   /** The newest first. */
   readonly attempts: readonly PushAttempt[]
@@ -71,11 +78,6 @@ export interface DeliveryParts {
   /** Is closed with the delivery. */
   readonly endpoint: Endpoint
   readonly history: PushHistory
-}
-
-/** A record that is this node's to send until `untilMs` (monotonic). */
-interface TakenRecord extends ReceivedJob {
-  readonly untilMs: number
 }
 
 export class Delivery {
@@ -93,16 +95,22 @@ export class Delivery {
   readonly #running: Promise<void>
   readonly #history: PushHistory
   readonly #settler: Settler
-  /** Records that were taken and wait for their turn, the oldest first. */
-  #waiting: TakenRecord[] = []
-  /** Records that were taken and are not settled yet. */
-  #inHand = 0
+  readonly #breaker: CircuitBreaker
+  readonly #leases: LeaseKeeper
+  readonly #leaseMs: number
+  /** Leased records in the order in which they will be sent. */
+  #waiting: { readonly job: ReceivedJob; readonly kind: RequestKind }[] = []
+  /** Leased records that will be sent if the probe in flight succeeds. */
+  #bypass: readonly ReceivedJob[] = []
+  /** Records that are leased and not settled yet. */
+  #leasedCount = 0
   #underWay = 0
-  readonly #patience = new Patience()
   #trouble = ''
-  /** How many records to look at, while none meets the filter. */
-  #lookAt = 1
-  /** Ends the pauses that are under way. */
+  /** Grows while no record matches the filter. */
+  #filterBatch = 1
+  /** Monotonic. */
+  #nextScanMs = 0
+  /** Resolvers of the pending `#pause` calls. */
   readonly #pauses = new Set<() => void>()
 
   constructor(broker: Broker, { subscription, partitions, endpoint, history }: DeliveryParts) {
@@ -118,12 +126,19 @@ export class Delivery {
     this.#ownerDeleted = ownerDeleted(broker, subscription)
     if (this.#ownerDeleted !== undefined)
       broker.runtime.log.warn('push.blocked', { subscription: name, reason: this.#ownerDeleted.message })
-    this.#settler = new Settler((partition, settlements) => this.#tell(partition, settlements))
+    this.#breaker = new CircuitBreaker(subscription)
+    this.#leaseMs = leaseDurationMs(broker.config.sessionTimeoutMs)
+    const { clock, timers } = broker.runtime
+    const submit = this.#submit.bind(this)
+    this.#leases = new LeaseKeeper({ clock, timers, leaseMs: this.#leaseMs, extend: submit })
+    // A record that cannot be settled is redelivered when its lease expires.
+    this.#settler = new Settler(async (partition, settlements) => void (await submit(partition, settlements).catch(() => {})))
     this.#running = this.#run()
   }
 
   get progress(): PushProgress {
-    const { heldUntilMs } = this.#patience
+    const { clock } = this.#broker.runtime
+    const backoffMs = Math.ceil(this.#breaker.backoffMs(clock.monotonic()))
     return {
       nodeId: this.#broker.config.nodeId,
       delivered: this.#history.delivered,
@@ -132,7 +147,7 @@ export class Delivery {
       givenUp: this.#history.givenUp,
       underWay: this.#underWay,
       trouble: this.#trouble,
-      heldUntilMs: heldUntilMs > this.#broker.runtime.clock.now() ? heldUntilMs : 0,
+      heldUntilMs: backoffMs > 0 ? clock.now() + backoffMs : 0,
       attempts: this.#history.attempts,
     }
   }
@@ -140,7 +155,9 @@ export class Delivery {
   /** Takes no more records. What is under way goes on, and is settled. */
   stop(): void {
     this.#closed.abort()
-    this.#giveBack()
+    this.#releaseWaiting()
+    this.#release(this.#bypass)
+    this.#bypass = []
     this.#wake()
   }
 
@@ -153,116 +170,162 @@ export class Delivery {
   async finished(): Promise<void> {
     // Records that came too late are given back by then.
     await this.#running
-    while (this.#inHand > 0) await this.#pause(undefined)
+    while (this.#leasedCount > 0) await this.#pause(undefined)
     this.#endpoint.close()
   }
 
   /** Never rejects. */
   async #run(): Promise<void> {
+    const { concurrency } = this.subscription
+    const leasedMax = concurrency === 1 ? 1 : Math.min(BATCH_MAX, concurrency * PREFETCH_PER_REQUEST)
     while (!this.#closed.signal.aborted) {
-      const heldMs = this.#patience.heldUntilMs - this.#broker.runtime.clock.now()
-      const requestsMax = this.#requestsMax
-      const room = (requestsMax === 1 ? 1 : Math.min(TOGETHER_MAX, requestsMax * TAKEN_PER_REQUEST)) - this.#inHand
-      if (heldMs > 0) await this.#pause(heldMs)
-      else if (room < requestsMax) await this.#pause(undefined)
-      else await this.#take(room)
+      const nowMs = this.#broker.runtime.clock.monotonic()
+      const { isOpen } = this.#breaker
+      const waitMs = Math.max(this.#breaker.waitMs(nowMs), isOpen ? this.#nextScanMs - nowMs : 0)
+      const room = leasedMax - this.#leasedCount
+      if (waitMs > 0) await this.#pause(Number.isFinite(waitMs) ? Math.ceil(waitMs) : undefined)
+      else if (isOpen ? this.#underWay >= concurrency : room < concurrency) await this.#pause(undefined)
+      else if (isOpen) await this.#probe()
+      else await this.#prefetch(room)
     }
   }
 
-  get #requestsMax(): number {
-    return this.#patience.requestsMax(this.subscription.concurrency)
+  async #prefetch(room: number): Promise<void> {
+    const jobs = await this.#lease(Math.max(room, this.#filterBatch), WAIT_MS)
+    const matching = this.#applyFilter(jobs)
+    this.#filterBatch = matching.length > 0 || this.#filter.isEmpty ? 1 : Math.min(FILTER_BATCH_MAX, Math.max(room, jobs.length) * 4)
+    this.#release(matching.slice(room))
+    for (const job of matching.slice(0, room)) this.#waiting.push({ job, kind: 'regular' })
+    this.#sendNext()
   }
 
-  async #take(room: number): Promise<void> {
-    const { attemptsMax, timeoutMs } = this.subscription
-    const { clock, log } = this.#broker.runtime
-    // Long enough to wait for a request before it.
-    const leaseMs = 2 * timeoutMs + SETTLE_MS
-    const wanted = { max: Math.max(room, this.#lookAt), leaseMs, attemptsMax, isOrdered: true, fromEnd: false, partitions: this.partitions }
+  async #probe(): Promise<void> {
+    const { clock, random } = this.#broker.runtime
+    const jobs = await this.#scan()
+    this.#nextScanMs = clock.monotonic() + SCAN_INTERVAL_MS + jobs.length
+    const probe = this.#maySend ? this.#breaker.startProbe(jobs, clock.monotonic(), random.float()) : undefined
+    const bypass = probe?.bypass.slice(0, BATCH_MAX) ?? []
+    const kept = new Set([probe?.job, ...bypass])
+    this.#release([...this.#bypass, ...jobs.filter((job) => !kept.has(job))])
+    this.#bypass = bypass
+    if (probe !== undefined) void this.#send(probe.job, probe.kind)
+  }
+
+  /** The queue delivers the oldest records first, so the only way to reach the newest is to lease all before them. */
+  async #scan(): Promise<readonly ReceivedJob[]> {
+    const found: ReceivedJob[] = []
+    let [count, bytes] = [0, 0]
+    while (count < SCAN_RECORDS_MAX && bytes < SCAN_BYTES_MAX && this.#breaker.isOpen) {
+      const jobs = await this.#lease(Math.min(BATCH_MAX, SCAN_RECORDS_MAX - count), count === 0 ? WAIT_MS : 0)
+      if (jobs.length === 0) break
+      count += jobs.length
+      for (const { record } of jobs) bytes += sizeOf(record)
+      found.push(...this.#applyFilter(jobs))
+    }
+    return found
+  }
+
+  /** Never rejects: after an error it backs off and returns no jobs. */
+  async #lease(max: number, waitMs: number): Promise<readonly ReceivedJob[]> {
+    const { attemptsMax, name } = this.subscription
+    // Not `fromEnd`: creating the subscription has set the start positions, and partitions added later are read from their first record.
+    const wanted = { max, leaseMs: this.#leaseMs, attemptsMax, isOrdered: true, fromEnd: false, partitions: this.partitions }
     try {
       if (this.#ownerDeleted !== undefined) throw this.#ownerDeleted
       const context = nodeContext(this.#broker, PURPOSE, { access: this.#access, signal: this.#closed.signal })
-      const jobs = await receiveJobs(context, this.#broker, this.#worker, wanted, WAIT_MS)
+      const jobs = await receiveJobs(context, this.#broker, this.#worker, wanted, waitMs)
       this.#trouble = ''
-      const nowMs = clock.monotonic()
-      this.#inHand += jobs.length
-      this.#sort(
-        jobs.map((job) => ({ ...job, untilMs: nowMs + job.leaseMs })),
-        room,
-      )
+      this.#leasedCount += jobs.length
+      this.#leases.keep(jobs)
+      return jobs
     } catch (error) {
       const { code, message } = TidemarkError.from(error)
       this.#trouble = message
-      log.debug('push.not-taken', { subscription: this.subscription.name, code, error: message })
+      this.#broker.runtime.log.debug('push.not-taken', { subscription: name, code, error: message })
       await this.#pause(TROUBLE_PAUSE_MS)
+      return []
     }
   }
 
-  /** Keeps what meets the filter and has room. */
-  #sort(records: readonly TakenRecord[], room: number): void {
-    const wanted = records.filter(({ record }) => this.#filter.matches(record))
-    const others = records.filter((one) => !wanted.includes(one))
-    this.#lookAt = wanted.length > 0 || this.#filter.isEmpty ? 1 : Math.min(LOOKED_AT_MAX, Math.max(room, records.length) * 4)
-    this.#history.passedOver += others.length
-    this.#settle(others, { kind: 'done' })
-    this.#settle(wanted.slice(room), { kind: 'return' })
-    this.#waiting.push(...wanted.slice(0, room))
-    this.#sendNext()
+  /** Acknowledges the records that do not match the filter, and returns the others. */
+  #applyFilter(jobs: readonly ReceivedJob[]): readonly ReceivedJob[] {
+    const { matching = [], skipped = [] } = Object.groupBy(jobs, ({ record }) => (this.#filter.matches(record) ? 'matching' : 'skipped'))
+    this.#history.passedOver += skipped.length
+    this.#settle(skipped, { kind: 'done' })
+    return matching
+  }
+
+  /** Records that were leased before a pause or a revocation must not be sent after it. */
+  get #maySend(): boolean {
+    const { topic, group } = this.#worker
+    if (this.#closed.signal.aborted || groupConfigOf(this.#broker.view.image, group).paused) return false
+    return this.#access.allows('read', 'topic', topic) && this.#access.allows('read', 'group', group)
   }
 
   #sendNext(): void {
-    const { topic, group } = this.#worker
-    // Records that were taken before a revocation must not be sent after it.
-    const isAllowed = this.#access.allows('read', 'topic', topic) && this.#access.allows('read', 'group', group)
-    if (!isAllowed || this.#closed.signal.aborted || this.#patience.heldUntilMs > this.#broker.runtime.clock.now()) {
-      this.#giveBack()
-      return
-    }
-    while (this.#underWay < this.#requestsMax) {
+    if (!this.#maySend || this.#breaker.isOpen || this.#breaker.waitMs(this.#broker.runtime.clock.monotonic()) > 0) this.#releaseWaiting()
+    while (this.#underWay < this.subscription.concurrency) {
       const next = this.#waiting.shift()
       if (next === undefined) return
-      const leftMs = next.untilMs - this.#broker.runtime.clock.monotonic()
-      if (leftMs > this.subscription.timeoutMs) void this.#send(next)
-      // Another node may have it before the receiver answers.
-      else this.#settle([next], { kind: 'return' })
+      void this.#send(next.job, next.kind)
     }
   }
 
-  /** What was not begun is no attempt. */
-  #giveBack(): void {
-    this.#settle(this.#waiting, { kind: 'return' })
+  #releaseWaiting(): void {
+    this.#release(this.#waiting.map(({ job }) => job))
     this.#waiting = []
   }
 
+  /** Returns jobs to the queue without counting an attempt. */
+  #release(jobs: readonly ReceivedJob[]): void {
+    this.#settle(jobs, { kind: 'return' })
+  }
+
   /** Never rejects. */
-  async #send(taken: TakenRecord): Promise<void> {
+  async #send(job: ReceivedJob, kind: RequestKind): Promise<void> {
     this.#underWay++
-    const { partition, record, attempt } = taken
-    const timeMs = this.#broker.runtime.clock.now()
-    const topicId = this.#broker.view.image.topics.get(this.subscription.topic)?.topicId ?? ''
-    const posted = await this.#endpoint.post(messageOf(this.subscription, record, { partition, attempt, topicId }, timeMs))
-    const { status, problem, tookMs } = posted
-    this.#remember({ timeMs, partition, offset: record.offset, attempt, status, tookMs, problem })
-    if (status === GONE) await this.#pauseGroup()
-    this.#settle([taken], this.#outcomeOf(taken, timeMs, posted))
+    const outcome = await this.#attempt(job, kind)
+    this.#settle([job], outcome)
     this.#underWay--
+    if (kind === 'fresh') {
+      // `#sendNext` releases them if the circuit is still open.
+      this.#waiting.unshift(...this.#bypass.map((next) => ({ job: next, kind: 'bypass' as const })))
+      this.#bypass = []
+    }
     this.#sendNext()
   }
 
-  #outcomeOf({ attempt }: TakenRecord, sentMs: number, { status, problem, retryAfter }: Posted): Outcome {
+  /** Sends the record, and reports the result to the circuit breaker. */
+  async #attempt(job: ReceivedJob, kind: RequestKind): Promise<Outcome> {
+    const { clock } = this.#broker.runtime
+    const leaseLost = this.#leases.watch(job)
+    if (leaseLost !== undefined) {
+      const { partition, record, attempt } = job
+      const timeMs = clock.now()
+      const topicId = this.#broker.view.image.topics.get(this.subscription.topic)?.topicId ?? ''
+      const posted = await this.#endpoint.post(messageOf(this.subscription, record, { partition, attempt, topicId }, timeMs), leaseLost)
+      const { status, problem, tookMs } = posted
+      this.#remember({ timeMs, partition, offset: record.offset, attempt, status, tookMs, problem })
+      if (status === GONE) {
+        await this.#pauseGroup()
+        this.#breaker.hold(clock.monotonic(), GONE_MS)
+      } else if (status !== 0 || !leaseLost.aborted) return this.#outcomeOf(job, kind, posted)
+    }
+    // Neither a lost lease nor a 410 is the fault of the record.
+    this.#breaker.cancelled(kind)
+    return { kind: 'return' }
+  }
+
+  #outcomeOf({ attempt }: ReceivedJob, kind: RequestKind, { status, problem, retryAfter, tookMs }: Posted): Outcome {
     if (problem === '') {
-      this.#patience.succeeded()
+      this.#breaker.succeeded(kind)
       return { kind: 'done' }
     }
     const { clock, random } = this.#broker.runtime
-    const nowMs = clock.now()
-    if (status === GONE) {
-      this.#patience.hold(nowMs, GONE_MS)
-      // It was no fault of the record, and the next receiver may take it.
-      return { kind: 'return' }
-    }
-    const askedMs = retryAfterMs(retryAfter, nowMs)
-    this.#patience.failed({ sentMs, nowMs, askedMs })
+    const nowMs = clock.monotonic()
+    const askedMs = retryAfterMs(retryAfter, clock.now())
+    this.#breaker.failed(kind, nowMs - tookMs, nowMs)
+    if (askedMs !== undefined && THROTTLING.has(status)) this.#breaker.hold(nowMs, askedMs)
     if (attempt >= this.subscription.attemptsMax) this.#history.givenUp++
     return { kind: 'retry', delayMs: pauseAfter(attempt, this.subscription.backoffMs, askedMs, random.float()), reason: problem }
   }
@@ -275,26 +338,30 @@ export class Delivery {
     this.#broker.runtime.log.debug('push.refused', { subscription: name, topic, partition, offset, attempt: attempt.attempt, problem })
   }
 
-  #settle(taken: readonly TakenRecord[], outcome: Outcome): void {
-    for (const [partition, its] of Map.groupBy(taken, (one) => one.partition)) {
-      const settlements = its.map(({ record, attempt }) => ({ offset: record.offset, attempt, outcome }))
+  #settle(jobs: readonly ReceivedJob[], outcome: Outcome): void {
+    for (const job of jobs) this.#leases.release(job)
+    for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) {
+      const settlements = own.map(({ record, attempt }) => ({ offset: record.offset, attempt, outcome }))
       void this.#settler.settle(partition, settlements).then(() => {
-        this.#inHand -= its.length
+        this.#leasedCount -= settlements.length
         this.#wake()
       })
     }
   }
 
-  /** Never rejects: a record that cannot be settled comes again when its lease ends. */
-  async #tell(partition: number, settlements: readonly Settlement[]): Promise<void> {
-    // As the node: what has been sent or given back must be settled even if the owner has just lost its permissions.
+  /** Sends settlements or lease extensions to the queue. Resolves with those whose lease was lost. */
+  async #submit(partition: number, settlements: readonly Settlement[]): Promise<readonly Settlement[]> {
+    // As the node: a record that was sent or released must be settled even if the owner has just lost its permissions.
     const context = nodeContext(this.#broker, PURPOSE)
+    const lost: Settlement[] = []
     try {
-      for (let at = 0; at < settlements.length; at += TOGETHER_MAX)
-        await settleJobs(context, this.#broker, this.#worker, partition, settlements.slice(at, at + TOGETHER_MAX))
+      for (let at = 0; at < settlements.length; at += BATCH_MAX)
+        lost.push(...(await settleJobs(context, this.#broker, this.#worker, partition, settlements.slice(at, at + BATCH_MAX))).lost)
+      return lost
     } catch (error) {
       const { code, message } = TidemarkError.from(error)
       this.#broker.runtime.log.debug('push.not-settled', { subscription: this.subscription.name, partition, code, error: message })
+      throw error
     }
   }
 
@@ -323,6 +390,10 @@ export class Delivery {
     this.#pauses.delete(resolve)
     timer?.cancel()
   }
+}
+
+function sizeOf({ key, value, headers }: ReceivedJob['record']): number {
+  return headers.reduce((sum, [name, data]) => sum + name.length + (data?.length ?? 0), (key?.length ?? 0) + (value?.length ?? 0))
 }
 
 /** Super users are named in the configuration, so they cannot be deleted. */

@@ -55,27 +55,28 @@ export class Endpoint {
     this.#agent = isSecure ? new https.Agent(options) : new http.Agent(options)
   }
 
-  /** Never rejects. Redirects are not followed. */
-  async post(message: Message): Promise<Posted> {
+  /** Never rejects. Redirects are not followed. If `signal` aborts, the connection is closed and its reason is the problem. */
+  async post(message: Message, signal?: AbortSignal): Promise<Posted> {
     const { clock } = this.#parts
     const sinceMs = clock.monotonic()
-    const answer = await this.#answerTo(message).catch((error: NodeJS.ErrnoException) => error)
+    const answer = await this.#answerTo(message, signal).catch((error: NodeJS.ErrnoException) => error)
     const tookMs = Math.round(clock.monotonic() - sinceMs)
     if (answer instanceof Error) return { status: 0, problem: answer.message || answer.code || 'no answer', retryAfter: undefined, tookMs }
     return { status: answer.status, problem: problemOf(answer), retryAfter: answer.retryAfter, tookMs }
   }
 
-  async #answerTo(message: Message): Promise<Answer> {
+  async #answerTo(message: Message, signal: AbortSignal | undefined): Promise<Answer> {
     try {
-      return await this.#post(message)
+      return await this.#post(message, signal)
     } catch (error) {
       // The receiver has closed a connection that was idle, just when it was to be used again.
       if (!(error instanceof StaleConnection) || this.#isClosed) throw error
-      return this.#post(message)
+      return this.#post(message, signal)
     }
   }
 
-  async #post({ headers, body }: Message): Promise<Answer> {
+  async #post({ headers, body }: Message, signal: AbortSignal | undefined): Promise<Answer> {
+    signal?.throwIfAborted()
     const { destinations, timers, timeoutMs } = this.#parts
     // Also for an address without a name, which nobody looks up.
     const url = destinations.check(this.#parts.url)
@@ -88,6 +89,8 @@ export class Endpoint {
       lookup: lookupFor(url, destinations),
     })
     const timer = timers.after(timeoutMs, () => sent.destroy(new Error(`no answer within ${timeoutMs / 1000} s`)))
+    const abort = (): void => void sent.destroy(signal?.reason)
+    signal?.addEventListener('abort', abort)
     sent.on('error', (error: NodeJS.ErrnoException) => {
       reject(sent.reusedSocket && error.code === 'ECONNRESET' ? new StaleConnection(error.message) : error)
     })
@@ -97,6 +100,7 @@ export class Endpoint {
       return await promise
     } finally {
       timer.cancel()
+      signal?.removeEventListener('abort', abort)
     }
   }
 
