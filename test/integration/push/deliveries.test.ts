@@ -146,24 +146,59 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((await progressOf(webhook)).attempts.map(({ problem }) => problem)).toContain('no answer within 0.3 s')
   })
 
-  it('an address that keeps failing is left alone for a while, and its records keep their attempts', async () => {
-    const receiver = await Receiver.start()
-    receiver.reply = (_, response) => void response.writeHead(503).end()
-    await subscribe(webhook, receiver.url, { concurrency: 1, backoffMs: 10 })
-    const producer = tm.producer()
-    await Promise.all(
-      Array.from({ length: 20 }, (_, at) => producer.send(webhook.topic, { key: `${at}`, value: `${at}`, partition: partitionOf(at) })),
+  const send = (count: number, value: string): Promise<unknown> =>
+    tm.producer().send(
+      webhook.topic,
+      Array.from({ length: count }, (_, at) => ({ key: `${value}-${at}`, value, partition: partitionOf(at) })),
     )
+
+  it('an outage causes a backoff, and the backlog keeps its attempts', async () => {
+    const receiver = await Receiver.start()
+    receiver.reply = (_, response) => void response.writeHead(404).end()
+    await subscribe(webhook, receiver.url, { concurrency: 1, backoffMs: 10 })
+    await send(50, 'good')
     await receiver.count(5)
     await expect.poll(async () => (await progressOf(webhook)).heldUntilMs).toBeGreaterThan(0)
-    const held = receiver.received.length
-    expect(held).toBeLessThan(10)
+    const failedCount = receiver.received.length
+    expect(failedCount).toBeLessThan(10)
     receiver.reply = (_, response) => void response.end()
-    const taken = (): Set<string> => new Set(receiver.bodies.slice(held))
-    await receiver.until(() => taken().size === 20)
+    await receiver.count(failedCount + 50)
+    const delivered = receiver.received.slice(failedCount).map(({ headers }) => headers)
+    expect(new Set(delivered.map((headers) => headers['tidemark-key'])).size).toBe(50)
+    expect(delivered.filter((headers) => headers['tidemark-attempt'] !== '1').length).toBeLessThanOrEqual(failedCount)
   })
 
-  it('when it is resumed, what waits is sent at once, also to an address that is left alone', async () => {
+  it.each([
+    { fault: 'get status 500', isAnswered: true },
+    { fault: 'time out', isAnswered: false },
+  ])('1,000 records that $fault do not hold up the good records behind them', async ({ isAnswered }) => {
+    const receiver = await Receiver.start()
+    receiver.reply = ({ body }, response) => {
+      if (body === 'good' || isAnswered) response.writeHead(body === 'good' ? 204 : 500).end()
+    }
+    await subscribe(webhook, receiver.url, { ...(!isAnswered && { timeoutMs: 200 }) })
+    await send(1000, 'bad')
+    await send(20, 'good')
+    const goodKeys = (): unknown[] => receiver.received.filter(({ body }) => body === 'good').map(({ headers }) => headers['tidemark-key'])
+    await receiver.until(() => new Set(goodKeys()).size === 20)
+    expect(receiver.received.length).toBeLessThan(500)
+  })
+
+  it('a subscription that starts at the latest offset gets every record of partitions that are added later', async () => {
+    await send(3, 'old')
+    const receiver = await Receiver.start()
+    await subscribe(webhook, receiver.url)
+    // Paused, so that the records are there before the delivery first reads the new partitions.
+    await tm.admin.push.pause(webhook.name)
+    await tm.admin.growTopic(webhook.topic, 4)
+    const records = Array.from({ length: 20 }, (_, at) => ({ value: `new-${at}`, partition: 2 + (at % 2) }))
+    await tm.producer().send(webhook.topic, records)
+    await tm.admin.push.resume(webhook.name)
+    await receiver.count(20)
+    expect(receiver.bodies.toSorted()).toEqual(records.map(({ value }) => value).toSorted())
+  })
+
+  it('when it is resumed, what waits is sent at once, even during a backoff', async () => {
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => void response.writeHead(503, { 'retry-after': '3600' }).end()
     await subscribe(webhook, receiver.url, { backoffMs: 3_600_000 })
