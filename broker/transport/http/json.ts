@@ -64,6 +64,11 @@ export function isObject(value: unknown): value is JsonObject {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
+/** Many serializers write null for a field that is not set. */
+export function withoutNulls(object: JsonObject): JsonObject {
+  return Object.fromEntries(Object.entries(object).filter(([, value]) => value !== null))
+}
+
 export function badRequest(problem: string): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }

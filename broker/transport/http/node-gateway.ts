@@ -21,7 +21,16 @@ const { request: httpRequest } = createRequire(import.meta.url)('node:http') as 
 const CONNECT_MAX_MS = 5000
 
 /** What says something about the request, and not about the way it came. */
-const PASSED_ON = ['accept', 'connect-timeout-ms', 'content-length', 'content-type', 'if-match', 'last-event-id', 'user-agent']
+const PASSED_ON = [
+  'accept',
+  'connect-timeout-ms',
+  'content-encoding',
+  'content-length',
+  'content-type',
+  'if-match',
+  'last-event-id',
+  'user-agent',
+]
 const PASSED_BACK = ['cache-control', 'content-length', 'content-type', 'retry-after']
 
 export class NodeGateway {

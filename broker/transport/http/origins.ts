@@ -15,7 +15,8 @@ import { errorBody } from './status.ts'
 /** Names that only the own network or machine gives. */
 const OWN_NAMES = /^[^.]+$|\.(localhost|internal|local)$/
 
-const ALLOWED_HEADERS = 'authorization, content-type, if-match, last-event-id, connect-protocol-version, connect-timeout-ms'
+const ALLOWED_HEADERS =
+  'authorization, content-type, content-encoding, if-match, last-event-id, connect-protocol-version, connect-timeout-ms'
 const EXPOSED_HEADERS = 'retry-after, www-authenticate'
 const REMEMBERED_SECONDS = 600
 

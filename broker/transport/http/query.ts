@@ -15,6 +15,13 @@ export function queryOf<Name extends string>({ url = '' }: http.IncomingMessage,
   return values
 }
 
+/** For routes that take all input from the body, where a parameter such as `?delay=1h` would be ignored. Throws `INVALID_REQUEST`. */
+export function checkNoQuery({ url = '' }: http.IncomingMessage): void {
+  const [name] = new URLSearchParams(url.split('?').slice(1).join('?')).keys()
+  if (name !== undefined)
+    throw badRequest(`the query parameter ${JSON.stringify(name.slice(0, 80))} is not allowed: a POST takes its fields in the body`)
+}
+
 /** Undefined: `text` is not given. */
 export function numberOf(text: string | undefined, name: string, min: number, max: number): number | undefined {
   if (text === undefined) return undefined

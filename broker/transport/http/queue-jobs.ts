@@ -6,7 +6,7 @@ import { workPermissions } from '../../operations/queues.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import type { Outcome, Settlement } from '../../queues/work.ts'
 import { type Exchange, reply, replyError, replyJson } from './exchange.ts'
-import { badRequest, durationOf, isObject, type JsonObject, parseJson } from './json.ts'
+import { badRequest, durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { recordText } from './record-json.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
@@ -54,6 +54,7 @@ export function settle(kind: Settling) {
   return async (exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> => {
     const body = await bodyOf(exchange, broker, ['receipt', 'receipts', ...OPTIONS[kind]])
     const outcome = outcomeOf(kind, body)
+    if (body.receipt !== undefined && body.receipts !== undefined) throw badRequest('send either receipt or receipts, not both')
     const given = body.receipts ?? [body.receipt]
     if (!Array.isArray(given) || given.length > RECEIPTS_MAX) throw badRequest(`receipts is no list of at most ${RECEIPTS_MAX}`)
     const receipts = new Map(given.map((text) => [decodeReceipt(topic, text), text as string]))
@@ -148,7 +149,7 @@ async function bodyOf({ request }: Exchange, { runtime }: Broker, known: readonl
   if (!isObject(body)) throw badRequest('the body is no object')
   const unknown = Object.keys(body).find((name) => !known.includes(name))
   if (unknown !== undefined) throw badRequest(`there is no ${JSON.stringify(unknown.slice(0, 80))}, only ${known.join(', ')}`)
-  return body
+  return withoutNulls(body)
 }
 
 function countOf(body: JsonObject, name: string): number | undefined {

@@ -10,7 +10,7 @@ import { parseTime } from '../../../protocol/times.ts'
 import { nearestName } from '../../../protocol/topic-config.ts'
 import { compactJson, elementSources, memberSources } from '../../json-source.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
-import { badRequest, isObject, type JsonObject, type ParsedJson } from './json.ts'
+import { badRequest, isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
 
 /** `topic` and `offset` come with records that were read. They mean nothing where a record is written. */
 const FIELDS = [
@@ -30,16 +30,22 @@ const FIELDS = [
 
 /** The records of a body such as `{"records": […]}`, or undefined if the body is a single record. Throws `INVALID_REQUEST`. */
 export function recordListOf({ json, source }: ParsedJson): ParsedJson[] | undefined {
-  if (!(isObject(json) && 'records' in json)) return undefined
-  const { records } = json
+  if (!isObject(json) || json.records === undefined || json.records === null) return undefined
+  // `next` is part of a page that was read, which can be written again as it is.
+  const { records, next: _, ...others } = json
   if (!Array.isArray(records)) throw badRequest('records is no list')
+  const [extra] = Object.keys(withoutNulls(others))
+  if (extra !== undefined) {
+    const advice = FIELDS.includes(extra) ? 'set it in each record' : 'the body has no other fields'
+    throw badRequest(`${JSON.stringify(extra.slice(0, 80))} is not allowed beside "records": ${advice}`)
+  }
   return elementSources(memberSources(source).get('records') as string).map((element, at) => ({ json: records[at], source: element }))
 }
 
-/** Throws `INVALID_REQUEST` that names the field. */
+/** A field that is null is not set, except that a null `value` is a tombstone. Throws `INVALID_REQUEST` that names the field. */
 export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRecord {
   if (!isObject(json)) throw badRequest('a record is an object such as {"key": "c1", "value": {"total": 9}}')
-  const unknown = Object.keys(json).find((name) => !FIELDS.includes(name))
+  const unknown = Object.keys(json).find((name) => !FIELDS.includes(name) && !(name === 'records' && json.records === null))
   if (unknown !== undefined) {
     const near = nearestName(unknown, FIELDS)
     throw badRequest(`a record has no ${JSON.stringify(unknown.slice(0, 80))}${near === undefined ? '' : `; did you mean ${near}?`}`)
@@ -47,7 +53,7 @@ export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRec
   const sources = memberSources(source)
   const value = contentOf(json, sources, 'value')
   if (value === undefined) throw badRequest('the record has no value; null is one, and deletes its key where the topic is compacted')
-  const { partition, timestamp } = json
+  const [partition, timestamp] = [json.partition ?? undefined, json.timestamp ?? undefined]
   if (partition !== undefined && !(Number.isSafeInteger(partition) && Number(partition) >= 0))
     throw badRequest(`partition is ${JSON.stringify(partition)}, expected a number from 0 on`)
   return {
@@ -60,7 +66,8 @@ export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRec
   }
 }
 
-function dueOf({ delay, deliverAt }: JsonObject, nowMs: number): DueTime | undefined {
+function dueOf(json: JsonObject, nowMs: number): DueTime | undefined {
+  const [delay, deliverAt] = [json.delay ?? undefined, json.deliverAt ?? undefined]
   for (const [name, value] of Object.entries({ delay, deliverAt }))
     if (value !== undefined && typeof value !== 'string' && typeof value !== 'number')
       throw badRequest(`${name} is ${JSON.stringify(value)}, expected text such as "15m", or a number`)
@@ -75,8 +82,8 @@ function timestampOf(timestamp: unknown, nowMs: number): number {
 
 /** Undefined: the record does not say. */
 function contentOf(json: JsonObject, sources: ReadonlyMap<string, string>, name: 'key' | 'value'): Buffer | null | undefined {
-  const [content, base64] = [json[name], json[`${name}Base64`]]
-  if (content !== undefined && base64 !== undefined) throw badRequest(`the record has both ${name} and ${name}Base64`)
+  const [content, base64] = [json[name], json[`${name}Base64`] ?? undefined]
+  if (content !== undefined && content !== null && base64 !== undefined) throw badRequest(`the record has both ${name} and ${name}Base64`)
   if (base64 !== undefined) return bytesOf(base64, `${name}Base64`, 'base64')
   if (content === undefined || content === null) return content
   return typeof content === 'string' ? bytesOf(content, name, 'utf8') : Buffer.from(compactJson(sources.get(name) as string))
@@ -84,7 +91,7 @@ function contentOf(json: JsonObject, sources: ReadonlyMap<string, string>, name:
 
 function headersOf(json: JsonObject, name: string, encoding: 'utf8' | 'base64'): HeaderEntry[] {
   const headers = json[name]
-  if (headers === undefined) return []
+  if (headers === undefined || headers === null) return []
   if (!isObject(headers))
     throw badRequest(`${name} is ${JSON.stringify(headers)?.slice(0, 80)}, expected an object such as {"trace": "a1"}`)
   return Object.entries(headers).flatMap(([header, values]) =>

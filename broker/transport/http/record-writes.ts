@@ -6,6 +6,7 @@ import { cancelled } from '../../../protocol/retry.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
+import { contentEncodingOf, decompress } from './content-encoding.ts'
 import { type Exchange, replyError, replyJson } from './exchange.ts'
 import { badRequest, type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
@@ -18,6 +19,9 @@ const BODY_BYTES_MAX = 16 * 1024 * 1024
 
 /** An upload may be faster than the cluster or its quota, so it waits longer than a failover takes. */
 const UPLOAD_RETRY_MS = 60_000
+
+/** An upload has no size limit, but a small request must not cause unbounded work. Real data rarely compresses beyond 20 to 1. */
+const UPLOAD_OUTPUT_LIMIT = { bytes: BODY_BYTES_MAX, ratio: 200 }
 
 const NDJSON = /^application\/(x-ndjson|ndjson|jsonl|jsonlines|x-jsonlines)$/
 
@@ -107,14 +111,14 @@ async function writeLines(exchange: Exchange, broker: Broker, writer: TopicWrite
   /** The last line that is accounted for. */
   let line = 0
   try {
-    for await (const lines of linesOf(exchange.request, broker, signal)) {
+    for await (const lines of linesOf(contentOf(exchange.request, broker, signal))) {
       const records: NewRecord[] = []
       const numbers: number[] = []
       let wrong: TidemarkError | undefined
       let last = line
       for (const text of lines) {
         last++
-        if (text.length === 0) continue
+        if (isBlank(text)) continue
         const checked = parsedLine(writer, text, clock.now())
         const record = checked instanceof Promise ? await checked : checked
         if (TidemarkError.is(record)) {
@@ -181,16 +185,32 @@ function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): Checked |
   }
 }
 
-/**
- * The lines that have come since it was last asked. What comes meanwhile waits in the connection, and its sender with it. Throws `CANCELLED`
- * when `signal` aborts.
- */
-async function* linesOf(request: http.IncomingMessage, broker: Broker, signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {
-  let pieces: Buffer[] = []
-  let bytes = 0
+/** A byte order mark may precede the whitespace. */
+function isBlank(line: Buffer): boolean {
+  const hasMark = line[0] === 0xef && line[1] === 0xbb && line[2] === 0xbf
+  return line.every((byte, at) => byte === 0x20 || byte === 0x09 || byte === 0x0d || (hasMark && at < 3))
+}
+
+/** The decompressed body, read on demand so that the sender gets back pressure. Throws `CANCELLED` when `signal` aborts. */
+function contentOf(request: http.IncomingMessage, broker: Broker, signal: AbortSignal): AsyncIterable<Buffer> {
+  const encoding = contentEncodingOf(request)
+  const chunks = chunksOf(request, broker, signal)
+  return encoding === undefined ? chunks : decompress(chunks, encoding, UPLOAD_OUTPUT_LIMIT)
+}
+
+async function* chunksOf(request: http.IncomingMessage, broker: Broker, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
   for (;;) {
     const chunk = await nextChunk(request, broker, signal)
-    if (chunk === undefined) break
+    if (chunk === undefined) return
+    yield chunk
+  }
+}
+
+/** Yields the complete lines of each chunk together. */
+async function* linesOf(content: AsyncIterable<Buffer>): AsyncGenerator<Buffer[], void, undefined> {
+  let pieces: Buffer[] = []
+  let bytes = 0
+  for await (const chunk of content) {
     pieces.push(chunk)
     bytes += chunk.length
     if (chunk.includes(0x0a)) {

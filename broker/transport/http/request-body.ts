@@ -3,6 +3,7 @@ import type http from 'node:http'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import { longestMs } from '../frame-pace.ts'
+import { contentEncodingOf, decompress } from './content-encoding.ts'
 import { badRequest } from './json.ts'
 
 /** The type of a body, without its parameters. */
@@ -15,11 +16,18 @@ export function wrongType(request: http.IncomingMessage, expected = 'application
   return badRequest(`the content-type is ${contentType(request) || 'none'}: send ${expected}; \`curl --json\` does`)
 }
 
-/** Rejects with `LIMIT_EXCEEDED` for a body that is too large, and with `INVALID_REQUEST` for one that does not arrive. */
-export function readBody(request: http.IncomingMessage, bytesMax: number, timers: Timers): Promise<Buffer> {
+/**
+ * The decompressed body. Rejects with `LIMIT_EXCEEDED` if it exceeds `bytesMax` before or after decompression, and with `INVALID_REQUEST` if
+ * it does not arrive in time or cannot be decompressed.
+ */
+export async function readBody(request: http.IncomingMessage, bytesMax: number, timers: Timers): Promise<Buffer> {
+  const encoding = contentEncodingOf(request)
+  const body = await readRawBody(request, bytesMax, timers)
+  return encoding === undefined ? body : Buffer.concat(await Array.fromAsync(decompress([body], encoding, { bytes: bytesMax, ratio: 0 })))
+}
+
+function readRawBody(request: http.IncomingMessage, bytesMax: number, timers: Timers): Promise<Buffer> {
   const { headers } = request
-  const encoding = headers['content-encoding'] ?? 'identity'
-  if (encoding !== 'identity') return Promise.reject(badRequest(`content-encoding ${encoding} is not understood: send the body as it is`))
   const declared = Number(headers['content-length'] ?? 0)
   const tooLarge = (): TidemarkError =>
     new TidemarkError('LIMIT_EXCEEDED', `the body has more than ${bytesMax} bytes, at most so many are allowed`, { outcome: 'failed' })

@@ -30,10 +30,10 @@ it('gives up on a sender that does not come to an end', async () => {
   await expect(read).rejects.toMatchObject({ code: 'INVALID_REQUEST', message: 'the body did not arrive in time' })
 })
 
-it('refuses what is too large, at once if it is announced, and what is compressed', async () => {
+it('refuses what is too large, at once if it is announced, and an unsupported encoding', async () => {
   await expect(sending({ 'content-length': '11' }).read).rejects.toMatchObject({ code: 'LIMIT_EXCEEDED' })
   const { body, read } = sending()
   body.write('x'.repeat(11))
   await expect(read).rejects.toMatchObject({ code: 'LIMIT_EXCEEDED' })
-  await expect(sending({ 'content-encoding': 'gzip' }).read).rejects.toMatchObject({ message: expect.stringContaining('gzip') })
+  await expect(sending({ 'content-encoding': 'br' }).read).rejects.toMatchObject({ message: expect.stringContaining('"br"') })
 })

@@ -1,0 +1,78 @@
+/** Decompresses request bodies as their `Content-Encoding` says, with back pressure and a bound on the output. */
+import type http from 'node:http'
+import { createGunzip, createInflate, type Gunzip, type Inflate } from 'node:zlib'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { badRequest } from './json.ts'
+
+const CHUNK_BYTES = 64 * 1024
+
+export type ContentEncoding = 'gzip' | 'deflate'
+
+/** The output may have `bytes`, plus `ratio` bytes for each byte of input. */
+export interface OutputLimit {
+  readonly bytes: number
+  readonly ratio: number
+}
+
+/** Undefined if the body is not compressed. Throws `INVALID_REQUEST` for an unsupported encoding. */
+export function contentEncodingOf({ headers }: http.IncomingMessage): ContentEncoding | undefined {
+  const name = headers['content-encoding']?.trim().toLowerCase() || 'identity'
+  if (name === 'identity') return undefined
+  if (name === 'gzip' || name === 'x-gzip') return 'gzip'
+  if (name === 'deflate') return name
+  throw badRequest(`content-encoding ${JSON.stringify(name.slice(0, 80))} is not supported: use gzip or deflate, or do not compress`)
+}
+
+/** Throws `INVALID_REQUEST` for corrupt or truncated input, and `LIMIT_EXCEEDED` for too much output. */
+export async function* decompress(
+  input: AsyncIterable<Buffer> | Iterable<Buffer>,
+  encoding: ContentEncoding,
+  limit: OutputLimit,
+): AsyncGenerator<Buffer, void, undefined> {
+  const stream = (encoding === 'gzip' ? createGunzip : createInflate)({ chunkSize: CHUNK_BYTES })
+  const invalid = (problem: string): TidemarkError => badRequest(`the body is not valid ${encoding}: ${problem}`)
+  let [inputBytes, outputBytes] = [0, 0]
+  let wake = (): void => {}
+  stream.on('readable', () => wake()).on('error', () => wake())
+
+  /** Yields the output until `step` calls back. No input is requested meanwhile, so an early response can discard the rest. */
+  async function* outputOf(step: (done: () => void) => void): AsyncGenerator<Buffer, void, undefined> {
+    let isDone = false
+    step(() => {
+      isDone = true
+      wake()
+    })
+    for (;;) {
+      if (stream.errored) throw invalid(stream.errored.message)
+      const chunk: Buffer | null = stream.read()
+      if (chunk !== null) {
+        outputBytes += chunk.length
+        if (outputBytes > limit.bytes + limit.ratio * inputBytes) throw tooLarge(limit)
+        yield chunk
+      } else if (isDone) return
+      else await new Promise<void>((resolve) => (wake = resolve))
+    }
+  }
+
+  try {
+    for await (const chunk of input) {
+      inputBytes += chunk.length
+      yield* outputOf((done) => stream.write(chunk, done))
+      // zlib would ignore it.
+      if (stream.bytesWritten < inputBytes) throw invalid('data follows the end of the compressed stream')
+    }
+    yield* outputOf((done) => finish(stream, done))
+  } finally {
+    stream.destroy()
+  }
+}
+
+function finish(stream: Gunzip | Inflate, done: () => void): void {
+  if (stream.readableEnded) done()
+  else stream.once('end', done).end()
+}
+
+function tooLarge({ bytes, ratio }: OutputLimit): TidemarkError {
+  const problem = ratio === 0 ? `has more than ${bytes} bytes` : `is more than ${ratio} times its compressed size: send it uncompressed`
+  return new TidemarkError('LIMIT_EXCEEDED', `the decompressed body ${problem}`, { outcome: 'failed' })
+}
