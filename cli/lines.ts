@@ -1,6 +1,6 @@
 /**
- * Splits bytes into lines without decoding them, so that bytes that are no UTF-8 stay as they are. A line ends with \n. A \r before it is
- * dropped, too.
+ * Splits bytes into lines without decoding them, so that invalid UTF-8 is preserved. A line ends with LF or CRLF. In text that has no LF at
+ * all, a line ends with CR.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 
@@ -10,13 +10,24 @@ export const RECORD_BYTES_MAX: number = 64 * 1024 * 1024
 const NEWLINE = 0x0a
 const RETURN = 0x0d
 
+export interface SplitOptions {
+  readonly maxBytes?: number
+  /** The input may be binary, so CR alone never ends a line. */
+  readonly isBinary?: boolean
+}
+
 /**
- * Yields the lines of each chunk together, which is cheap even for millions of short ones. The last line may lack its \n. Throws `USAGE`
- * for a line that is longer than `maxBytes`.
+ * Yields the lines of each chunk together, which is cheap even for millions of short ones. The last line may lack its terminator. Throws
+ * `USAGE` for a line that is longer than `maxBytes`.
  */
-export async function* splitLines(input: AsyncIterable<Buffer>, maxBytes = RECORD_BYTES_MAX): AsyncGenerator<Buffer[], void, undefined> {
+export async function* splitLines(
+  input: AsyncIterable<Buffer>,
+  { maxBytes = RECORD_BYTES_MAX, isBinary = false }: SplitOptions = {},
+): AsyncGenerator<Buffer[], void, undefined> {
   let pieces: Buffer[] = []
   let pendingBytes = 0
+  let hasNewline = false
+  const isCrOnly = (): boolean => !isBinary && !hasNewline && pieces.some((piece) => piece.includes(RETURN)) && pieces.every(isText)
   for await (const chunk of input) {
     const lines: Buffer[] = []
     let start = 0
@@ -28,10 +39,37 @@ export async function* splitLines(input: AsyncIterable<Buffer>, maxBytes = RECOR
     }
     if (start < chunk.length) pieces.push(chunk.subarray(start))
     pendingBytes += chunk.length - start
-    if (pendingBytes > maxBytes) throw new TidemarkError('USAGE', `a line has more than ${maxBytes} bytes`)
+    hasNewline ||= lines.length > 0
+    if (pendingBytes > maxBytes) {
+      const advice = isCrOnly() ? "; if lines end with CR alone, convert the input with tr '\\r' '\\n'" : ''
+      throw new TidemarkError('USAGE', `a line has more than ${maxBytes} bytes${advice}`)
+    }
     if (lines.length > 0) yield lines
   }
-  if (pieces.length > 0) yield [withoutReturn(Buffer.concat(pieces))]
+  if (pieces.length === 0) return
+  const rest = withoutReturn(Buffer.concat(pieces))
+  yield isCrOnly() ? splitAtReturns(rest) : [rest]
+}
+
+/** True if a line contains a CR that was not treated as a line ending. */
+export function hasReturn(line: Buffer): boolean {
+  return line.includes(RETURN)
+}
+
+/** Text has no control characters except whitespace and escape. */
+function isText(bytes: Buffer): boolean {
+  return bytes.every((byte) => byte >= 0x20 || (byte >= 0x09 && byte <= RETURN) || byte === 0x1b)
+}
+
+function splitAtReturns(text: Buffer): Buffer[] {
+  const lines: Buffer[] = []
+  let start = 0
+  for (let end = text.indexOf(RETURN); end >= 0; end = text.indexOf(RETURN, start)) {
+    lines.push(text.subarray(start, end))
+    start = end + 1
+  }
+  lines.push(text.subarray(start))
+  return lines
 }
 
 function joined(pieces: readonly Buffer[], last: Buffer): Buffer {

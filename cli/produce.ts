@@ -6,7 +6,8 @@ import { TidemarkError } from '../protocol/errors.ts'
 import { ACKS, asUsage, collect, COMPRESSIONS, durationOf, headersOf, plural, wholeNumber } from './arguments.ts'
 import { parseTime } from '../protocol/times.ts'
 import { type GlobalOptions, interruptSignal, withClient } from './context.ts'
-import { RECORD_BYTES_MAX, splitLines } from './lines.ts'
+import { isBlank, withoutBlankJsonLines } from './json-lines.ts'
+import { hasReturn, RECORD_BYTES_MAX, splitLines } from './lines.ts'
 import { note } from './output.ts'
 import { BYTES, decodeLines, decoderOf } from './text-input.ts'
 
@@ -104,8 +105,23 @@ function checkInput(files: readonly string[], { file, keySeparator, encoding }: 
     )
 }
 
-function linesOf({ file, encoding }: ProduceFlags, signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {
-  return splitLines(decodeLines(readInput(file, signal), file ?? 'standard input', encoding))
+/** Reports on standard error where the input is ambiguous. */
+async function* linesOf(flags: ProduceFlags, signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {
+  const { file, encoding, keySeparator, tombstone, quiet } = flags
+  const name = file ?? 'standard input'
+  const isBinary = encoding === BYTES
+  const all = splitLines(decodeLines(readInput(file, signal), name, encoding), { isBinary })
+  const mayBeJson = !isBinary && !tombstone && keySeparator === undefined
+  let skippedCount = 0
+  let checksReturns = !isBinary
+  for await (const lines of mayBeJson ? withoutBlankJsonLines(all, (count) => (skippedCount += count)) : all) {
+    if (checksReturns && lines.some(hasReturn)) {
+      checksReturns = false
+      note(`warning: ${name} has a carriage return inside a line; it is kept as part of the record`)
+    }
+    yield lines
+  }
+  if (skippedCount > 0 && !quiet) note(`${plural(skippedCount, 'blank line')} skipped, because the input is NDJSON`)
 }
 
 /** Yields the content of each file, unchanged. */
@@ -145,7 +161,7 @@ async function* readInput(file: string | undefined, signal: AbortSignal): AsyncG
 }
 
 /**
- * Makes the function that turns a line or a file into a record. If lines have keys, an empty line is no record: files often end with one.
+ * Makes the function that turns a line or a file into a record. If lines have keys, a blank line is skipped: files often end with one.
  */
 export function recordMaker(
   flags: Pick<ProduceFlags, 'key' | 'keySeparator' | 'header' | 'partition' | 'tombstone' | 'delay' | 'deliverAt'>,
@@ -165,8 +181,8 @@ export function recordMaker(
   // Shells pass on the two characters that people type for a tab.
   const separator = Buffer.from(flags.keySeparator === '\\t' ? '\t' : flags.keySeparator)
   return (line, number) => {
-    if (line.length === 0) return undefined
     const at = line.indexOf(separator)
+    if (at < 0 && isBlank(line)) return undefined
     if (at < 0)
       throw new TidemarkError(
         'USAGE',

@@ -1,13 +1,13 @@
 import { fc } from '../../scripts/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { splitLines } from '../../cli/lines.ts'
+import { splitLines, type SplitOptions } from '../../cli/lines.ts'
 
 async function* chunks(...pieces: readonly (string | Buffer)[]): AsyncGenerator<Buffer> {
   for (const piece of pieces) yield Buffer.from(piece)
 }
 
-async function lines(input: AsyncIterable<Buffer>, maxBytes?: number): Promise<Buffer[]> {
-  return (await Array.fromAsync(splitLines(input, maxBytes))).flat()
+async function lines(input: AsyncIterable<Buffer>, options?: SplitOptions): Promise<Buffer[]> {
+  return (await Array.fromAsync(splitLines(input, options))).flat()
 }
 
 const texts = async (...pieces: readonly string[]) => (await lines(chunks(...pieces))).map(String)
@@ -28,9 +28,22 @@ describe('lines', () => {
       ['a', 'b'],
     ],
     [['a\rb\n'], ['a\rb']],
+    [
+      ['a\r\rb', '\rc\r'],
+      ['a', '', 'b', 'c'],
+    ],
+    [
+      ['a\n', 'b\rc'],
+      ['a', 'b\rc'],
+    ],
+    [['\x08\x01\rbinary'], ['\x08\x01\rbinary']],
     [['one\u2028line\u2029\u0085still\n'], ['one\u2028line\u2029\u0085still']],
   ])('%j are %j', async (pieces, expected) => {
     expect(await texts(...pieces)).toEqual(expected)
+  })
+
+  it('do not end with CR alone in input that is declared binary', async () => {
+    expect((await lines(chunks('a\rb'), { isBinary: true })).map(String)).toEqual(['a\rb'])
   })
 
   it('keep bytes that are not UTF-8', async () => {
@@ -51,6 +64,9 @@ describe('lines', () => {
     async function* endless(): AsyncGenerator<Buffer> {
       for (;;) yield Buffer.alloc(1000, 'x')
     }
-    await expect(lines(endless(), 10_000)).rejects.toMatchObject({ code: 'USAGE', message: 'a line has more than 10000 bytes' })
+    await expect(lines(endless(), { maxBytes: 10_000 })).rejects.toMatchObject({
+      code: 'USAGE',
+      message: 'a line has more than 10000 bytes',
+    })
   })
 })

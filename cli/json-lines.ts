@@ -1,0 +1,41 @@
+/** Blank lines in NDJSON. They are not JSON, so as records they would fail in every consumer. In other text, a blank line is a record. */
+
+/** Input that starts with more blank lines than this is treated as plain text. */
+const LEADING_BLANKS_MAX = 1000
+
+/** True if the line is empty, or has only spaces, tabs and carriage returns. */
+export function isBlank(line: Buffer): boolean {
+  return line.every((byte) => byte === 0x20 || byte === 0x09 || byte === 0x0d)
+}
+
+/** Drops blank lines if the first other line is a JSON object or array, and reports each to `onSkipped`. */
+export async function* withoutBlankJsonLines(
+  input: AsyncIterable<Buffer[]>,
+  onSkipped: (count: number) => void,
+): AsyncGenerator<Buffer[], void, undefined> {
+  let isJson: boolean | undefined
+  let leading: Buffer[] = []
+  for await (const chunk of input) {
+    let lines = chunk
+    if (isJson === undefined) {
+      leading = leading.concat(chunk)
+      const first = leading.findIndex((line) => !isBlank(line))
+      if (first < 0 && leading.length <= LEADING_BLANKS_MAX) continue
+      isJson = first >= 0 && first <= LEADING_BLANKS_MAX && isJsonStructure(leading[first] as Buffer)
+      lines = leading
+    }
+    const kept = isJson ? lines.filter((line) => !isBlank(line)) : lines
+    if (kept.length < lines.length) onSkipped(lines.length - kept.length)
+    yield kept
+  }
+  if (isJson === undefined) yield leading
+}
+
+function isJsonStructure(line: Buffer): boolean {
+  try {
+    const json: unknown = JSON.parse(line.toString())
+    return typeof json === 'object' && json !== null
+  } catch {
+    return false
+  }
+}
