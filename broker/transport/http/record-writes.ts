@@ -180,8 +180,10 @@ class UploadProgress {
 function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): Checked | Promise<Checked> {
   try {
     return checkedRecord(writer, parseJsonWithSource(text), nowMs)
-  } catch (error) {
-    return TidemarkError.from(error)
+  } catch (caught) {
+    const error = TidemarkError.from(caught)
+    if (error.code !== 'INVALID_REQUEST' || !text.includes(0x0d)) return error
+    return badRequest(`${error.message}; the line contains a carriage return, but NDJSON lines must end with LF or CRLF`)
   }
 }
 

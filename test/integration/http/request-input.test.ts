@@ -63,6 +63,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(answer).toMatchObject({ status: 400, body: { line: 7, written: 2 } })
   })
 
+  it('names the cause if the lines of an upload end with CR alone', async () => {
+    expect(await post(cluster, path, '{"value":"a"}\r{"value":"b"}\r', NDJSON)).toMatchObject(refused('must end with LF or CRLF'))
+  })
+
   it('decompresses the body on every route', async () => {
     await post(cluster, path, gzipSync('{"value":"a"}'), GZIP)
     await post(cluster, path, deflateSync('{"value":"b"}\n'), { ...NDJSON, 'content-encoding': 'Deflate' })
