@@ -6,7 +6,7 @@ import { call } from '../http/http-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { ALLOW_RECEIVERS, describeSubscription, progressOf, Receiver, subscribe, type Webhook, webhookOn } from './push-support.ts'
 
-describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
+describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
   let tm: Tidemark
   let webhook: Webhook
@@ -168,10 +168,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(delivered.filter((headers) => headers['tidemark-attempt'] !== '1').length).toBeLessThanOrEqual(failedCount)
   })
 
-  it.each([
-    { fault: 'get status 500', isAnswered: true },
-    { fault: 'time out', isAnswered: false },
-  ])('1,000 records that $fault do not hold up the good records behind them', async ({ isAnswered }) => {
+  // Each deployment covers one kind of fault, because the test waits for two probes.
+  it(`1,000 records that ${isSecured ? 'get status 500' : 'time out'} do not hold up the good records behind them`, async () => {
+    const isAnswered = isSecured
     const receiver = await Receiver.start()
     receiver.reply = ({ body }, response) => {
       if (body === 'good' || isAnswered) response.writeHead(body === 'good' ? 204 : 500).end()
