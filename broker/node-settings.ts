@@ -245,7 +245,7 @@ export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = {
   'queues.unfinished': {
     type: integer(1, 10_000_000),
     defaultText: '100000',
-    text: 'Records of one partition that the workers of a group have begun with, or that wait to be tried again. While there are so many, no others are begun with. A few hundred bytes each.',
+    text: 'Jobs of one group in one partition that are tracked: leased, waiting for a retry, or waiting behind their key. At the limit, newer jobs wait. A few hundred bytes each.',
   },
   'queues.state_partitions': {
     type: integer(1, 1000),

@@ -19,6 +19,8 @@ const HOLD_SHARE = 0.1
 
 export interface ReceivedJob extends TakenJob {
   readonly partition: number
+  /** Of the answer that it came in. */
+  readonly warning?: string | undefined
 }
 
 export interface JobSource {
@@ -113,18 +115,23 @@ export class JobSearch {
   }
 
   async #lease(partition: number, untilMs: number, retry: boolean): Promise<void> {
-    const max = this.#max - this.#held.length
+    // A request for one job tells the coordinator that the worker has no other.
+    const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, 2))
     const { answer, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
     const nowMs = this.#runtime.clock.monotonic()
     const live = answer.jobs
-      .map((job) => ({ ...job, partition, expiresMs: sentMs + answer.waitedMs + job.leaseMs }))
+      .map((job) => ({ ...job, partition, warning: answer.warning, expiresMs: sentMs + answer.waitedMs + job.leaseMs }))
       .filter(({ expiresMs }) => expiresMs > nowMs)
+    // A suspect is the only job in its answer, and has to be the only one in the result.
+    const isSuspect = !this.isOver && live[0]?.isSuspect === true
+    if (isSuspect)
+      for (const [from, jobs] of Map.groupBy(this.#held.splice(0), (job) => job.partition)) void this.#source.release(from, jobs)
     const kept = live.slice(0, this.isOver ? 0 : this.#max - this.#held.length)
     if (kept.length < live.length) void this.#source.release(partition, live.slice(kept.length))
     const [first] = kept
     if (first === undefined) return
     this.#held.push(...kept)
-    if (this.#held.length >= this.#max) this.end()
+    if (isSuspect || this.#held.length >= this.#max) this.end()
     else this.#holdTimer ??= this.#runtime.timers.after(Math.min(HOLD_MAX_MS, (first.expiresMs - nowMs) * HOLD_SHARE), () => this.end())
   }
 

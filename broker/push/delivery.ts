@@ -316,7 +316,7 @@ export class Delivery {
     return { kind: 'return' }
   }
 
-  #outcomeOf({ attempt }: ReceivedJob, kind: RequestKind, { status, problem, retryAfter, tookMs }: Posted): Outcome {
+  #outcomeOf({ attempt, isLast }: ReceivedJob, kind: RequestKind, { status, problem, retryAfter, tookMs }: Posted): Outcome {
     if (problem === '') {
       this.#breaker.succeeded(kind)
       return { kind: 'done' }
@@ -326,7 +326,7 @@ export class Delivery {
     const askedMs = retryAfterMs(retryAfter, clock.now())
     this.#breaker.failed(kind, nowMs - tookMs, nowMs)
     if (askedMs !== undefined && THROTTLING.has(status)) this.#breaker.hold(nowMs, askedMs)
-    if (attempt >= this.subscription.attemptsMax) this.#history.givenUp++
+    if (isLast ?? attempt >= this.subscription.attemptsMax) this.#history.givenUp++
     return { kind: 'retry', delayMs: pauseAfter(attempt, this.subscription.backoffMs, askedMs, random.float()), reason: problem }
   }
 

@@ -12,9 +12,14 @@ const SUSPECT_AFTER_EXPIRIES = 2
 
 const LEASE_EXPIRED = 'the lease expired: the worker crashed, stalled or lost its connection while it had only this job'
 
+/** Whether a failure that the worker reports for this lease dead-letters the job. */
+export function isLastAttempt({ attempts, excusedCount, attemptsMax }: Job): boolean {
+  return attempts - excusedCount >= attemptsMax
+}
+
 /** The worker reported a failure, so it survived the job. */
 export function afterRetry(job: Job, nowMs: number, delayMs: number, reason: string): Job {
-  if (job.attempts - job.excusedCount >= job.attemptsMax) return dead(job, nowMs, reason, 'the last attempt failed without a reason')
+  if (isLastAttempt(job)) return dead(job, nowMs, reason, 'the last attempt failed without a reason')
   return { ...job, ...NO_LEASE, isSuspect: false, timeMs: delayMs > 0 ? nowMs + delayMs : 0 }
 }
 

@@ -51,11 +51,20 @@ const SETTING_ASIDE_MAX = 8
 
 export type QueueShard = Shard<LiveQueue, QueueRecord>
 
+export interface DecidedLease {
+  readonly offset: number
+  readonly attempt: number
+  readonly leaseMs: number
+  readonly isSuspect: boolean
+  /** A retry would dead-letter the job. Undefined: the coordinator is of an earlier version. */
+  readonly isLast?: boolean | undefined
+}
+
 /** What a worker gets. */
 export interface DecidedAnswer {
   /** Settlements without effect, by their place in the call. */
   readonly lost: readonly number[]
-  readonly leased: readonly { readonly offset: number; readonly attempt: number; readonly leaseMs: number; readonly isSuspect: boolean }[]
+  readonly leased: readonly DecidedLease[]
 }
 
 export interface Decided {
@@ -189,9 +198,10 @@ export class QueueCoordinator {
       ...outlook(state, nowMs, settings),
       answers: answers.map(({ refusals, leased }) => ({
         lost: refusals.flatMap((refusal, place) => (refusal === undefined ? [] : [place])),
-        leased: leased.map(({ offset, attempt, untilMs, isSuspect }) => ({
+        leased: leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
           offset,
           attempt,
+          isLast,
           leaseMs: Math.max(0, untilMs - LEASE_GRACE_MS - nowMs),
           isSuspect,
         })),

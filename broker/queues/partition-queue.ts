@@ -68,6 +68,8 @@ export interface TakenJob {
   readonly record: RecordView
   /** It may be what crashes its workers, and is the only job in the answer: see `attempts.ts`. */
   readonly isSuspect: boolean
+  /** A retry would dead-letter the job. Undefined: unknown. */
+  readonly isLast?: boolean | undefined
 }
 
 export interface JobAnswer {
@@ -585,7 +587,7 @@ function pack(leased: DecidedAnswer['leased'], records: ReadonlyMap<number, Reco
   const jobs: TakenJob[] = []
   const gone: Settlement[] = []
   let bytes = 0
-  for (const [at, { offset, attempt, leaseMs, isSuspect }] of leased.entries()) {
+  for (const [at, { offset, attempt, leaseMs, isSuspect, isLast }] of leased.entries()) {
     const record = records.get(offset)
     if (record === undefined) {
       gone.push({ offset, attempt, outcome: { kind: 'gone' } })
@@ -594,7 +596,7 @@ function pack(leased: DecidedAnswer['leased'], records: ReadonlyMap<number, Reco
     const recordBytes = bytesOf(record)
     if (jobs.length > 0 && bytes + recordBytes > maxBytes) return { jobs, bytes, tooMany: leased.slice(at), gone }
     bytes += recordBytes
-    jobs.push({ attempt, leaseMs: Math.max(0, Math.floor(leaseMs - spentMs)), record, isSuspect })
+    jobs.push({ attempt, leaseMs: Math.max(0, Math.floor(leaseMs - spentMs)), record, isSuspect, isLast })
   }
   return { jobs, bytes, tooMany: [], gone }
 }

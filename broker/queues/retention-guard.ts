@@ -127,7 +127,13 @@ export class RetentionGuard {
 function queuesAt(partition: number, ofTopic: readonly QueueSummary[]): QueueAt[] {
   const present = ofTopic.filter((queue) => queue.partition === partition)
   const absent = ofTopic.filter(
-    (first) => first.partition === 0 && partition >= (first.initialPartitionCount ?? Number.POSITIVE_INFINITY) && !present.some(({ group }) => group === first.group),
+    (first) =>
+      first.partition === 0 &&
+      partition >= (first.initialPartitionCount ?? Number.POSITIVE_INFINITY) &&
+      !present.some(({ group }) => group === first.group),
   )
-  return [...present.map((queue) => ({ ...queue, isAbsent: false })), ...absent.map((first) => ({ ...first, partition, startOffset: 0, isAbsent: true }))]
+  return [
+    ...present.map((queue) => ({ ...queue, isAbsent: false })),
+    ...absent.map((first) => ({ ...first, partition, startOffset: 0, isAbsent: true })),
+  ]
 }

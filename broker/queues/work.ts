@@ -3,7 +3,7 @@
  * and a request follow the records that change the state.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { afterExpiry, afterReject, afterRelease, afterRetry } from './attempts.ts'
+import { afterExpiry, afterReject, afterRelease, afterRetry, isLastAttempt } from './attempts.ts'
 import { Draft } from './draft.ts'
 import { admit, expire, type IntakeLimits, refill, type ScannedRange } from './intake.ts'
 import type { Job, QueueRecord, QueueState, Round } from './queue-state.ts'
@@ -88,6 +88,7 @@ export interface Leased {
   readonly attempt: number
   readonly untilMs: number
   readonly isSuspect: boolean
+  readonly isLast: boolean
 }
 
 export interface WorkerAnswer {
@@ -272,6 +273,6 @@ function isolationOf({ isSuspect }: Job, { max, reportsStart }: Wanted): Job['is
   return isSuspect || max === 1 ? 'alone' : 'shared'
 }
 
-function leaseOf(offset: number, { attempts, timeMs, isSuspect }: Job): Leased {
-  return { offset, attempt: attempts, untilMs: timeMs, isSuspect }
+function leaseOf(offset: number, job: Job): Leased {
+  return { offset, attempt: job.attempts, untilMs: job.timeMs, isSuspect: job.isSuspect, isLast: isLastAttempt(job) }
 }

@@ -862,6 +862,8 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.WorkerAnswer": "What one worker gets.",
  "tidemark.v1.WorkerAnswer.lost": "Settlements without effect, by their place in the call.",
  "tidemark.v1.DecidedLease": "A job that was handed out.",
+ "tidemark.v1.DecidedLease.is_suspect": "It may be what crashes its workers, and is the only job of its worker in this response.",
+ "tidemark.v1.DecidedLease.is_last": "A retry would dead-letter the job. Absent in the responses of earlier versions.",
  "tidemark.v1.ListQueueStatesRequest": "Which queues to list.",
  "tidemark.v1.ListQueueStatesRequest.group": "Empty: all.",
  "tidemark.v1.ListQueueStatesResponse": "The queues of which the node keeps the state.",

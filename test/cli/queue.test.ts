@@ -99,6 +99,20 @@ describe('queue', () => {
     expect(await json('queue', 'stats', topic, '-g', 'lookers')).toMatchObject([{ partition: 0, ready: 0, leased: 0 }])
   })
 
+  it('resets and deletes a queue, and asks first', async () => {
+    const topic = await filled('reset', ['a', 'b', 'c'])
+    const queue = [topic, '-g', 'g']
+    expect(await json('queue', 'reset', ...queue, '--to', 'latest', '--dry-run')).toEqual([{ partition: 0, offset: 3 }])
+    expect(await cli(['queue', 'reset', ...queue, '--to', '1'])).toMatchObject({
+      code: 2,
+      stderr: expect.stringContaining('--yes') as unknown,
+    })
+    expect(await cli(['queue', 'reset', ...queue, '--to', '1', '--yes'])).toMatchObject({ code: 0 })
+    expect(await json('queue', 'stats', ...queue)).toMatchObject([{ ready: 2, completed: 0, expired: 0, warnings: [] }])
+    expect(await cli(['queue', 'delete', ...queue, '--yes'])).toMatchObject({ code: 0 })
+    expect(await cli(['queue', 'delete', ...queue, '--yes'])).toMatchObject({ code: 3 })
+  })
+
   it('says that nobody has worked on it in the name of the group, as after a typo', async () => {
     const topic = await filled('untouched', ['a'])
     const problem = expect.stringContaining(`no worker of the group typo has taken a job of ${topic} yet`) as unknown

@@ -100,7 +100,13 @@ export class JobAccounting {
   async #check(
     partition: number,
     endOffset: number,
-    { completed, deadLettered, purged, expired, compacted }: Record<'completed' | 'deadLettered' | 'purged' | 'expired' | 'compacted', number>,
+    {
+      completed,
+      deadLettered,
+      purged,
+      expired,
+      compacted,
+    }: Record<'completed' | 'deadLettered' | 'purged' | 'expired' | 'compacted', number>,
     letters: ReadonlyMap<string, string>,
   ): Promise<void> {
     const totals = JSON.stringify({ completed, deadLettered, purged, expired, compacted })

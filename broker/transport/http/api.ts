@@ -12,7 +12,6 @@ import type { HttpNode } from './http-server.ts'
 import { badRequest } from './json.ts'
 import { NodeGateway } from './node-gateway.ts'
 import { answerOrigin } from './origins.ts'
-import { checkNoQuery } from './query.ts'
 import { receive, settle } from './queue-jobs.ts'
 import { readRecords } from './record-reads.ts'
 import { writeRecords } from './record-writes.ts'
@@ -92,9 +91,7 @@ export class Api {
     if (await this.#answerConsole(exchange, broker)) return
     const { route, name } = routeOf(request.method, path)
     broker.checkServing()
-    const access = await accessOf(broker, exchange)
-    if (route.method === 'POST') checkNoQuery(request)
-    await route.answer(exchange, broker, contextOf(exchange, broker, access), name)
+    await route.answer(exchange, broker, contextOf(exchange, broker, await accessOf(broker, exchange)), name)
   }
 
   async #answerConsole(exchange: Exchange, broker: Broker): Promise<boolean> {

@@ -20,7 +20,6 @@ import { Undecodable } from '../grpc/requests.ts'
 import { addServices, type ServiceHost } from '../grpc/services.ts'
 import { accessOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
 import { parseJson } from './json.ts'
-import { checkNoQuery } from './query.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
 import { addRoutedCalls } from './routed-calls.ts'
 import { connectStatusOf, errorBody } from './status.ts'
@@ -69,7 +68,6 @@ export class ContractCalls implements ServiceHost {
     const { served, messages } = this.#find(path)
     const { config, runtime } = this.#broker
     const access = path === `${PREFIX}${LOG_IN}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
-    checkNoQuery(request)
     const isJson = isJsonCall(request)
     const body = await readBody(request, bytesMaxOf(path, config.limits.requestBytesMax), runtime.timers)
     const bytes = isJson ? messages.encodeRequest(parseJson(body)) : body

@@ -150,7 +150,12 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
         ['group'],
       ),
     ),
-    response: json(object({ jobs: list(ref('ReceivedJob')) })),
+    response: json(
+      object(
+        { jobs: list(ref('ReceivedJob')), warning: about({ type: 'string' }, 'Present if the workers of the group disagree on ordering.') },
+        ['jobs'],
+      ),
+    ),
   },
   'POST /queues/{topic}/ack': { summary: 'The jobs are done.', tag: 'Jobs', request: json(object(receipts, [])), response: settled },
   'POST /queues/{topic}/retry': {

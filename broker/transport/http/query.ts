@@ -15,11 +15,10 @@ export function queryOf<Name extends string>({ url = '' }: http.IncomingMessage,
   return values
 }
 
-/** For routes that take all input from the body, where a parameter such as `?delay=1h` would be ignored. Throws `INVALID_REQUEST`. */
-export function checkNoQuery({ url = '' }: http.IncomingMessage): void {
-  const [name] = new URLSearchParams(url.split('?').slice(1).join('?')).keys()
-  if (name !== undefined)
-    throw badRequest(`the query parameter ${JSON.stringify(name.slice(0, 80))} is not allowed: a POST takes its fields in the body`)
+/** Refuses a query parameter such as `?delay=1h` that names a field of the body, because it would have no effect. Others are ignored. */
+export function checkNotInQuery({ url = '' }: http.IncomingMessage, fields: readonly string[]): void {
+  const name = [...new URLSearchParams(url.split('?').slice(1).join('?')).keys()].find((key) => fields.includes(key))
+  if (name !== undefined) throw badRequest(`the query parameter ${JSON.stringify(name)} is not allowed: it is a field of the body`)
 }
 
 /** Undefined: `text` is not given. */

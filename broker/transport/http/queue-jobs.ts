@@ -8,6 +8,7 @@ import type { Outcome, Settlement } from '../../queues/work.ts'
 import { type Exchange, reply, replyError, replyJson } from './exchange.ts'
 import { badRequest, durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
+import { checkNotInQuery } from './query.ts'
 import { recordText } from './record-json.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
 
@@ -39,7 +40,9 @@ export async function receive(exchange: Exchange, broker: Broker, context: Reque
   await runLongRequest(broker, context, workPermissions(worker), async (caller) => {
     const jobs = await receiveJobs(caller, broker, worker, wanted, waitMs)
     throwIfRevoked(caller.signal)
-    reply(exchange, 200, 'application/json', `{"jobs":[${jobs.map((job) => textOf(worker, job)).join(',\n')}]}\n`)
+    const warning = jobs.find((job) => job.warning !== undefined)?.warning
+    const warned = warning === undefined ? '' : `,"warning":${JSON.stringify(warning)}`
+    reply(exchange, 200, 'application/json', `{"jobs":[${jobs.map((job) => textOf(worker, job)).join(',\n')}]${warned}}\n`)
   })
 }
 
@@ -144,6 +147,7 @@ function decodeReceipt(topic: string, text: unknown): Receipt {
 }
 
 async function bodyOf({ request }: Exchange, { runtime }: Broker, known: readonly string[]): Promise<JsonObject> {
+  checkNotInQuery(request, known)
   if (contentType(request) !== 'application/json') throw wrongType(request)
   const body = parseJson(await readBody(request, BODY_BYTES_MAX, runtime.timers))
   if (!isObject(body)) throw badRequest('the body is no object')

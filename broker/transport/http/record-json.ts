@@ -13,7 +13,7 @@ import type { NewRecord } from '../../records/topic-writer.ts'
 import { badRequest, isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
 
 /** `topic` and `offset` come with records that were read. They mean nothing where a record is written. */
-const FIELDS = [
+export const RECORD_FIELDS: readonly string[] = [
   'key',
   'keyBase64',
   'value',
@@ -31,23 +31,20 @@ const FIELDS = [
 /** The records of a body such as `{"records": […]}`, or undefined if the body is a single record. Throws `INVALID_REQUEST`. */
 export function recordListOf({ json, source }: ParsedJson): ParsedJson[] | undefined {
   if (!isObject(json) || json.records === undefined || json.records === null) return undefined
-  // `next` is part of a page that was read, which can be written again as it is.
-  const { records, next: _, ...others } = json
+  const { records, ...others } = json
   if (!Array.isArray(records)) throw badRequest('records is no list')
-  const [extra] = Object.keys(withoutNulls(others))
-  if (extra !== undefined) {
-    const advice = FIELDS.includes(extra) ? 'set it in each record' : 'the body has no other fields'
-    throw badRequest(`${JSON.stringify(extra.slice(0, 80))} is not allowed beside "records": ${advice}`)
-  }
+  // Other members, such as `next` of a page that was read, are ignored.
+  const misplaced = Object.keys(withoutNulls(others)).find((name) => RECORD_FIELDS.includes(name) && name !== 'topic')
+  if (misplaced !== undefined) throw badRequest(`${JSON.stringify(misplaced)} is not allowed beside "records": set it in each record`)
   return elementSources(memberSources(source).get('records') as string).map((element, at) => ({ json: records[at], source: element }))
 }
 
 /** A field that is null is not set, except that a null `value` is a tombstone. Throws `INVALID_REQUEST` that names the field. */
 export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRecord {
   if (!isObject(json)) throw badRequest('a record is an object such as {"key": "c1", "value": {"total": 9}}')
-  const unknown = Object.keys(json).find((name) => !FIELDS.includes(name) && !(name === 'records' && json.records === null))
+  const unknown = Object.keys(json).find((name) => !RECORD_FIELDS.includes(name) && !(name === 'records' && json.records === null))
   if (unknown !== undefined) {
-    const near = nearestName(unknown, FIELDS)
+    const near = nearestName(unknown, RECORD_FIELDS)
     throw badRequest(`a record has no ${JSON.stringify(unknown.slice(0, 80))}${near === undefined ? '' : `; did you mean ${near}?`}`)
   }
   const sources = memberSources(source)

@@ -10,7 +10,8 @@ import { contentEncodingOf, decompress } from './content-encoding.ts'
 import { type Exchange, replyError, replyJson } from './exchange.ts'
 import { badRequest, type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
-import { parseRecord, recordListOf } from './record-json.ts'
+import { checkNotInQuery } from './query.ts'
+import { RECORD_FIELDS, parseRecord, recordListOf } from './record-json.ts'
 import { contentType, readBody, wrongType } from './request-body.ts'
 import { errorBody } from './status.ts'
 
@@ -26,6 +27,7 @@ const UPLOAD_OUTPUT_LIMIT = { bytes: BODY_BYTES_MAX, ratio: 200 }
 const NDJSON = /^application\/(x-ndjson|ndjson|jsonl|jsonlines|x-jsonlines)$/
 
 export async function writeRecords(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  checkNotInQuery(exchange.request, RECORD_FIELDS)
   const { request } = exchange
   const type = contentType(request)
   if (type !== 'application/json' && !NDJSON.test(type)) throw wrongType(request, 'application/json or application/x-ndjson')

@@ -13,6 +13,7 @@ interface Leader {
   readonly jobs?: number
   readonly delayMs?: number
   readonly error?: TidemarkError
+  readonly isSuspect?: boolean
 }
 
 async function sweep(max: number, ...leaders: Leader[]) {
@@ -20,11 +21,11 @@ async function sweep(max: number, ...leaders: Leader[]) {
   const released: number[] = []
   const source = {
     lease: async (partition: number, request: { max: number }) => {
-      const { jobs = 0, delayMs = 1, error } = leaders[partition] as Leader
+      const { jobs = 0, delayMs = 1, error, isSuspect = false } = leaders[partition] as Leader
       const sentMs = time.monotonic()
       await pause(delayMs, time)
       if (error !== undefined) throw error
-      const leased = Array.from({ length: Math.min(jobs, request.max) }, () => ({ attempt: 1, leaseMs: LEASE_MS }) as TakenJob)
+      const leased = Array.from({ length: Math.min(jobs, request.max) }, () => ({ attempt: 1, leaseMs: LEASE_MS, isSuspect }) as TakenJob)
       return { sentMs, answer: { jobs: leased, bytes: 0, lost: [], waitedMs: 0 } }
     },
     release: async (partition: number, jobs: readonly TakenJob[]) => void released.push(...jobs.map(() => partition)),
@@ -53,6 +54,13 @@ it('fills a request from several partitions, and reports what remains of each le
     tookMs: 31,
     failed: [],
     released: [],
+  })
+})
+
+it('returns a suspect alone, and releases the jobs of other partitions', async () => {
+  expect(await sweep(10, { jobs: 2 }, { jobs: 1, isSuspect: true }, { jobs: 5 })).toMatchObject({
+    jobs: [[1, LEASE_MS - 1]],
+    released: [0, 0],
   })
 })
 

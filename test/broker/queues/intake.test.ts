@@ -95,7 +95,10 @@ it('jobs that are finished ahead of the scan are never delivered', () => {
 })
 
 const step = fc.oneof(
-  { weight: 8, arbitrary: fc.record({ kind: fc.constant('work' as const), outcome: fc.constantFrom('done', 'done', 'retry', 'reject', 'crash') }) },
+  {
+    weight: 8,
+    arbitrary: fc.record({ kind: fc.constant('work' as const), outcome: fc.constantFrom('done', 'done', 'retry', 'reject', 'crash') }),
+  },
   fc.record({ kind: fc.constant('trim' as const), count: fc.nat(30) }),
   fc.record({ kind: fc.constant('compact' as const), offsets: fc.array(fc.nat(119), { maxLength: 10 }) }),
   fc.record({ kind: fc.constantFrom('reload' as const, 'wait' as const, 'wait' as const, 'purge' as const) }),

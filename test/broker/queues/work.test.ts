@@ -20,7 +20,7 @@ describe('a job', () => {
       ).leased,
     ).toEqual([])
     played.nowMs += 1000
-    expect(played.work('a', 9).leased).toEqual([{ offset: 2, attempt: 2, untilMs: played.nowMs + 30, isSuspect: false }])
+    expect(played.work('a', 9).leased).toEqual([{ offset: 2, attempt: 2, untilMs: played.nowMs + 30, isSuspect: false, isLast: false }])
   })
 
   it('that is given back was not tried', () => {

@@ -2,7 +2,7 @@
 import { deflateSync, gzipSync } from 'node:zlib'
 import { beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
-import { call, post } from './http-support.ts'
+import { post } from './http-support.ts'
 
 const NDJSON = { 'content-type': 'application/x-ndjson' }
 const GZIP = { 'content-encoding': 'gzip' }
@@ -30,12 +30,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   it('refuses fields that would have no effect', async () => {
     const records = [{ value: 'a' }]
     expect(await post(cluster, path, { records, delay: '1h' })).toMatchObject(refused('set it in each record'))
-    expect(await post(cluster, path, { records, acks: 0 })).toMatchObject(refused('"acks" is not allowed'))
     expect(await post(cluster, `${path}?delay=1h`, { records })).toMatchObject(refused('query parameter "delay"'))
     expect(await post(cluster, `/queues/${topic}/receive?max=5`, { group: 'g' })).toMatchObject(refused('query parameter "max"'))
     expect(await post(cluster, `/queues/${topic}/ack`, { receipt: 'a', receipts: [] })).toMatchObject(refused('not both'))
-    expect(await call(cluster, 'Cluster/DescribeTopics?all=true', {})).toMatchObject(refused('query parameter "all"'))
     expect(await values()).toEqual([])
+    expect(await post(cluster, `${path}?source=shop`, { records, comment: 'ignored' })).toMatchObject({ status: 200 })
   })
 
   it('accepts a page that was read', async () => {

@@ -86,7 +86,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     // Retention has run when a topic without the setting is empty.
     const retentionHasRun = async (): Promise<void> => {
       for (let count = 0; count < 2; count++) {
-        const [{ offset }] = await send('witness', ['x'])
+        const { offset } = await cluster.tm.producer().send('witness', { value: 'x' })
         await expect.poll(() => startOf('witness'), POLL).toBe(offset + 1n)
       }
     }
@@ -204,10 +204,9 @@ it('a listing is never incomplete while a coordinator fails over or loads, and t
   const leaders = (await cluster.admin.admin.describeTopic('__queue_state')).partitions.map(({ leader }) => leader)
   const coordinator = cluster.nodes.find((node) => node !== cluster.entry && leaders.includes(node.nodeId)) ?? cluster.entry
   const whileWatching = async (change: Promise<void>): Promise<void> => {
-    let isOver = false
-    void change.finally(() => (isOver = true))
+    const changed = change.then(() => true)
     do await expectAll()
-    while (!isOver)
+    while (!(await Promise.race([changed, Promise.resolve(false)])))
     await expectAll()
   }
   await whileWatching(coordinator.stop())

@@ -62,6 +62,36 @@ describe('a worker', () => {
     }))
 })
 
+describe('a job that crashes its worker', () => {
+  it('is the only dead letter, although suspects of other partitions reach the worker together with it', () =>
+    play({}, async (s) => {
+      await s.cluster.run(s.admin.createTopic('wide', { partitions: 4, replicas: 3 }))
+      const records = Array.from({ length: 12 }, (_, at) => ({ value: `${at}`, partition: at % 4 }))
+      await s.cluster.run(s.cluster.openClient('p').tm.producer().send('wide', records))
+      const done = new Set<string>()
+      let crashCount = 0
+      const hire = (): void => {
+        const { tm, process } = s.cluster.openClient(`w${crashCount}`)
+        const handler = async ({ value }: Job<Buffer, Buffer>): Promise<void> => {
+          // The culprit is quicker than any job that runs beside it.
+          await new Promise<void>((resolve) => void process.timers.after(String(value) === '1' ? 200 : 400, resolve))
+          if (String(value) !== '1') return void done.add(String(value))
+          crashCount++
+          process.kill()
+          s.cluster.time.after(100, hire)
+          await forever()
+        }
+        void tm.queue('wide', { group: 'crew' }).work(handler, { concurrency: 12, lease: 1000, retry: { attempts: 2 } })
+      }
+      hire()
+      await until(s, () => done.size === 11 && s.countOf('queue.dead-letters') > 0)
+      await s.advance(1000)
+      const queues = await s.cluster.run(s.admin.queues.describe({ topic: 'wide' }))
+      expect(queues.map(({ completed, deadLettered }) => [completed, deadLettered]).join(' ')).toBe('3,0 2,1 3,0 3,0')
+      expect(crashCount).toBe(2)
+    }))
+})
+
 describe('records that come in the place of lost ones', () => {
   it.each([1, 6])('after an unclean election are handed out: %s of them, where three were lost', (newCount) =>
     play(

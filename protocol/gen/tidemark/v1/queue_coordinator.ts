@@ -110,7 +110,10 @@ export interface DecidedLease {
   offset: number;
   attempt: number;
   leaseMs: number;
+  /** It may be what crashes its workers, and is the only job of its worker in this response. */
   isSuspect: boolean;
+  /** A retry would dead-letter the job. Absent in the responses of earlier versions. */
+  isLast?: boolean | undefined;
 }
 
 /** Which queues to list. */
@@ -1011,7 +1014,7 @@ export const WorkerAnswer: MessageFns<WorkerAnswer> = {
 };
 
 function createBaseDecidedLease(): DecidedLease {
-  return { offset: 0, attempt: 0, leaseMs: 0, isSuspect: false };
+  return { offset: 0, attempt: 0, leaseMs: 0, isSuspect: false, isLast: undefined };
 }
 
 export const DecidedLease: MessageFns<DecidedLease> = {
@@ -1027,6 +1030,9 @@ export const DecidedLease: MessageFns<DecidedLease> = {
     }
     if (message.isSuspect !== false) {
       writer.uint32(32).bool(message.isSuspect);
+    }
+    if (message.isLast !== undefined) {
+      writer.uint32(40).bool(message.isLast);
     }
     return writer;
   },
@@ -1076,6 +1082,14 @@ export const DecidedLease: MessageFns<DecidedLease> = {
             message.isSuspect = reader.bool();
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.isLast = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1097,6 +1111,7 @@ export const DecidedLease: MessageFns<DecidedLease> = {
     message.attempt = object.attempt ?? 0;
     message.leaseMs = object.leaseMs ?? 0;
     message.isSuspect = object.isSuspect ?? false;
+    message.isLast = object.isLast ?? undefined;
     return message;
   },
 };
