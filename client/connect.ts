@@ -1,7 +1,7 @@
 /** The way in: `connect`, and the connection that makes producers and consumers. */
 import { TidemarkError } from '../protocol/errors.ts'
 import { parseDuration } from '../protocol/units.ts'
-import { environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
+import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
 import { parseBootstrap } from './addresses.ts'
 import { Admin } from './admin.ts'
 import { ClusterClient } from './cluster-client.ts'
@@ -86,9 +86,12 @@ export class Tidemark implements AsyncDisposable {
    * Returns a topic as a queue. The workers of `options.group` share its records: each record is a job, which one of them has at a time.
    */
   queue<K = Buffer, V = Buffer>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V> {
-    return new Queue<K, V>(this.#client, topic, options, (session) => {
-      this.#members.add(session)
-      void session.ended.then(() => this.#members.delete(session))
+    return new Queue<K, V>(this.#client, topic, options, {
+      opened: (session) => {
+        this.#members.add(session)
+        void session.ended.then(() => this.#members.delete(session))
+      },
+      warn: emitWarning,
     })
   }
 

@@ -43,6 +43,8 @@ export interface WorkRequest {
   readonly retryNow: boolean
   /** See `Wanted`. */
   readonly reportsStart?: boolean
+  /** See `JobRequest`. */
+  readonly isLeaving?: boolean
 }
 
 /** A request under way. */
@@ -148,6 +150,7 @@ function wantedOf({ config, runtime }: Broker, request: WorkRequest): Omit<JobRe
     isOrdered,
     fromEnd,
     retryNow,
+    isLeaving: request.isLeaving ?? false,
   }
 }
 

@@ -54,6 +54,8 @@ export interface JobRequest extends WorkerCall {
   readonly isOrdered: boolean
   /** The first worker of a group leaves out what was written before. */
   readonly fromEnd: boolean
+  /** The worker is stopping: its requests that wait for jobs end first, or they would get the jobs that it releases. */
+  readonly isLeaving?: boolean
   /** The worker wants the batches of the log, and picks its records itself. */
   readonly takesBatches?: boolean
   /** It also takes more than it wants where that is the rest of a batch, which would be sent again otherwise. */
@@ -190,6 +192,8 @@ export class PartitionQueue {
     const { clock, deadlines } = this.#parts
     this.usedMs = clock.monotonic()
     if (request.wanted.max > 0) this.#noteOrdering(request)
+    if (request.isLeaving === true)
+      for (const other of this.#calls) if (other.request.worker === request.worker && !changesQueue(other.request)) other.answer(NOTHING)
     const call = new Call(request, this.usedMs, answered, () => this.#expire(call))
     this.#calls.push(call)
     if (request.deadlineMs > this.usedMs) deadlines.add(call)

@@ -212,6 +212,7 @@ class Letters {
       fromEnd: false,
       retryNow: false,
       reportsStart: false,
+      leaving: false,
     }
     // What is settled has to get through, also after an interrupt.
     const signal = maxJobs === 0 ? undefined : this.#signal

@@ -14,6 +14,8 @@ export class QueuePartition {
   hasMore = false
   /** Its leader is looked for, or it is left alone for a moment. */
   isWaiting = false
+  /** The worker is stopping, and has yet to end the request that waits. */
+  mustLeave = false
   /** Since the last answer. */
   failureCount = 0
 
@@ -22,6 +24,6 @@ export class QueuePartition {
   }
 
   get isSettled(): boolean {
-    return this.unsettled.length === 0 && this.asked === undefined
+    return this.unsettled.length === 0 && this.asked === undefined && !this.mustLeave
   }
 }

@@ -1,6 +1,5 @@
 /** A topic that is read as a queue: each record is a job, which one worker of the group has at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { emitWarning } from '../../runtime/node.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
@@ -16,19 +15,26 @@ export interface QueueSession {
   close(): Promise<void>
 }
 
+/** What a queue needs of its connection. */
+export interface QueueHost {
+  readonly opened: (session: QueueSession) => void
+  /** The default of `onWarning`. */
+  readonly warn: (message: string) => void
+}
+
 /** A topic as a queue, made by `queue` of a connection. Any number of workers may share its jobs, also in one process. */
 export class Queue<K, V> {
   readonly #client: ClusterClient
   readonly #ref: TopicRef<K, V, never, never>
   readonly #options: QueueOptions
-  readonly #opened: (session: QueueSession) => void
+  readonly #host: QueueHost
 
-  constructor(client: ClusterClient, topic: ReadTopic<K, V>, options: QueueOptions, opened: (session: QueueSession) => void) {
+  constructor(client: ClusterClient, topic: ReadTopic<K, V>, options: QueueOptions, host: QueueHost) {
     this.#client = client
     this.#ref = refOf(topic)
     checkQueue(options)
     this.#options = options
-    this.#opened = opened
+    this.#host = host
   }
 
   /** The id of the group. */
@@ -46,7 +52,7 @@ export class Queue<K, V> {
     const settings = { ...workSettings(options), ...this.#common(options), patienceMs: PATIENCE_MS }
     const { signal, onError } = options
     const session = new WorkSession(this.#client, this.#ref, handler, { settings, onError })
-    this.#opened(session)
+    this.#host.opened(session)
     const stop = (): void => void session.close()
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
@@ -65,7 +71,7 @@ export class Queue<K, V> {
     const taking = receiveSettings(options)
     const { signal } = options
     const session = new ReceiveSession(this.#client, this.#ref, { ...taking, ...this.#common(options), patienceMs: taking.leaseMs })
-    this.#opened({ ended: session.ended, close: () => session.close().then(() => session.end()) })
+    this.#host.opened({ ended: session.ended, close: () => session.close().then(() => session.end()) })
     const stop = (): void => void session.close()
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
@@ -80,7 +86,7 @@ export class Queue<K, V> {
   }
 
   #common({
-    onWarning = emitWarning,
+    onWarning = this.#host.warn,
   }: Pick<ReceiveOptions, 'onWarning'>): Pick<WorkerSettings, 'group' | 'topic' | 'fromEnd' | 'onWarning'> {
     return { group: this.group, topic: this.#ref.name, fromEnd: this.#options.start === 'latest', onWarning }
   }

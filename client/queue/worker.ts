@@ -152,6 +152,8 @@ export class Worker {
   stop(): void {
     if (this.#state !== 'new' && this.#state !== 'taking') return
     this.#state = 'stopping'
+    // Jobs in a response that arrives after the stream has closed would wait for their leases to expire.
+    for (const partition of this.#partitions) partition.mustLeave = partition.parked !== undefined
     for (const lease of [...this.#leases]) if (lease.state === 'waiting') this.giveBack(lease)
     this.schedule()
   }
@@ -193,14 +195,14 @@ export class Worker {
     const isTaking = this.#state === 'taking'
     let room = isTaking ? Math.max(0, this.#events.room() - this.#expectedCount) : 0
     const free = this.#partitions.filter(({ isWaiting, asked }) => !isWaiting && asked === undefined)
-    const eager = free.filter((one) => one.unsettled.length > 0 || (one.hasMore && room > 0))
+    const eager = free.filter((one) => one.unsettled.length > 0 || one.mustLeave || (one.hasMore && room > 0))
     const idle = free.filter((one) => !eager.includes(one) && one.parked === undefined)
     // One that waits at the node takes jobs by that request.
     let takerCount = eager.filter(({ parked }) => parked === undefined).length
     const mayPark = room > 0
     for (const partition of eager) {
       const maxJobs = partition.parked === undefined ? Math.min(JOBS_PER_REQUEST, Math.ceil(room / takerCount--)) : 0
-      if (maxJobs === 0 && partition.unsettled.length === 0) continue
+      if (maxJobs === 0 && partition.isSettled) continue
       if (this.#send(partition, maxJobs, false)) room -= maxJobs
     }
     const share = Math.min(JOBS_PER_REQUEST, Math.max(1, Math.floor(room / Math.max(1, idle.length))))
@@ -244,8 +246,10 @@ export class Worker {
         fromEnd,
         retryNow: false,
         reportsStart: true,
+        leaving: partition.mustLeave,
       },
     )
+    partition.mustLeave = false
     if (isParked) partition.parked = ask
     else {
       partition.asked = ask
@@ -263,7 +267,10 @@ export class Worker {
   /** The request is not under way any more. */
   #isBack(ask: Ask): void {
     const { partition } = ask
-    if (partition.parked === ask) partition.parked = undefined
+    if (partition.parked === ask) {
+      partition.parked = undefined
+      partition.mustLeave = false
+    }
     if (partition.asked !== ask) return
     partition.asked = undefined
     this.#expectedCount -= ask.maxJobs

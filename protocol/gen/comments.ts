@@ -764,6 +764,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.WorkRequest.from_end": "For the first worker of a group: true leaves out what was written before.",
  "tidemark.v1.WorkRequest.retry_now": "Jobs that wait to be tried again can be taken at once, by whoever asks: what kept them from being done is mended.",
  "tidemark.v1.WorkRequest.reports_start": "The worker runs a job that is marked `suspect` alone, and first extends its lease with `start`. Until then an expiry of that lease is not an attempt. False: a suspect counts as started when it is delivered.",
+ "tidemark.v1.WorkRequest.leaving": "The worker is stopping: its requests that wait for jobs of this partition are answered first, without any.",
  "tidemark.v1.Settlement": "What became of a job.",
  "tidemark.v1.Settlement.attempt": "As it was handed out: the worker may have the job again by now.",
  "tidemark.v1.Settlement.after_ms": "RETRY: the pause before. EXTEND: how long from now on.",

@@ -40,13 +40,14 @@ export function decodeWorkRequest(message: WorkRequestMessage): WorkRequest {
     fromEnd: options.fromEnd,
     retryNow: options.retryNow,
     reportsStart: options.reportsStart,
+    isLeaving: options.leaving,
   }
 }
 
 /** What one node asks another. */
-export function encodeWorkRequest({ settlements, isOrdered, reportsStart = false, ...request }: WorkRequest): WorkRequestMessage {
+export function encodeWorkRequest({ settlements, isOrdered, reportsStart = false, isLeaving = false, ...request }: WorkRequest): WorkRequestMessage {
   const order = isOrdered ? JobOrder.KEY : JobOrder.NONE
-  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), order, reportsStart }
+  return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), order, reportsStart, leaving: isLeaving }
 }
 
 /** Throws the error that the other node answered with. */

@@ -69,6 +69,7 @@ function grpcFields(name: string, { topic, topicId, group, url }: Target): objec
     Heartbeat: { group: 'sweep', memberId: 'sweep', topicPattern: '.*' },
     PurgeQueues: { partitions: [] },
     ResetQueue: { partitions: [], target: { $case: 'earliest', value: true } },
+    DeleteQueue: { group: 'sweep' },
     ChangeSchedule: { action: 1 },
     AlterQuorum: { action: 2, nodeId: 99 },
     CreateToken: { user: 'sweep' },

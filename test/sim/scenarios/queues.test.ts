@@ -60,6 +60,28 @@ describe('a worker', () => {
       await s.advance(1000)
       expect(begun).toEqual(['b 0 2'])
     }))
+
+  it('that stops releases a job whose response was on its way, without using an attempt', () =>
+    play({}, async (s) => {
+      const { begun, work } = crewOf(s, HOUR_MS)
+      const stop = new AbortController()
+      const stopped = s.cluster
+        .openClient('a')
+        .tm.queue(TOPIC, { group: 'crew' })
+        .work(forever, { lease: HOUR_MS, signal: stop.signal })
+      await until(s, () => s.cluster.leaderOf('__queue_state') !== undefined)
+      await s.advance(1000)
+      const late = s.cluster.network.hold(({ to, path, isAnswer }) => to === 'a' && isAnswer && path === '/tidemark.v1.Queues/WorkStream')
+      await s.send(1)
+      await until(s, () => late.count > 0)
+      stop.abort()
+      await s.advance(100)
+      late.release()
+      await s.cluster.run(stopped)
+      work('b')
+      await until(s, () => begun.length > 0)
+      expect(begun).toEqual(['b 0 1'])
+    }))
 })
 
 describe('a job that crashes its worker', () => {

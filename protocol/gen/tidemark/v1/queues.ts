@@ -81,6 +81,8 @@ export interface WorkRequest {
    * not an attempt. False: a suspect counts as started when it is delivered.
    */
   reportsStart: boolean;
+  /** The worker is stopping: its requests that wait for jobs of this partition are answered first, without any. */
+  leaving: boolean;
 }
 
 /** What became of a job. */
@@ -325,6 +327,7 @@ function createBaseWorkRequest(): WorkRequest {
     fromEnd: false,
     retryNow: false,
     reportsStart: false,
+    leaving: false,
   };
 }
 
@@ -374,6 +377,9 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     }
     if (message.reportsStart !== false) {
       writer.uint32(120).bool(message.reportsStart);
+    }
+    if (message.leaving !== false) {
+      writer.uint32(128).bool(message.leaving);
     }
     return writer;
   },
@@ -511,6 +517,14 @@ export const WorkRequest: MessageFns<WorkRequest> = {
             message.reportsStart = reader.bool();
             continue;
           }
+          case 16: {
+            if (tag !== 128) {
+              break;
+            }
+
+            message.leaving = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -543,6 +557,7 @@ export const WorkRequest: MessageFns<WorkRequest> = {
     message.fromEnd = object.fromEnd ?? false;
     message.retryNow = object.retryNow ?? false;
     message.reportsStart = object.reportsStart ?? false;
+    message.leaving = object.leaving ?? false;
     return message;
   },
 };
