@@ -67,6 +67,9 @@ export interface UnaryCalls {
   createSchedule: [schedules.CreateScheduleRequest, schedules.CreateScheduleResponse]
   listSchedules: [schedules.ListSchedulesRequest, schedules.ListSchedulesResponse]
   changeSchedule: [schedules.ChangeScheduleRequest, schedules.ChangeScheduleResponse]
+  listDelayedRecords: [schedules.ListDelayedRecordsRequest, schedules.ListDelayedRecordsResponse]
+  countDelayedRecords: [schedules.CountDelayedRecordsRequest, schedules.CountDelayedRecordsResponse]
+  cancelDelayedRecords: [schedules.CancelDelayedRecordsRequest, schedules.CancelDelayedRecordsResponse]
 }
 
 /** The most partitions that a node takes in one request. */

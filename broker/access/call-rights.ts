@@ -86,6 +86,9 @@ export const GRPC_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   'Schedules/ListSchedules': [topic('describe')],
   'Schedules/ChangeSchedule': [topic('write')],
   'Schedules/PreviewSchedule': [topic('write')],
+  'Schedules/CountDelayedRecords': [topic('describe')],
+  'Schedules/ListDelayedRecords': [topic('read')],
+  'Schedules/CancelDelayedRecords': [topic('delete')],
 }
 
 /** By the name of the request. */

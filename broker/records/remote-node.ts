@@ -2,6 +2,14 @@
  * The operations of another node, for one attempt of a routed call. A method rejects with that node's error, or with `UNAVAILABLE` or
  * `REQUEST_TIMED_OUT` if it does not respond. An error has an `outcome` only where that is known.
  */
+import type {
+  CancelDelayedRecordsRequest,
+  CancelDelayedRecordsResponse,
+  CountDelayedRecordsRequest,
+  CountDelayedRecordsResponse,
+  ListDelayedRecordsRequest,
+  ListDelayedRecordsResponse,
+} from '../../protocol/gen/tidemark/v1/schedules.ts'
 import type { PeekedJob } from '../operations/describe-queues.ts'
 import type { FetchRequest, FetchResult } from '../operations/fetch.ts'
 import type { CommittedOffsets, FetchOffsetsRequest } from '../operations/groups.ts'
@@ -54,6 +62,9 @@ export interface RemoteNode {
   peekQueue(place: QueuePlace, max: number): Promise<Peeked>
   purgeQueue(topic: string, place: QueuePlace, range: PurgedRange): Promise<number>
   delayRecords(request: DelayRequest): Promise<void>
+  countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse>
+  listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse>
+  cancelDelayedRecords(request: CancelDelayedRecordsRequest): Promise<CancelDelayedRecordsResponse>
   changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined>
   /** The schedules that the node coordinates. */
   listSchedules(): Promise<readonly ScheduleDescription[]>

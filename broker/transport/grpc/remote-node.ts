@@ -4,6 +4,14 @@ import type { PeerAddress, PeerChannels } from '../../../controller/peer-channel
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
+import type {
+  CancelDelayedRecordsRequest,
+  CancelDelayedRecordsResponse,
+  CountDelayedRecordsRequest,
+  CountDelayedRecordsResponse,
+  ListDelayedRecordsRequest,
+  ListDelayedRecordsResponse,
+} from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { logService } from '../../../protocol/log-codec.ts'
 import type { CommittedOffsets, FetchOffsetsRequest } from '../../operations/groups.ts'
 import type { PeekedJob } from '../../operations/describe-queues.ts'
@@ -60,6 +68,21 @@ export class GrpcRemoteNode implements RemoteNode {
       import('./schedules-codec.ts'),
     ])
     await this.#call(SchedulesService.delayRecords, encodeDelayRequest(request))
+  }
+
+  async countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse> {
+    const { SchedulesService } = await import('../../../protocol/gen/tidemark/v1/schedules.ts')
+    return this.#call(SchedulesService.countDelayedRecords, request)
+  }
+
+  async listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse> {
+    const { SchedulesService } = await import('../../../protocol/gen/tidemark/v1/schedules.ts')
+    return this.#call(SchedulesService.listDelayedRecords, request)
+  }
+
+  async cancelDelayedRecords(request: CancelDelayedRecordsRequest): Promise<CancelDelayedRecordsResponse> {
+    const { SchedulesService } = await import('../../../protocol/gen/tidemark/v1/schedules.ts')
+    return this.#call(SchedulesService.cancelDelayedRecords, request)
   }
 
   async changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined> {
