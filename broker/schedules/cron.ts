@@ -1,25 +1,63 @@
-/** When a cron line comes. The library is loaded with this file, by the first schedule. */
-import { Cron } from 'croner'
+/**
+ * Computes the run times of a cron expression. The cron library is loaded with this file, by the first schedule.
+ *
+ * An expression that matches every hour is an interval, and keeps running through a daylight-saving change. Any other expression names local
+ * times: one that is skipped runs when the clocks change, and one that occurs twice runs the first time. The library's `fixedTimeRule` does
+ * not cover steps (`0 0-12/2 * * *`) or a gap that ends at midnight, so the library only enumerates local times, and they are converted here.
+ */
+import { Cron, CronPattern } from 'croner'
 import { TidemarkError } from '../../protocol/errors.ts'
 
-/**
- * The first time after `afterMs`. Undefined: it never comes again. Throws `INVALID_SCHEDULE` for a line or a zone that nobody can read.
- *
- * When clocks are put forward, a time that they leave out comes right after; when they are put back, one that is there twice comes once.
- */
+const DAY_MS = 86_400_000
+
+/** A zone's offset from UTC at an instant, in milliseconds. */
+type OffsetAt = (ms: number) => number
+
+/** The first run after `afterMs`. Undefined: there is none. Throws `INVALID_SCHEDULE` for an invalid expression or zone. */
 export function nextRun(cron: string, zone: string, afterMs: number): number | undefined {
-  checkZone(zone)
+  const offsetAt = offsetsOf(zone)
   try {
-    return new Cron(cron, { timezone: zone, paused: true }).nextRun(new Date(afterMs))?.getTime()
+    const isSingleDate = cron.includes(':')
+    if (isSingleDate || new CronPattern(cron).hour.every(Boolean))
+      return new Cron(cron, { timezone: zone, paused: true }).nextRun(new Date(afterMs))?.getTime()
+    const localTimes = new Cron(cron, { utcOffset: 0, paused: true })
+    for (let local = localTimes.nextRun(new Date(afterMs + offsetAt(afterMs))); local !== null; local = localTimes.nextRun(local)) {
+      const runMs = firstInstantAt(local.getTime(), offsetAt)
+      if (runMs > afterMs) return runMs
+    }
+    return undefined
   } catch (error) {
     const reason = (error as Error).message.replace(/^Cron\w+: /, '')
     throw new TidemarkError('INVALID_SCHEDULE', `${JSON.stringify(cron)} is no cron line: ${reason}`, { cause: error, outcome: 'failed' })
   }
 }
 
-function checkZone(zone: string): void {
+/** The first instant at which the zone's clocks show `localMs` or a later time. */
+function firstInstantAt(localMs: number, offsetAt: OffsetAt): number {
+  const [before, after] = [offsetAt(localMs - DAY_MS), offsetAt(localMs + DAY_MS)]
+  if (before === after) return localMs - before
+  for (const offset of [before, after]) if (offsetAt(localMs - offset) === offset) return localMs - offset
+  // The local time is skipped. Search for the instant of the change.
+  let [from, to] = [localMs - after, localMs - before]
+  while (to - from > 1) {
+    const middle = Math.floor((from + to) / 2)
+    if (offsetAt(middle) === before) from = middle
+    else to = middle
+  }
+  return to
+}
+
+function offsetsOf(zone: string): OffsetAt {
+  const format = offsetFormat(zone)
+  return (ms) => {
+    const [, sign, hours = 0, minutes = 0] = /GMT([+-])(\d\d):(\d\d)/.exec(format.format(ms)) ?? []
+    return (sign === '-' ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * 60_000
+  }
+}
+
+function offsetFormat(zone: string): Intl.DateTimeFormat {
   try {
-    new Intl.DateTimeFormat('en', { timeZone: zone })
+    return new Intl.DateTimeFormat('en', { timeZone: zone, timeZoneName: 'longOffset' })
   } catch (error) {
     const message = `${JSON.stringify(zone)} is no time zone: write one such as Europe/Berlin`
     throw new TidemarkError('INVALID_SCHEDULE', message, { cause: error, outcome: 'failed' })
