@@ -13,6 +13,7 @@ import { Attempts } from './changes.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { askOffsets, askPartitions, LATEST, toOffset } from './consumer/positions.ts'
+import { DelayedAdmin } from './delayed-admin.ts'
 import { GroupAdmin } from './group-admin.ts'
 import { QueueAdmin } from './queue/queue-admin.ts'
 import { deleteRecords, describeLogs } from './leader-calls.ts'
@@ -168,6 +169,8 @@ export class Admin {
   readonly rules: RuleAdmin
   /** Administration of queues. */
   readonly queues: QueueAdmin
+  /** Counts, lists and cancels delayed records. */
+  readonly delayed: DelayedAdmin
   /** Administration of schedules: records that are written again and again. */
   readonly schedules: ScheduleAdmin
   /** Administration of push subscriptions: records that nodes send to an address. */
@@ -181,6 +184,7 @@ export class Admin {
     this.users = new UserAdmin(client)
     this.rules = new RuleAdmin(client)
     this.queues = new QueueAdmin(client)
+    this.delayed = new DelayedAdmin(client)
     this.schedules = new ScheduleAdmin(client)
     this.push = new PushAdmin(client)
   }

@@ -16,7 +16,7 @@ export interface ScheduleOptions<K, V> extends Pick<OutgoingRecord<K, V>, 'key' 
    * `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`.
    */
   readonly cron: string
-  /** The time zone in which that is meant, such as `Europe/Berlin`. Default: UTC. */
+  /** An IANA time zone such as `Europe/Berlin`. Ambiguous abbreviations such as `BST` are rejected. Default: UTC. */
   readonly zone?: string
   /** The topic that gets the records. */
   readonly to: WrittenTopic<K, V>
@@ -58,7 +58,7 @@ export class ScheduleAdmin {
   /**
    * Makes a schedule. Resolves when it is durable. It is no error when there is the very same already, so that an application may do this at
    * each start. The caller becomes the owner, unless the schedule belongs to another user.
-   * Throws `INVALID_SCHEDULE` for a time that never comes, and `SCHEDULE_ALREADY_EXISTS` for another schedule of that name.
+   * Throws `INVALID_SCHEDULE` for an ambiguous expression or a time that never comes, and `SCHEDULE_ALREADY_EXISTS` for another schedule of that name.
    */
   async create<K, V>(
     name: string,

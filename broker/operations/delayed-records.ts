@@ -5,14 +5,16 @@ import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, tooFarAhead } from '../../protocol/delays.ts'
 import type { Broker } from '../broker.ts'
-import { headersWhenMoved } from '../schedules/lane.ts'
+import { headersWhenMoved, withoutReservedHeaders } from '../schedules/reserved-headers.ts'
 import type { WaitingRecord } from '../schedules/schedule-records.ts'
 import { refusalOf } from './new-records.ts'
 import type { RequestContext } from './request-context.ts'
 
 /** A record, and when it is due: after a time from now on, or at a point in time, in milliseconds since 1970. */
-export interface DelayedRecord extends Omit<WaitingRecord, 'topicId'> {
+export interface DelayedRecord extends Omit<WaitingRecord, 'topicId' | 'delayStartMs'> {
   readonly due: { readonly afterMs: number } | { readonly atMs: number }
+  /** The delay that the application asked for, if `due` was derived from it. Default: `afterMs`. */
+  readonly originalDelayMs?: number | undefined
 }
 
 export interface DelayRecordsRequest {
@@ -38,21 +40,28 @@ export async function delayRecords(context: RequestContext, broker: Broker, requ
   const topic = await topicOf(broker, request)
   const schedules = broker.lazySchedules.loaded
   const nowMs = schedules.nowMs()
-  const kept = records.map(({ due, ...record }) => {
+  const kept = records.map(({ due, originalDelayMs, ...sent }) => {
+    const record = { ...sent, headers: withoutReservedHeaders(sent.headers) }
     const dueMs = 'afterMs' in due ? nowMs + due.afterMs : due.atMs
     if (dueMs - nowMs > DELAY_MAX_MS) throw tooFarAhead(dueMs)
     checkRecord(topic, record)
-    return { ...record, topicId: topic.topicId, dueMs }
+    const delayMs = originalDelayMs ?? ('afterMs' in due ? due.afterMs : undefined)
+    if (delayMs !== undefined && delayMs > Math.min(DELAY_MAX_MS, dueMs))
+      throw wrong(
+        `the original delay of a record is ${delayMs} ms: it must be at most ten years, and begin after 1970`,
+        'INVALID_TIMESTAMP',
+      )
+    return { ...record, topicId: topic.topicId, dueMs, delayStartMs: delayMs === undefined ? undefined : dueMs - delayMs }
   })
   if (kept.length === 0) return []
-  await schedules.keep({ topic: topic.name, topicId: topic.topicId, producer, records: kept }, context)
+  const dueTimes = await schedules.keep({ topic: topic.name, topicId: topic.topicId, producer, records: kept }, context)
   if (!context.isForwarded)
     broker.quotas.count(
       'producer_byte_rate',
       context,
       kept.reduce((sum, record) => sum + bytesOf(record), 0),
     )
-  return kept.map(({ dueMs }) => dueMs)
+  return dueTimes
 }
 
 /** Throws for a topic that is not there, or that only tidemark writes to. Undefined as its id: whichever has the name. */

@@ -1,7 +1,8 @@
 /** Schedules: records that are written again and again. */
 import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { Broker } from '../broker.ts'
-import type { ScheduleChange, ScheduleDefinition, ScheduleDescription } from '../schedules/recurring.ts'
+import { checkUnambiguous } from '../schedules/cron-ambiguity.ts'
+import { recordOf, type ScheduleChange, type ScheduleDefinition, type ScheduleDescription } from '../schedules/recurring.ts'
 import { authorizeChange, redacted } from '../schedules/schedule-access.ts'
 import { checkRecord, topicOf, wrong } from './delayed-records.ts'
 import type { RequestContext } from './request-context.ts'
@@ -51,6 +52,7 @@ export async function previewSchedule(
   broker.checkServing()
   access.check('write', 'topic', topic)
   checkCron(cron)
+  checkUnambiguous({ cron, zone })
   await topicOf(broker, { topic, topicId: undefined })
   const { nextRun } = await import('../schedules/cron.ts')
   const times: number[] = []
@@ -66,7 +68,8 @@ async function checked({ access }: RequestContext, broker: Broker, definition: S
   if (!NAME.test(name)) throw wrong(`${JSON.stringify(name)} cannot be the name of a schedule: use letters, digits, dots, - and _`)
   checkCron(cron)
   await broker.catchUp.knowingPartitions(topic, [definition])
-  checkRecord(await topicOf(broker, { topic, topicId: undefined }), { ...definition, timestampMs: 0 })
+  const target = await topicOf(broker, { topic, topicId: undefined })
+  checkRecord(target, recordOf(definition, target.topicId, broker.time.atMost()))
   return { ...definition, zone: zone || 'UTC' }
 }
 

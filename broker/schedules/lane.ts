@@ -10,15 +10,14 @@
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
-import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
+import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import { writeAsNode } from '../records/append.ts'
+import type { Position } from './due-index.ts'
+import { headersWhenMoved } from './reserved-headers.ts'
 import type { Move, WaitingRecord } from './schedule-records.ts'
-
-/** The header in which a record keeps the time that it had when it was sent, in milliseconds since 1970. */
-export const DELAYED_TIMESTAMP_HEADER = 'tidemark-delayed-timestamp'
 
 /** One move. */
 const RECORDS_MAX = 500
@@ -28,8 +27,8 @@ const BATCH_BYTES_MAX = 1024 * 1024
 const PAUSE_MIN_MS = 10
 const PAUSE_MAX_MS = 1000
 
-/** A record that its topic refuses waits so long before the next attempt: the topic may be changed to take it. */
-const REFUSED_PAUSE_MS = 60_000
+/** These refusals concern the producer and not the records, so a new producer id resolves them. */
+const PRODUCER_REFUSALS: readonly ErrorCode[] = ['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH']
 
 /** With these a log refuses a batch that it does not have, and will refuse it again. */
 const REFUSALS: ReadonlySet<ErrorCode> = new Set([
@@ -37,28 +36,23 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set([
   'INVALID_RECORD',
   'INVALID_TIMESTAMP',
   'CORRUPT_BATCH',
-  'OUT_OF_ORDER_SEQUENCE',
-  'INVALID_PRODUCER_EPOCH',
+  ...PRODUCER_REFUSALS,
 ])
 
 /** A record, read again when its turn has come. */
-export interface DueRecord extends WaitingRecord {
-  readonly offset: number
-  /** Of the record in `__scheduled`. */
-  readonly storedKey: Buffer
-}
+export interface DueRecord extends WaitingRecord, Position {}
 
 /** What a lane needs of the log in which its records wait. */
 export interface LaneHost {
   readonly isClosed: boolean
-  /** The records at these offsets, in this order. */
+  /** The records at these offsets, in this order. Omits cancelled records that compaction has removed. */
   read(offsets: readonly number[]): Promise<DueRecord[]>
-  /** Resolves with the offset of the move when it is committed. */
+  /** False once the record is cancelled or the host is closed. */
+  isPending(record: Position): boolean
+  /** Resolves with the offset of the move when it is committed. From the call on, its records cannot be cancelled. */
   begin(move: Move): Promise<number>
   /** Ends a move, and with it `records`. Resolves when that is written. */
   end(moveOffset: number, records: readonly DueRecord[]): Promise<void>
-  /** Lets a record wait for so much longer. */
-  postpone(offset: number, pauseMs: number): void
   pause(ms: number): Promise<void>
 }
 
@@ -72,6 +66,7 @@ export class Lane {
   readonly #host: LaneHost
   readonly #topicId: string
   readonly #partition: number
+  readonly #onRefused: (offset: number) => void
   /** Those of a former leader. */
   readonly #begun: OpenMove[] = []
   #offsets: number[] = []
@@ -80,16 +75,22 @@ export class Lane {
   /** Less after a refusal, so that the record that is refused does not hold up the others. */
   #recordsMax = RECORDS_MAX
 
-  constructor(broker: Broker, host: LaneHost, { topicId, partition }: Pick<Move, 'topicId' | 'partition'>) {
+  /** `onRefused` takes over a record that the topic rejects. */
+  constructor(
+    broker: Broker,
+    host: LaneHost,
+    { topicId, partition }: Pick<Move, 'topicId' | 'partition'>,
+    onRefused: (offset: number) => void,
+  ) {
+    this.#onRefused = onRefused
     this.#broker = broker
     this.#host = host
     this.#topicId = topicId
     this.#partition = partition
   }
 
-  /** Records that are due and not written yet. */
-  get dueCount(): number {
-    return this.#begun.reduce((sum, { move }) => sum + move.offsets.length, this.#offsets.length)
+  get isIdle(): boolean {
+    return !this.#isAtWork
   }
 
   resume(offset: number, move: Move): void {
@@ -129,12 +130,19 @@ export class Lane {
 
   async #moveNext(): Promise<void> {
     const topic = await this.#topic()
-    const records = fitting(await this.#host.read(this.#offsets.slice(0, this.#recordsMax)), topic)
     const producer = (this.#producer ??= { id: await this.#broker.producerIds.take(), sequence: 0 })
+    const candidates = this.#offsets.slice(0, this.#recordsMax)
+    // There must be no `await` between this check and `begin`: a record could be cancelled in between.
+    const pending = (await this.#host.read(candidates)).filter((record) => this.#host.isPending(record))
+    if (pending.length === 0) {
+      this.#offsets = this.#offsets.slice(candidates.length)
+      return
+    }
+    const records = fitting(pending, topic)
     const offsets = records.map(({ offset }) => offset)
     const move = { topicId: this.#topicId, partition: this.#partition, producerId: producer.id, baseSequence: producer.sequence, offsets }
     const offset = await this.#host.begin(move)
-    this.#offsets = this.#offsets.slice(offsets.length)
+    this.#offsets = this.#offsets.slice(candidates.indexOf(offsets.at(-1) as number) + 1)
     this.#producer = { id: producer.id, sequence: sequenceAfter(producer.sequence, offsets.length) }
     // From here on it is repeated until it is done.
     this.#begun.push({ offset, move })
@@ -170,11 +178,11 @@ export class Lane {
     this.#producer = undefined
     this.#recordsMax = 1
     const [first] = records
-    if (records.length > 1 || first === undefined) {
+    if (records.length > 1 || first === undefined || PRODUCER_REFUSALS.includes(error.code)) {
       this.#offsets = [...records.map(({ offset }) => offset), ...this.#offsets]
       return
     }
-    this.#host.postpone(first.offset, REFUSED_PAUSE_MS)
+    this.#onRefused(first.offset)
     const { code, message } = error
     this.#broker.runtime.log.warn('schedule.refused', { topicId: this.#topicId, partition: this.#partition, code, error: message })
   }
@@ -210,9 +218,4 @@ function batchOf(records: readonly DueRecord[], { producerId, baseSequence }: Mo
   const builder = new BatchBuilder()
   for (const record of records) builder.append(record.key, record.value, nowMs, headersWhenMoved(record))
   return builder.buildSync('none', { id: producerId, epoch: 0, baseSequence })
-}
-
-/** With the time that the record had when it was sent: it gets another one when it is written. */
-export function headersWhenMoved({ headers, timestampMs }: Pick<WaitingRecord, 'headers' | 'timestampMs'>): HeaderEntry[] {
-  return [...headers.filter(([name]) => name !== DELAYED_TIMESTAMP_HEADER), [DELAYED_TIMESTAMP_HEADER, Buffer.from(String(timestampMs))]]
 }

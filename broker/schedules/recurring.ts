@@ -3,10 +3,9 @@ import { isDeepStrictEqual } from 'node:util'
 import type { HeaderEntry } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ANONYMOUS } from '../access/access.ts'
+import { checkUnambiguous } from './cron-ambiguity.ts'
+import { SCHEDULE_HEADER, withoutReservedHeaders } from './reserved-headers.ts'
 import type { WaitingRecord } from './schedule-records.ts'
-
-/** The header that names the schedule by which a record was written. */
-export const SCHEDULE_HEADER = 'tidemark-schedule'
 
 /** What is written when. */
 export interface ScheduleDefinition {
@@ -109,7 +108,14 @@ export function afterSkip(present: Schedule, nowMs: number, nextRun: NextRun): S
 
 /** What is written into the topic. */
 export function recordOf({ name, partition, key, value, headers }: ScheduleDefinition, topicId: string, runMs: number): WaitingRecord {
-  return { topicId, partition, key, value, headers: [...headers, [SCHEDULE_HEADER, Buffer.from(name)]], timestampMs: runMs }
+  return {
+    topicId,
+    partition,
+    key,
+    value,
+    headers: [...withoutReservedHeaders(headers), [SCHEDULE_HEADER, Buffer.from(name)]],
+    timestampMs: runMs,
+  }
 }
 
 function adopted(present: Schedule, owner: ScheduleOwner | undefined): ScheduleStep | undefined {
@@ -123,6 +129,8 @@ function created(
   nextRun: NextRun,
   caller: ScheduleOwner | undefined,
 ): ScheduleStep | undefined {
+  // An application may still create an ambiguous schedule that is already stored, as it does at every start.
+  if (present === undefined) checkUnambiguous(definition)
   const nextMs = nextRun(definition.cron, definition.zone, nowMs)
   if (nextMs === undefined)
     throw new TidemarkError('INVALID_SCHEDULE', `${JSON.stringify(definition.cron)} never comes: look at the day and the month`, {

@@ -16,6 +16,7 @@ import { MoveValue, ScheduleValue, WaitingRecordValue } from '../../protocol/gen
 import type { Schedule as ScheduleMessage } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { fromRecordMessage, type RecordContent, toRecordMessage } from '../../protocol/record-message.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
+import type { Position } from './due-index.ts'
 import type { Schedule, ScheduleDescription } from './recurring.ts'
 
 const MOVE_KEY_BYTES = 8
@@ -32,6 +33,8 @@ export interface WaitingRecord extends RecordContent {
   readonly topicId: string
   /** Undefined: the key picks it. */
   readonly partition: number | undefined
+  /** When its delay began. Undefined: it was sent with a delivery time. */
+  readonly delayStartMs?: number | undefined
 }
 
 /** Which records are written into which partition, under which sequence. */
@@ -50,11 +53,20 @@ export type ScheduledKey =
   | { readonly kind: 'move'; readonly offset: number }
   | { readonly kind: 'schedule'; readonly name: string }
 
-export function encodeWaiting(offset: number, dueMs: number, { topicId, partition, ...record }: WaitingRecord): EncodedRecord {
+export function encodeWaiting(
+  offset: number,
+  dueMs: number,
+  { topicId, partition, delayStartMs, ...record }: WaitingRecord,
+): EncodedRecord {
+  const value = WaitingRecordValue.encode({ topicId, partition, delayStartMs, record: toRecordMessage(record) }).finish()
+  return { key: waitingKey({ dueMs, offset }), value: asBuffer(value) }
+}
+
+export function waitingKey({ dueMs, offset }: Position): Buffer {
   const key = Buffer.allocUnsafe(WAITING_KEY_BYTES)
   key.writeBigUInt64BE(BigInt(offset))
   key.writeBigUInt64BE(BigInt(dueMs), 8)
-  return { key, value: asBuffer(WaitingRecordValue.encode({ topicId, partition, record: toRecordMessage(record) }).finish()) }
+  return key
 }
 
 /** Undefined: it is deleted. */
@@ -86,9 +98,9 @@ export function decodeKey(key: Buffer | null): ScheduledKey {
 }
 
 export function decodeWaiting(value: Buffer | null): WaitingRecord {
-  const { topicId, partition, record } = decoded(() => WaitingRecordValue.decode(value ?? Buffer.alloc(0)))
+  const { topicId, partition, delayStartMs, record } = decoded(() => WaitingRecordValue.decode(value ?? Buffer.alloc(0)))
   if (record === undefined) throw unreadable('nothing waits in it')
-  return { topicId, partition, ...fromRecordMessage(record) }
+  return { topicId, partition, delayStartMs, ...fromRecordMessage(record) }
 }
 
 export function decodeMove(value: Buffer): Move {

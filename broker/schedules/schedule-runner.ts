@@ -8,6 +8,7 @@ import type { Access } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import { Alarm } from './alarm.ts'
+import { ambiguityOf } from './cron-ambiguity.ts'
 import {
   afterChange,
   afterRun,
@@ -66,7 +67,11 @@ export class ScheduleRunner {
   /** What the log has. */
   begin(schedules: Map<string, Schedule>): void {
     this.#schedules = schedules
-    for (const schedule of schedules.values()) this.#logStatus(schedule)
+    for (const schedule of schedules.values()) {
+      this.#logStatus(schedule)
+      const reason = ambiguityOf(schedule)
+      if (reason !== undefined) this.#broker.runtime.log.warn('schedule.ambiguous', { schedule: schedule.name, reason })
+    }
     const count = [...schedules.values()].filter(({ owner }) => owner === undefined).length
     if (count > 0 && this.#broker.guard !== undefined)
       this.#broker.runtime.log.warn('schedules.without-owner', { count, hint: '`tidemark schedule list`, `tidemark schedule adopt`' })

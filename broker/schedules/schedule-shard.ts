@@ -1,40 +1,39 @@
 /**
- * The delayed records and schedules of one partition of `__scheduled`, while this node leads it in one epoch: keeps new ones, and hands over
- * those that are due to the lanes of their partitions.
+ * The delayed records and schedules of one partition of `__scheduled`, while this node leads it in one epoch: appends records,
+ * cancellations and moves to its log. `dispatcher.ts` delivers the records that are due.
  *
- * In memory are only times and offsets (`due-queue.ts`). When it is in doubt what the log has, as after a write that was taken back, the shard
+ * Only an index is in memory (`pending-records.ts`). When it is in doubt what the log has, as after a write that was taken back, the shard
  * is given up and another one reads the log.
  */
-import { topicById } from '../../controller/metadata/lookup.ts'
 import type { ProducerStamp } from '../../protocol/batch-builder.ts'
 import { sequenceAfter } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
-import { ledPartition, partitionOf } from '../operations/new-records.ts'
 import { type EncodedRecord, PartitionShardLog } from '../coordinator/shard-log.ts'
 import type { Partition } from '../partition.ts'
 import { RecordReader } from '../queues/record-reader.ts'
-import { Alarm } from './alarm.ts'
-import { type DueRecord, Lane, type LaneHost } from './lane.ts'
-import type { DueQueue } from './due-queue.ts'
-import { decodeWaiting, encodeMove, encodeWaiting, type Move, moveKey, type WaitingRecord } from './schedule-records.ts'
+import { Dispatcher } from './dispatcher.ts'
+import type { IndexEntry, Position } from './due-index.ts'
+import type { DueRecord, LaneHost } from './lane.ts'
+import type { PendingRecords } from './pending-records.ts'
+import {
+  decodeKey,
+  decodeWaiting,
+  encodeMove,
+  encodeWaiting,
+  type Move,
+  moveKey,
+  type WaitingRecord,
+  waitingKey,
+} from './schedule-records.ts'
 import { ScheduleReplay } from './schedule-replay.ts'
 import { type RunnerHost, ScheduleRunner } from './schedule-runner.ts'
 
-/** Records that wait in one partition, which take 160 MB of memory. */
-const WAITING_MAX = 10_000_000
+/** Undelivered records in one partition. Their index takes 240 MB if they arrive in due order, and about 350 MB in random order. */
+const PENDING_MAX = 10_000_000
 
 /** Whoever reads one record reads its whole batch, so batches are small. A request has no more of them than a log recognises. */
-const BATCH_RECORDS = 64
-
-/** Records that are due, looked at together. */
-const SORT_MAX = 1000
-
-/** With more lanes, those that have nothing to do are dropped. */
-const IDLE_LANES_MAX = 1000
-
-/** When it is not known whether a topic still exists. */
-const UNSURE_PAUSE_MS = 1000
+export const BATCH_RECORDS = 64
 
 /** Between two attempts to write what has been done. */
 const END_PAUSE_MS = 100
@@ -55,14 +54,9 @@ export class ScheduleShard implements LaneHost, RunnerHost {
   readonly #broken: (error: TidemarkError) => void
   readonly #log: PartitionShardLog
   readonly #reader: RecordReader
-  readonly #alarm: Alarm
-  readonly #lanes = new Map<string, Lane>()
-  /** Undefined while the log is being read. */
-  #waiting: DueQueue | undefined
+  /** Undefined while the log is being read, and after the shard is closed. */
+  #active: { readonly pending: PendingRecords; readonly dispatcher: Dispatcher } | undefined
   readonly #pauses = new Set<() => void>()
-  #isSorting = false
-  /** Spreads the records without a key. */
-  #turn = 0
   #closed: TidemarkError | undefined
 
   /** `nowMs`: since 1970. `broken`: the log has to be read again; closes the shard. */
@@ -75,7 +69,6 @@ export class ScheduleShard implements LaneHost, RunnerHost {
     this.#log = new PartitionShardLog(partition, broker.runtime, broker.time)
     this.#reader = new RecordReader(partition)
     this.recurring = new ScheduleRunner(broker, this)
-    this.#alarm = new Alarm(broker.runtime.timers, nowMs, () => this.#lookAhead())
     this.loaded = this.#load().then(
       () => undefined,
       (error: unknown) => TidemarkError.from(error),
@@ -88,25 +81,28 @@ export class ScheduleShard implements LaneHost, RunnerHost {
 
   /** Records that are not due yet. */
   get waitingCount(): number {
-    return this.#waiting?.size ?? 0
+    return this.#active?.pending.waitingCount ?? 0
   }
 
   /** Records that are due and not written yet. */
   get dueCount(): number {
-    return this.#lanes.values().reduce((sum, { dueCount }) => sum + dueCount, 0)
+    return this.#active?.pending.dueCount ?? 0
   }
 
-  /** Resolves when the records are committed. With a producer, records that it has sent before are not kept twice. */
-  async keep(records: readonly KeptRecord[], producer: ProducerStamp | undefined): Promise<void> {
-    const waiting = this.checkActive()
-    if (waiting.size + records.length > WAITING_MAX)
-      throw new TidemarkError('LIMIT_EXCEEDED', `${waiting.size} delayed records wait in ${this.partition.name}, no more are kept`, {
+  /** Resolves with the due times when the records are committed. With a producer, records that it has sent before are not kept twice. */
+  async keep(records: readonly KeptRecord[], producer: ProducerStamp | undefined): Promise<number[]> {
+    const pending = this.checkActive()
+    const count = pending.waitingCount + pending.dueCount
+    if (count + records.length > PENDING_MAX)
+      throw new TidemarkError('LIMIT_EXCEEDED', `${count} delayed records wait in ${this.partition.name}, no more are kept`, {
         outcome: 'failed',
       })
-    const added: { readonly dueMs: number; readonly offset: number }[] = []
+    const ordered = pending.inSendOrder(records, this.nowMs())
+    const added: IndexEntry[] = []
+    const dueTimes: number[] = []
     let endOffset = 0
     for (let from = 0; from < records.length; from += BATCH_RECORDS) {
-      const batch = records.slice(from, from + BATCH_RECORDS)
+      const batch = ordered.slice(from, from + BATCH_RECORDS)
       const baseOffset = this.partition.log.logEndOffset
       const stamp = producer && { ...producer, baseSequence: sequenceAfter(producer.baseSequence, from) }
       try {
@@ -119,17 +115,18 @@ export class ScheduleShard implements LaneHost, RunnerHost {
         if (added.length > 0) this.#giveUp(TidemarkError.from(error))
         throw error
       }
-      if (endOffset === baseOffset + batch.length)
-        for (const [at, { dueMs }] of batch.entries()) added.push({ dueMs, offset: baseOffset + at })
+      const isDuplicate = endOffset !== baseOffset + batch.length
+      if (!isDuplicate) for (const [at, record] of batch.entries()) added.push(pending.register(record, record.dueMs, baseOffset + at))
+      for (const { dueMs } of isDuplicate ? records.slice(from, from + BATCH_RECORDS) : batch) dueTimes.push(dueMs)
     }
-    await this.#committed(endOffset)
-    for (const { dueMs, offset } of added) waiting.add(dueMs, offset)
-    this.#lookAhead()
+    await this.#addWhenCommitted(added, endOffset)
+    return dueTimes
   }
 
-  checkActive(): DueQueue {
+  /** Throws a retriable error while the log is being read, and after the shard is closed. */
+  checkActive(): PendingRecords {
     if (this.#closed !== undefined) throw this.#closed
-    if (this.#waiting !== undefined) return this.#waiting
+    if (this.#active !== undefined) return this.#active.pending
     throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', 'this node is still reading the delayed records it has taken over', {
       retryAfterMs: 50,
       outcome: 'failed',
@@ -137,46 +134,59 @@ export class ScheduleShard implements LaneHost, RunnerHost {
   }
 
   writeSchedule(state: EncodedRecord, run: KeptRecord | undefined): Promise<void> {
-    const waiting = this.checkActive()
+    const pending = this.checkActive()
     const offset = this.partition.log.logEndOffset
     if (run === undefined) return this.#committed(this.#log.append([state]))
-    return this.#committed(this.#log.append([encodeWaiting(offset, run.dueMs, run), state])).then(() => {
-      waiting.add(run.dueMs, offset)
-      this.#lookAhead()
-    })
+    const endOffset = this.#log.append([encodeWaiting(offset, run.dueMs, run), state])
+    return this.#addWhenCommitted([pending.register(run, run.dueMs, offset)], endOffset)
+  }
+
+  /**
+   * Cancels records that are pending and in no move. Cancellations and moves are decided synchronously and appended to the same log, so
+   * every later leader agrees on which came first. Resolves when all cancellations are committed, including those of an earlier attempt.
+   */
+  async cancel(records: readonly Position[]): Promise<void> {
+    const pending = this.checkActive()
+    if (records.length > 0) this.#log.append(records.map((record) => ({ key: waitingKey(record), value: null })))
+    for (const record of records) pending.remove(record)
+    await this.#committed(this.partition.log.logEndOffset)
   }
 
   async read(offsets: readonly number[]): Promise<DueRecord[]> {
     const found = await this.#reader.at([...offsets].sort((a, b) => a - b))
     return offsets.flatMap((offset) => {
       const record = found.get(offset)
-      return record === undefined || record.key === null ? [] : [{ ...decodeWaiting(record.value), offset, storedKey: record.key }]
+      const key = record && decodeKey(record.key)
+      return record === undefined || key?.kind !== 'waiting' ? [] : [{ ...decodeWaiting(record.value), offset, dueMs: key.dueMs }]
     })
   }
 
+  isPending(record: Position): boolean {
+    return this.#active?.pending.has(record) === true
+  }
+
   async begin(move: Move): Promise<number> {
+    const pending = this.checkActive()
     const offset = this.partition.log.logEndOffset
-    await this.#committed(this.#log.append([encodeMove(offset, move)]))
+    const endOffset = this.#log.append([encodeMove(offset, move)])
+    pending.beginMove(offset, move)
+    await this.#committed(endOffset)
     return offset
   }
 
   async end(moveOffset: number, records: readonly DueRecord[]): Promise<void> {
-    const ended: EncodedRecord[] = [moveKey(moveOffset), ...records.map(({ storedKey }) => storedKey)].map((key) => ({ key, value: null }))
+    const ended: EncodedRecord[] = [moveKey(moveOffset), ...records.map(waitingKey)].map((key) => ({ key, value: null }))
     while (!this.isClosed) {
       try {
         // Nobody waits for the commit. If it fails, whoever reads the log repeats the move.
         this.#committed(this.#log.append(ended)).catch(() => {})
+        this.#active?.pending.endMove(moveOffset, records)
         return
       } catch (error) {
         if (!TidemarkError.from(error).retriable) this.#giveUp(TidemarkError.from(error))
         await this.pause(END_PAUSE_MS)
       }
     }
-  }
-
-  postpone(offset: number, pauseMs: number): void {
-    this.#waiting?.add(this.nowMs() + pauseMs, offset)
-    this.#lookAhead()
   }
 
   pause(ms: number): Promise<void> {
@@ -193,11 +203,10 @@ export class ScheduleShard implements LaneHost, RunnerHost {
 
   close(reason: TidemarkError): void {
     this.#closed ??= reason
-    this.#alarm.cancel()
+    this.#active?.dispatcher.close()
     this.recurring.close()
     for (const over of [...this.#pauses]) over()
-    this.#waiting = undefined
-    this.#lanes.clear()
+    this.#active = undefined
   }
 
   async #load(): Promise<void> {
@@ -207,11 +216,17 @@ export class ScheduleShard implements LaneHost, RunnerHost {
       () => this.isClosed,
     )
     if (this.isClosed) return
-    const { waiting, moves, schedules } = replay.finish()
-    this.#waiting = waiting
+    const { pending, moves, schedules } = replay.finish()
+    const dispatcher = new Dispatcher(this.#broker, this, pending, (error) => this.#giveUp(error))
+    this.#active = { pending, dispatcher }
     this.recurring.begin(schedules)
-    for (const [offset, move] of moves) this.#lane(move.topicId, move.partition).resume(offset, move)
-    this.#lookAhead()
+    dispatcher.start(moves)
+  }
+
+  async #addWhenCommitted(entries: readonly IndexEntry[], endOffset: number): Promise<void> {
+    await this.#committed(endOffset)
+    for (const entry of entries) this.#active?.pending.add(entry)
+    this.#active?.dispatcher.wake()
   }
 
   #committed(endOffset: number): Promise<void> {
@@ -228,59 +243,5 @@ export class ScheduleShard implements LaneHost, RunnerHost {
 
   #giveUp(error: TidemarkError): void {
     if (!this.isClosed) this.#broken(error)
-  }
-
-  /** Looks at what is due, or waits for the next record to be. */
-  #lookAhead(): void {
-    const nextMs = this.#waiting?.firstMs
-    if (this.#isSorting || nextMs === undefined) return
-    if (nextMs > this.nowMs()) {
-      this.#alarm.set(nextMs)
-      return
-    }
-    this.#isSorting = true
-    void this.#sort().finally(() => {
-      this.#isSorting = false
-      this.#lookAhead()
-    })
-  }
-
-  /** Hands the first records that are due to their lanes. Never rejects. */
-  async #sort(): Promise<void> {
-    const { view, catchUp } = this.#broker
-    const offsets = this.#waiting?.take(this.nowMs(), SORT_MAX) ?? []
-    this.#turn++
-    try {
-      const records = await this.read(offsets)
-      // A new leader may not have heard of a topic yet.
-      const isSure = records.every(({ topicId }) => view.image.topicNamesById.has(topicId)) || (await catchUp.present())
-      const lanes = new Map<Lane, number[]>()
-      for (const record of records) {
-        const topic = topicById(view.image, record.topicId)
-        if (topic === undefined && !isSure) {
-          this.#waiting?.add(this.nowMs() + UNSURE_PAUSE_MS, record.offset)
-          continue
-        }
-        // Of a topic that is gone any lane finds out that there is nothing left to do.
-        const lane = this.#lane(record.topicId, topic === undefined ? 0 : partitionOf(topic, record, () => ledPartition(topic, this.#turn)))
-        const its = lanes.get(lane)
-        if (its === undefined) lanes.set(lane, [record.offset])
-        else its.push(record.offset)
-      }
-      for (const [lane, its] of lanes) lane.add(its)
-    } catch (error) {
-      this.#giveUp(TidemarkError.from(error))
-    }
-  }
-
-  #lane(topicId: string, partition: number): Lane {
-    const name = `${topicId} ${partition}`
-    let lane = this.#lanes.get(name)
-    if (lane === undefined) {
-      if (this.#lanes.size >= IDLE_LANES_MAX) for (const [idle, { dueCount }] of this.#lanes) if (dueCount === 0) this.#lanes.delete(idle)
-      lane = new Lane(this.#broker, this, { topicId, partition })
-      this.#lanes.set(name, lane)
-    }
-    return lane
   }
 }

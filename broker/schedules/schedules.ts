@@ -9,12 +9,14 @@ import type { Timer } from '../../runtime/runtime.ts'
 import type { Broker } from '../broker.ts'
 import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Partition } from '../partition.ts'
-import { type Caller, THIS_NODE } from '../records/router.ts'
+import type { RemoteNode } from '../records/remote-node.ts'
+import { type Caller, type RetriedCall, THIS_NODE } from '../records/router.ts'
+import { isPlacedByTopic } from './delay-feature.ts'
 import type { ScheduleChange, ScheduleDescription } from './recurring.ts'
 import { authorizeChange } from './schedule-access.ts'
 import { type KeptRecord, ScheduleShard } from './schedule-shard.ts'
 
-/** Made with the first delayed record; fixed from then on. Producers are spread over their leaders. */
+/** Made with the first delayed record; fixed from then on. Topics are spread over their leaders. */
 const PARTITIONS = 8
 
 /** When a log could not be read or written, it is read again after this time. */
@@ -30,6 +32,11 @@ export interface DelayRequest {
   /** Undefined: repeated records are not recognised. */
   readonly producer: ProducerStamp | undefined
   readonly records: readonly KeptRecord[]
+}
+
+export interface ShardCall<Result> extends Pick<RetriedCall<Result>, 'kind' | 'permissions' | 'onIndeterminate'> {
+  local(shard: ScheduleShard): Result | Promise<Result>
+  remote(node: RemoteNode): Promise<Result>
 }
 
 export class Schedules {
@@ -68,57 +75,52 @@ export class Schedules {
     return Math.min(Math.max(ownMs, time.atLeast() ?? ownMs), time.atMost())
   }
 
-  /** Resolves when the records are committed, here or on the node that leads their place. */
-  async keep(request: DelayRequest, caller: Caller): Promise<void> {
+  /** Resolves with the due times of the records when they are committed, here or on the leader of their shard. */
+  async keep(request: DelayRequest, caller: Caller): Promise<number[]> {
     await this.#ensureTopic()
-    const partition = this.#placeFor(request, this.topic.metadata?.partitions.length ?? 1)
-    await this.#broker.router.toLeader(
-      caller,
-      { topic: SCHEDULED_TOPIC, partition },
-      {
-        kind: 'write',
-        permissions: [['write', 'topic', request.topic]],
-        timeoutMs: FORWARD_TIMEOUT_MS,
-        retryMs: this.#broker.router.failoverMs,
-        local: () => this.#shardOf(partition).keep(request.records, request.producer),
-        remote: (node) => node.delayRecords(request),
-      },
-    )
+    return this.atShard(caller, this.#placeFor(request), {
+      kind: 'write',
+      permissions: [['write', 'topic', request.topic]],
+      local: (shard) => shard.keep(request.records, request.producer),
+      remote: (node) => node.delayRecords(request).then(() => request.records.map(({ dueMs }) => dueMs)),
+    })
   }
 
   /** Resolves with the schedule as it is then; undefined: it is deleted. */
   async change(change: ScheduleChange, caller: Caller): Promise<ScheduleDescription | undefined> {
-    if (change.kind === 'create') await this.#ensureTopic()
+    await (change.kind === 'create' ? this.#ensureTopic() : this.shardCount())
     const partition = this.topic.partitionOf(change.name)?.number
     if (partition === undefined) {
       authorizeChange(caller.access, change, undefined)
       throw new TidemarkError('UNKNOWN_SCHEDULE', 'there are no schedules yet', { outcome: 'failed' })
     }
-    return this.#broker.router.toLeader(
-      caller,
-      { topic: SCHEDULED_TOPIC, partition },
-      {
-        kind: 'write',
-        timeoutMs: FORWARD_TIMEOUT_MS,
-        retryMs: this.#broker.router.failoverMs,
-        local: () => this.#shardOf(partition).recurring.change(change, caller.access),
-        remote: (node) => node.changeSchedule(change),
-      },
-    )
+    return this.atShard(caller, partition, {
+      kind: 'write',
+      local: (shard) => shard.recurring.change(change, caller.access),
+      remote: (node) => node.changeSchedule(change),
+    })
   }
 
   /** All schedules, whatever the caller may see. `isOwn`: those that this node keeps. */
   async list(isOwn: boolean): Promise<readonly ScheduleDescription[]> {
-    if (isOwn) return this.#own()
     const { router } = this.#broker
-    const listAt = (nodeId: number): Promise<readonly ScheduleDescription[]> =>
-      router.toNode(THIS_NODE, nodeId, {
-        kind: 'read',
-        timeoutMs: FORWARD_TIMEOUT_MS,
-        local: () => this.#own(),
-        remote: (node) => node.listSchedules(),
-      })
-    return (await router.retry(THIS_NODE, router.failoverMs, () => Promise.all(router.leadersOf(SCHEDULED_TOPIC).map(listAt)))).flat()
+    if (!isOwn) return router.retry(THIS_NODE, router.failoverMs, () => this.#listAll())
+    await this.#catchUp()
+    return this.#own()
+  }
+
+  /** The number of partitions of `__scheduled`. It is 0 only if the controller confirms that the topic does not exist. */
+  async shardCount(): Promise<number> {
+    if (this.topic.metadata === undefined) await this.#catchUp()
+    return this.topic.metadata?.partitions.length ?? 0
+  }
+
+  /** Runs `call` on the leader of a partition of `__scheduled`. Retries through a failover, and while the leader loads the partition. */
+  atShard<Result>(caller: Caller, partition: number, call: ShardCall<Result>): Promise<Result> {
+    const { router } = this.#broker
+    const local = (): Result | Promise<Result> => call.local(this.#shardOf(partition))
+    const routed = { ...call, local, timeoutMs: FORWARD_TIMEOUT_MS, retryMs: router.failoverMs }
+    return router.toLeader(caller, { topic: SCHEDULED_TOPIC, partition }, routed)
   }
 
   close(reason: TidemarkError): void {
@@ -142,8 +144,41 @@ export class Schedules {
     return partitions.flatMap(({ leader }, place) => (leader === nodeId ? [...this.#shardOf(place).recurring.present()] : []))
   }
 
-  /** A producer always comes to the same place, which knows what it has sent. Others are best served here. */
-  #placeFor({ producer }: DelayRequest, count: number): number {
+  /**
+   * Each node returns the schedules of the partitions that it leads according to current metadata. The union is complete if no leader has
+   * changed between the first request and the last response.
+   */
+  async #listAll(): Promise<readonly ScheduleDescription[]> {
+    const { router } = this.#broker
+    const epochs = (): string | undefined =>
+      this.topic.metadata?.partitions.map(({ leader, leaderEpoch }) => `${leader}/${leaderEpoch}`).join()
+    const before = epochs()
+    const listAt = (nodeId: number): Promise<readonly ScheduleDescription[]> =>
+      router.toNode(THIS_NODE, nodeId, {
+        kind: 'read',
+        timeoutMs: FORWARD_TIMEOUT_MS,
+        local: () => this.#own(),
+        remote: (node) => node.listSchedules(),
+      })
+    const lists = await Promise.all(router.leadersOf(SCHEDULED_TOPIC).map(listAt))
+    await this.#catchUp()
+    if (epochs() === before) return lists.flat()
+    throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', `a leader of ${SCHEDULED_TOPIC} changed while the schedules were listed`)
+  }
+
+  async #catchUp(): Promise<void> {
+    if (await this.#broker.catchUp.present()) return
+    const message = `this node cannot reach the controller to look up the leaders of ${SCHEDULED_TOPIC}`
+    throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
+  }
+
+  /**
+   * All delayed records of a topic go to one shard, whose log defines their order and detects repeated requests. During a rolling upgrade
+   * the choice has to match that of older nodes: by producer id, or else any shard, preferably a local one.
+   */
+  #placeFor({ topic, producer }: DelayRequest): number {
+    if (isPlacedByTopic(this.#broker.view.image)) return this.topic.partitionOf(topic)?.number ?? 0
+    const count = this.topic.metadata?.partitions.length ?? 1
     if (producer !== undefined) return producer.id % count
     const turn = this.#turn++
     const own = [...this.#shards.keys()]

@@ -4,14 +4,14 @@
  * Of each topic one request is under way at a time, and the records that come meanwhile travel together in the next. A request that is sent
  * again has the same producer id and sequence, by which the nodes know it.
  */
-import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/delays.ts'
+import { DELAYED_RECORDS_MAX } from '../../protocol/delays.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { DelayedRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { sequenceAfter } from '../../protocol/batch-header.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'
-import type { EncodedRecord } from './record-encoding.ts'
+import type { EncodedRecord, RecordDue } from './record-encoding.ts'
 import type { SendGroup } from './send-group.ts'
 import { NOTHING_WRITTEN } from './sender.ts'
 import type { ProducerSettings } from './settings.ts'
@@ -27,7 +27,7 @@ const OF_ONE_RECORD: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'INVA
 
 interface Waiting {
   readonly message: DelayedRecord
-  readonly due: DueTime
+  readonly due: RecordDue
   readonly sizeBytes: number
   readonly group: SendGroup | undefined
   readonly index: number
@@ -64,7 +64,7 @@ export class DelayedRecords {
     this.#events = events
   }
 
-  add(topicName: string, record: EncodedRecord, due: DueTime, group: SendGroup | undefined, index: number): void {
+  add(topicName: string, record: EncodedRecord, due: RecordDue, group: SendGroup | undefined, index: number): void {
     const topic = this.#topicOf(topicName)
     const createdMs = this.#client.runtime.clock.monotonic()
     topic.waiting.push({ message: messageOf(record), due, sizeBytes: record.sizeBytes, group, index, createdMs })
@@ -153,11 +153,13 @@ export class DelayedRecords {
     }
     const onAttempt = (): void => {
       attempted()
-      // A delay counts from the call of `send`, and the node counts from now.
+      // A delay counts from the call of `send`, and the node counts from the arrival of the request. Network latency varies, so the node
+      // needs `originalDelayMs` to keep records with the same delay in order.
       for (const { message, due } of records)
-        message.due = due.isRelative
-          ? { $case: 'delayMs', value: Math.max(0, Math.round(due.atMs - clock.now())) }
-          : { $case: 'deliverAtMs', value: due.atMs }
+        message.due =
+          due.delayMs !== undefined
+            ? { $case: 'delayMs', value: Math.max(0, Math.round(due.atMs - clock.now())) }
+            : { $case: 'deliverAtMs', value: due.atMs }
     }
     const answer = await this.#client.call('delayRecords', request, { signal, timeoutMs: left(), onAttempt })
     producer.nextSequence = sequenceAfter(producer.nextSequence, records.length)
@@ -172,10 +174,10 @@ export class DelayedRecords {
 }
 
 /** The application may change its buffers once `send` has returned. */
-function messageOf({ key, value, headers, timestampMs, partition }: EncodedRecord): DelayedRecord {
+function messageOf({ key, value, headers, timestampMs, partition, due }: EncodedRecord): DelayedRecord {
   const own = (bytes: Buffer | null): Buffer | undefined => (bytes === null ? undefined : Buffer.from(bytes))
   const record = { timestampMs, key: own(key), value: own(value), headers: headers.map(([name, bytes]) => ({ name, value: own(bytes) })) }
-  return { record, partition, due: undefined }
+  return { record, partition, due: undefined, originalDelayMs: due?.delayMs }
 }
 
 function countOfRequest(waiting: readonly Waiting[]): number {

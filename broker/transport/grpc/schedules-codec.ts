@@ -37,11 +37,12 @@ export function encodeDelayRequest({ topic, topicId, producer, records }: DelayR
       record: toRecordMessage(record),
       partition: record.partition,
       due: { $case: 'deliverAtMs', value: record.dueMs },
+      originalDelayMs: record.delayStartMs === undefined ? undefined : record.dueMs - record.delayStartMs,
     })),
   }
 }
 
-function decodeDelayed({ record, partition, due }: DelayedRecordMessage, at: number): DelayedRecord {
+function decodeDelayed({ record, partition, due, originalDelayMs }: DelayedRecordMessage, at: number): DelayedRecord {
   if (record === undefined || due === undefined)
     throw new TidemarkError('INVALID_REQUEST', `delayed record ${at} has no ${record === undefined ? 'record' : 'time'}`, {
       outcome: 'failed',
@@ -49,6 +50,7 @@ function decodeDelayed({ record, partition, due }: DelayedRecordMessage, at: num
   return {
     ...fromRecordMessage(record),
     partition,
+    originalDelayMs,
     due: due.$case === 'delayMs' ? { afterMs: due.value } : { atMs: due.value },
   }
 }

@@ -1,8 +1,10 @@
 /** The `Schedules` service: which operation answers each call. */
 import type { SchedulesServer } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { audited } from '../../audit/audited.ts'
+import { DELAYED_CANCELLATION } from '../../audit/delayed-changes.ts'
 import { SCHEDULE_CHANGE } from '../../audit/operation-changes.ts'
 import type { Broker } from '../../broker.ts'
+import { cancelDelayedRecords, countDelayedRecords, listDelayedRecords } from '../../operations/delayed-admin.ts'
 import { delayRecords } from '../../operations/delayed-records.ts'
 import { changeSchedule, listSchedules, previewSchedule } from '../../operations/schedules.ts'
 import { handlersFor, same } from './calls.ts'
@@ -17,5 +19,8 @@ export function createSchedulesService(broker: Broker): SchedulesServer {
     listSchedules: handle(same, listSchedules, encodeSchedules),
     changeSchedule: handle(decodeScheduleChange, change, encodeChanged),
     previewSchedule: handle(same, previewSchedule, (timesMs) => ({ timesMs })),
+    countDelayedRecords: handle(same, countDelayedRecords, same),
+    listDelayedRecords: handle(same, listDelayedRecords, same),
+    cancelDelayedRecords: handle(same, audited(cancelDelayedRecords, DELAYED_CANCELLATION), same),
   }
 }

@@ -2,6 +2,8 @@ import { expect, it } from 'vitest'
 import { afterRun, type Schedule } from '../../../broker/schedules/recurring.ts'
 import { decodeKey, encodeMove, encodeSchedule, encodeWaiting, moveKey } from '../../../broker/schedules/schedule-records.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
+import { summarizeWaiting } from '../../../broker/schedules/waiting-summary.ts'
+import { fc } from '../../../scripts/properties.ts'
 
 const RECORD = { topicId: 'A'.repeat(22), partition: undefined, timestampMs: 7, key: null, value: null, headers: [] }
 const MOVE = { topicId: 'A'.repeat(22), partition: 3, producerId: 9, baseSequence: 4, offsets: [1, 3] }
@@ -14,10 +16,12 @@ it('what has ended waits no more, and neither does what is being moved', () => {
   put(encodeMove(2001, { ...MOVE, offsets: [5] }))
   put({ key: moveKey(2001), value: null })
   for (const offset of [2, 5]) put({ ...encodeWaiting(offset, 5000 - offset, RECORD), value: null })
-  const { waiting, moves } = replay.finish()
+  const { pending, moves } = replay.finish()
+  expect(pending.counts.get(RECORD.topicId)).toMatchObject({ waiting: 1996, due: 2 })
+  expect([1, 3, 4].map((offset) => pending.isMoving({ offset, dueMs: 5000 - offset }))).toEqual([true, true, false])
   expect([...moves]).toEqual([[2000, MOVE]])
-  expect(waiting.take(5000, 4)).toEqual([1999, 1998, 1997, 1996])
-  expect(waiting.take(5000, 5000).slice(-3)).toEqual([6, 4, 0])
+  expect(pending.takeDue(5000, 4)).toEqual([1999, 1998, 1997, 1996])
+  expect(pending.takeDue(5000, 5000).slice(-3)).toEqual([6, 4, 0])
 })
 
 it('the last record of a schedule, which is all that compaction keeps, has its owner', () => {
@@ -33,4 +37,23 @@ it('the last record of a schedule, which is all that compaction keeps, has its o
 it('a key that no version has written is refused', () => {
   expect(() => decodeKey(Buffer.alloc(9))).toThrow(/cannot be read: a key of 9 bytes/)
   expect(() => decodeKey(null)).toThrow(/cannot be read/)
+})
+
+it('the summary of a stored record has its topic, key and delay start, and a truncated record is refused', () => {
+  const bytes = fc.option(fc.uint8Array({ maxLength: 300, size: 'max' }).map((array) => Buffer.from(array)))
+  const optional = (numbers: fc.Arbitrary<number>) => fc.option(numbers, { nil: undefined })
+  const fields = {
+    key: bytes,
+    value: bytes,
+    partition: optional(fc.nat()),
+    delayStartMs: optional(fc.maxSafeNat()),
+    timestampMs: fc.maxSafeNat(),
+  }
+  fc.assert(
+    fc.property(fc.record(fields), (given) => {
+      const value = encodeWaiting(0, 1, { ...RECORD, ...given, headers: [['h', given.value]] }).value as Buffer
+      expect(summarizeWaiting(value)).toEqual({ topicId: RECORD.topicId, key: given.key, delayStartMs: given.delayStartMs })
+      expect(() => summarizeWaiting(value.subarray(0, -1))).toThrow(/cannot be read/)
+    }),
+  )
 })

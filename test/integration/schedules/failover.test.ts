@@ -6,8 +6,8 @@ import { afterEach, expect, it } from 'vitest'
 import { connect, type Producer } from '../../../client/index.ts'
 import { ClusterProcess } from '../../../scripts/cluster-process.ts'
 import type { NodeProcess } from '../../../scripts/node-process.ts'
-import { numbers, valuesIn } from '../cluster-support.ts'
-import { arrivals } from './schedule-support.ts'
+import { numbers } from '../cluster-support.ts'
+import { arrivals, deliveredValues } from './schedule-support.ts'
 
 const open: (() => void | Promise<void>)[] = []
 afterEach(async () => {
@@ -19,7 +19,7 @@ const COUNT = 3000
 const DUE_WITHIN_MS = 4000
 
 // Not on the fixture: SIGKILL needs nodes that are processes.
-it('every record comes once although the node that moves it is killed', async () => {
+it('when the node that delivers is killed, each record is delivered once or cancelled, and the same delay keeps the order', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-delays-'))
   open.push(() => rm(directory, { recursive: true, force: true }))
   const cluster = await ClusterProcess.start(directory, 3, {
@@ -33,7 +33,8 @@ it('every record comes once although the node that moves it is killed', async ()
   const tm = await connect(cluster.addresses)
   open.push(() => tm.close())
   await tm.admin.createTopic('mail', { partitions: 4, replicas: 3 })
-  // Each producer has a place of its own in `__scheduled`.
+  await tm.producer().send('mail', { key: 'cancelled', value: 'x', delay: '1h' })
+  const shard = Number((await tm.admin.delayed.list('mail').next()).value?.id.split('-')[1])
   const producers = Array.from({ length: 6 }, () => tm.producer({}))
   const sent = numbers(COUNT).map((value, at) =>
     (producers[at % producers.length] as Producer).send('mail', { key: `k${at % 50}`, value, delay: 500 + (at * DUE_WITHIN_MS) / COUNT }),
@@ -41,13 +42,20 @@ it('every record comes once although the node that moves it is killed', async ()
   await Promise.all(sent.slice(0, COUNT / 2))
   await arrivals(tm, 'mail', COUNT / 10)
   const { partitions } = await tm.admin.describeTopic('__scheduled')
-  const mover = cluster.nodes[(partitions[0]?.leader ?? 1) - 1] as NodeProcess
+  const mover = cluster.nodes[(partitions[shard]?.leader ?? 1) - 1] as NodeProcess
+  const ordered = numbers(COUNT).map((value) => `${COUNT + Number(value)}`)
+  const sending = tm.producer({}).send(
+    'mail',
+    ordered.map((value) => ({ key: 'ordered', value, delay: 500 })),
+  )
+  const cancelling = tm.admin.delayed.cancel('mail', { key: 'cancelled' })
   await mover.stop('SIGKILL')
-  await Promise.all(sent)
-  await arrivals(tm, 'mail', COUNT)
+  await Promise.all([...sent, sending])
+  const { cancelled, lowerBound } = await cancelling
+  expect(cancelled === 1 || lowerBound).toBe(true)
+  await arrivals(tm, 'mail', 2 * COUNT)
   await mover.start()
-  // A copy would come behind the records that are left, so one more record is waited for.
-  await Promise.all(producers.map((producer, at) => producer.send('mail', { key: 'last', value: `${COUNT + at}`, delay: 100 })))
-  await arrivals(tm, 'mail', COUNT + producers.length)
-  expect(await valuesIn(tm, 'mail')).toEqual(numbers(COUNT + producers.length))
+  const delivered = await deliveredValues(tm, 'mail')
+  expect(delivered.toSorted((a, b) => Number(a) - Number(b))).toEqual(numbers(2 * COUNT))
+  expect(delivered.filter((value) => Number(value) >= COUNT)).toEqual(ordered)
 }, 120_000)

@@ -1,4 +1,5 @@
 /** Delayed records as a program sends them that was made from the contract, and what becomes of them. */
+import { expect } from 'vitest'
 import type { Message, Tidemark } from '../../../client/index.ts'
 import {
   type DeepPartial,
@@ -6,6 +7,7 @@ import {
   DelayRecordsRequest,
   SchedulesService,
 } from '../../../protocol/gen/tidemark/v1/schedules.ts'
+import type { TestNode } from '../cluster-support.ts'
 import { callGrpc, targetOf } from '../grpc-support.ts'
 import type { Deployment } from '../topologies.ts'
 
@@ -23,4 +25,21 @@ export async function arrivals(tm: Tidemark, topic: string, count: number): Prom
     if (messages.length === count) break
   }
   return messages
+}
+
+/** Calls a gRPC method as JSON over HTTP, with a single attempt. */
+export async function post(cluster: Deployment, node: TestNode, call: string, request: object): Promise<{ status: number; body: unknown }> {
+  const init = { method: 'POST', headers: { ...cluster.user?.headers, 'content-type': 'application/json' }, body: JSON.stringify(request) }
+  const response = await fetch(cluster.url(`/tidemark.v1.${call}`, node), init)
+  return { status: response.status, body: await response.json() }
+}
+
+export function textsOf(records: readonly { readonly raw: Buffer | null }[]): string[] {
+  return records.map(({ raw }) => String(raw))
+}
+
+/** The values of a topic in log order, once none of its delayed records is left. */
+export async function deliveredValues(tm: Tidemark, topic: string): Promise<string[]> {
+  await expect.poll(() => tm.admin.delayed.count(topic), { interval: 20 }).toEqual({ topic, waiting: 0, due: 0 })
+  return textsOf(await Array.fromAsync(tm.consumer(topic, { start: 'earliest', end: 'now' })))
 }

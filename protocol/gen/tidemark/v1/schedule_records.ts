@@ -15,7 +15,11 @@ export interface WaitingRecordValue {
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition?: number | undefined;
-  record: Record | undefined;
+  record:
+    | Record
+    | undefined;
+  /** When the record's delay began, in milliseconds since 1970. Absent: it was sent with a delivery time. */
+  delayStartMs?: number | undefined;
 }
 
 /** Records that are being written into a partition: whoever leads next repeats it, and the partition knows by the sequence what it has. */
@@ -53,7 +57,7 @@ export interface ScheduleOwnerValue {
 }
 
 function createBaseWaitingRecordValue(): WaitingRecordValue {
-  return { topicId: "", partition: undefined, record: undefined };
+  return { topicId: "", partition: undefined, record: undefined, delayStartMs: undefined };
 }
 
 export const WaitingRecordValue: MessageFns<WaitingRecordValue> = {
@@ -66,6 +70,9 @@ export const WaitingRecordValue: MessageFns<WaitingRecordValue> = {
     }
     if (message.record !== undefined) {
       Record.encode(message.record, writer.uint32(26).fork()).join();
+    }
+    if (message.delayStartMs !== undefined) {
+      writer.uint32(32).uint64(message.delayStartMs);
     }
     return writer;
   },
@@ -107,6 +114,14 @@ export const WaitingRecordValue: MessageFns<WaitingRecordValue> = {
             message.record = Record.decode(reader, reader.uint32());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.delayStartMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -129,6 +144,7 @@ export const WaitingRecordValue: MessageFns<WaitingRecordValue> = {
     message.record = (object.record !== undefined && object.record !== null)
       ? Record.fromPartial(object.record)
       : undefined;
+    message.delayStartMs = object.delayStartMs ?? undefined;
     return message;
   },
 };

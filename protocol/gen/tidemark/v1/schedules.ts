@@ -68,12 +68,116 @@ export interface DelayedRecord {
     /** In milliseconds since 1970. */
     { $case: "deliverAtMs"; value: number }
     | undefined;
+  /**
+   * The delay that the application asked for, if `due` was derived from it, for example by subtracting the time spent in a send buffer.
+   * Default: `delay_ms`. The node postpones the record as far as needed to keep it behind earlier records with the same delay.
+   */
+  originalDelayMs?: number | undefined;
 }
 
 /** The records are kept. */
 export interface DelayRecordsResponse {
   /** When each is due, in milliseconds since 1970. */
   dueMs: number[];
+}
+
+/** Selects the topics to count. */
+export interface CountDelayedRecordsRequest {
+  /** Empty: all topics that the caller may describe. */
+  topic: string;
+  /** Restricts the request to one partition of `__scheduled`. Nodes set it when they forward a request. */
+  shard?: number | undefined;
+}
+
+/** The counts, sorted by topic name. */
+export interface CountDelayedRecordsResponse {
+  /** A topic without delayed records is included only if the request names it. */
+  topics: DelayedRecordCount[];
+}
+
+/** The undelivered delayed records of one topic. */
+export interface DelayedRecordCount {
+  topic: string;
+  /** Records that are not due yet. */
+  waiting: number;
+  /** Records that are due but have not been written to the topic yet. */
+  due: number;
+}
+
+/** Selects delayed records. A record must match every field that is set. */
+export interface DelayedRecordFilter {
+  /** Matches records with exactly this key. */
+  key?:
+    | Buffer
+    | undefined;
+  /** Matches records that are due at or after this time, in milliseconds since 1970. */
+  dueFromMs?:
+    | number
+    | undefined;
+  /** Matches records that are due before this time, in milliseconds since 1970. */
+  dueBeforeMs?: number | undefined;
+}
+
+/** Requests one page of delayed records. */
+export interface ListDelayedRecordsRequest {
+  topic: string;
+  filter:
+    | DelayedRecordFilter
+    | undefined;
+  /** The maximum number of records in the page, up to 1000. 0: 100. A page also ends at 1 MiB, unless its only record is larger. */
+  limit: number;
+  /** The `next_cursor` of the previous page, or the id of the record to continue after. Empty: the first page. */
+  cursor: string;
+  /** See CountDelayedRecordsRequest. */
+  shard?: number | undefined;
+}
+
+/** One page of delayed records. */
+export interface ListDelayedRecordsResponse {
+  records: PendingRecord[];
+  /** Empty: this is the last page. Otherwise more records may follow, even if this page is not full. */
+  nextCursor: string;
+}
+
+/** A delayed record that has not been delivered yet. */
+export interface PendingRecord {
+  /** Opaque. It stays valid across restarts and failovers. */
+  id: string;
+  /** In milliseconds since 1970. */
+  dueMs: number;
+  /** Absent: the key selects the partition when the record is due. */
+  partition?: number | undefined;
+  record: Record | undefined;
+}
+
+/** Selects the records to cancel, with exactly one of `ids`, a non-empty `filter`, and `all`. */
+export interface CancelDelayedRecordsRequest {
+  topic: string;
+  /** At most 1000. Ids of records that were already delivered or cancelled, or that belong to another topic, are not counted. */
+  ids: string[];
+  filter:
+    | DelayedRecordFilter
+    | undefined;
+  /** Selects all delayed records of the topic. */
+  all: boolean;
+  /** Counts the records without cancelling them. */
+  dryRun: boolean;
+  /** The `next_cursor` of the previous response. Empty: the first request. */
+  cursor: string;
+  /** See CountDelayedRecordsRequest. */
+  shard?: number | undefined;
+}
+
+/** The result of one cancellation request. */
+export interface CancelDelayedRecordsResponse {
+  /** Records that were cancelled, or would be in a dry run. */
+  cancelled: number;
+  /** Selected records that could not be cancelled because their delivery had begun. */
+  delivering: number;
+  /** Not empty: more records may match. Repeat the request with this cursor. */
+  nextCursor: string;
+  /** `cancelled` may be too low: it omits the records of an attempt whose response was lost, for example in a failover. */
+  lowerBound: boolean;
 }
 
 /** A record that is written again and again. */
@@ -263,7 +367,7 @@ export const DelayRecordsRequest: MessageFns<DelayRecordsRequest> = {
 };
 
 function createBaseDelayedRecord(): DelayedRecord {
-  return { record: undefined, partition: undefined, due: undefined };
+  return { record: undefined, partition: undefined, due: undefined, originalDelayMs: undefined };
 }
 
 export const DelayedRecord: MessageFns<DelayedRecord> = {
@@ -281,6 +385,9 @@ export const DelayedRecord: MessageFns<DelayedRecord> = {
       case "deliverAtMs":
         writer.uint32(32).uint64(message.due.value);
         break;
+    }
+    if (message.originalDelayMs !== undefined) {
+      writer.uint32(40).uint64(message.originalDelayMs);
     }
     return writer;
   },
@@ -330,6 +437,14 @@ export const DelayedRecord: MessageFns<DelayedRecord> = {
             message.due = { $case: "deliverAtMs", value: longToNumber(reader.uint64()) };
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.originalDelayMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -365,6 +480,7 @@ export const DelayedRecord: MessageFns<DelayedRecord> = {
         break;
       }
     }
+    message.originalDelayMs = object.originalDelayMs ?? undefined;
     return message;
   },
 };
@@ -434,6 +550,771 @@ export const DelayRecordsResponse: MessageFns<DelayRecordsResponse> = {
   fromPartial<I extends Exact<DeepPartial<DelayRecordsResponse>, I>>(object: I): DelayRecordsResponse {
     const message = createBaseDelayRecordsResponse();
     message.dueMs = object.dueMs?.map((e) => e) || [];
+    return message;
+  },
+};
+
+function createBaseCountDelayedRecordsRequest(): CountDelayedRecordsRequest {
+  return { topic: "", shard: undefined };
+}
+
+export const CountDelayedRecordsRequest: MessageFns<CountDelayedRecordsRequest> = {
+  encode(message: CountDelayedRecordsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.shard !== undefined) {
+      writer.uint32(16).uint32(message.shard);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CountDelayedRecordsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCountDelayedRecordsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.shard = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CountDelayedRecordsRequest>, I>>(base?: I): CountDelayedRecordsRequest {
+    return CountDelayedRecordsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CountDelayedRecordsRequest>, I>>(object: I): CountDelayedRecordsRequest {
+    const message = createBaseCountDelayedRecordsRequest();
+    message.topic = object.topic ?? "";
+    message.shard = object.shard ?? undefined;
+    return message;
+  },
+};
+
+function createBaseCountDelayedRecordsResponse(): CountDelayedRecordsResponse {
+  return { topics: [] };
+}
+
+export const CountDelayedRecordsResponse: MessageFns<CountDelayedRecordsResponse> = {
+  encode(message: CountDelayedRecordsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.topics) {
+      DelayedRecordCount.encode(v!, writer.uint32(10).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CountDelayedRecordsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCountDelayedRecordsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topics.push(DelayedRecordCount.decode(reader, reader.uint32()));
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CountDelayedRecordsResponse>, I>>(base?: I): CountDelayedRecordsResponse {
+    return CountDelayedRecordsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CountDelayedRecordsResponse>, I>>(object: I): CountDelayedRecordsResponse {
+    const message = createBaseCountDelayedRecordsResponse();
+    message.topics = object.topics?.map((e) => DelayedRecordCount.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseDelayedRecordCount(): DelayedRecordCount {
+  return { topic: "", waiting: 0, due: 0 };
+}
+
+export const DelayedRecordCount: MessageFns<DelayedRecordCount> = {
+  encode(message: DelayedRecordCount, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.waiting !== 0) {
+      writer.uint32(16).uint64(message.waiting);
+    }
+    if (message.due !== 0) {
+      writer.uint32(24).uint64(message.due);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DelayedRecordCount {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDelayedRecordCount();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.waiting = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.due = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<DelayedRecordCount>, I>>(base?: I): DelayedRecordCount {
+    return DelayedRecordCount.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<DelayedRecordCount>, I>>(object: I): DelayedRecordCount {
+    const message = createBaseDelayedRecordCount();
+    message.topic = object.topic ?? "";
+    message.waiting = object.waiting ?? 0;
+    message.due = object.due ?? 0;
+    return message;
+  },
+};
+
+function createBaseDelayedRecordFilter(): DelayedRecordFilter {
+  return { key: undefined, dueFromMs: undefined, dueBeforeMs: undefined };
+}
+
+export const DelayedRecordFilter: MessageFns<DelayedRecordFilter> = {
+  encode(message: DelayedRecordFilter, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.key !== undefined) {
+      writer.uint32(10).bytes(message.key);
+    }
+    if (message.dueFromMs !== undefined) {
+      writer.uint32(16).uint64(message.dueFromMs);
+    }
+    if (message.dueBeforeMs !== undefined) {
+      writer.uint32(24).uint64(message.dueBeforeMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DelayedRecordFilter {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDelayedRecordFilter();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.key = Buffer.from(reader.bytes());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.dueFromMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.dueBeforeMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<DelayedRecordFilter>, I>>(base?: I): DelayedRecordFilter {
+    return DelayedRecordFilter.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<DelayedRecordFilter>, I>>(object: I): DelayedRecordFilter {
+    const message = createBaseDelayedRecordFilter();
+    message.key = object.key ?? undefined;
+    message.dueFromMs = object.dueFromMs ?? undefined;
+    message.dueBeforeMs = object.dueBeforeMs ?? undefined;
+    return message;
+  },
+};
+
+function createBaseListDelayedRecordsRequest(): ListDelayedRecordsRequest {
+  return { topic: "", filter: undefined, limit: 0, cursor: "", shard: undefined };
+}
+
+export const ListDelayedRecordsRequest: MessageFns<ListDelayedRecordsRequest> = {
+  encode(message: ListDelayedRecordsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    if (message.filter !== undefined) {
+      DelayedRecordFilter.encode(message.filter, writer.uint32(18).fork()).join();
+    }
+    if (message.limit !== 0) {
+      writer.uint32(24).uint32(message.limit);
+    }
+    if (message.cursor !== "") {
+      writer.uint32(34).string(message.cursor);
+    }
+    if (message.shard !== undefined) {
+      writer.uint32(40).uint32(message.shard);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ListDelayedRecordsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseListDelayedRecordsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.filter = DelayedRecordFilter.decode(reader, reader.uint32());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.limit = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.cursor = reader.string();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.shard = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ListDelayedRecordsRequest>, I>>(base?: I): ListDelayedRecordsRequest {
+    return ListDelayedRecordsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ListDelayedRecordsRequest>, I>>(object: I): ListDelayedRecordsRequest {
+    const message = createBaseListDelayedRecordsRequest();
+    message.topic = object.topic ?? "";
+    message.filter = (object.filter !== undefined && object.filter !== null)
+      ? DelayedRecordFilter.fromPartial(object.filter)
+      : undefined;
+    message.limit = object.limit ?? 0;
+    message.cursor = object.cursor ?? "";
+    message.shard = object.shard ?? undefined;
+    return message;
+  },
+};
+
+function createBaseListDelayedRecordsResponse(): ListDelayedRecordsResponse {
+  return { records: [], nextCursor: "" };
+}
+
+export const ListDelayedRecordsResponse: MessageFns<ListDelayedRecordsResponse> = {
+  encode(message: ListDelayedRecordsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    for (const v of message.records) {
+      PendingRecord.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.nextCursor !== "") {
+      writer.uint32(18).string(message.nextCursor);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): ListDelayedRecordsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseListDelayedRecordsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.records.push(PendingRecord.decode(reader, reader.uint32()));
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.nextCursor = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<ListDelayedRecordsResponse>, I>>(base?: I): ListDelayedRecordsResponse {
+    return ListDelayedRecordsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<ListDelayedRecordsResponse>, I>>(object: I): ListDelayedRecordsResponse {
+    const message = createBaseListDelayedRecordsResponse();
+    message.records = object.records?.map((e) => PendingRecord.fromPartial(e)) || [];
+    message.nextCursor = object.nextCursor ?? "";
+    return message;
+  },
+};
+
+function createBasePendingRecord(): PendingRecord {
+  return { id: "", dueMs: 0, partition: undefined, record: undefined };
+}
+
+export const PendingRecord: MessageFns<PendingRecord> = {
+  encode(message: PendingRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.id !== "") {
+      writer.uint32(10).string(message.id);
+    }
+    if (message.dueMs !== 0) {
+      writer.uint32(16).uint64(message.dueMs);
+    }
+    if (message.partition !== undefined) {
+      writer.uint32(24).uint32(message.partition);
+    }
+    if (message.record !== undefined) {
+      Record.encode(message.record, writer.uint32(34).fork()).join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): PendingRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBasePendingRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.id = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.dueMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.partition = reader.uint32();
+            continue;
+          }
+          case 4: {
+            if (tag !== 34) {
+              break;
+            }
+
+            message.record = Record.decode(reader, reader.uint32());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<PendingRecord>, I>>(base?: I): PendingRecord {
+    return PendingRecord.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<PendingRecord>, I>>(object: I): PendingRecord {
+    const message = createBasePendingRecord();
+    message.id = object.id ?? "";
+    message.dueMs = object.dueMs ?? 0;
+    message.partition = object.partition ?? undefined;
+    message.record = (object.record !== undefined && object.record !== null)
+      ? Record.fromPartial(object.record)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseCancelDelayedRecordsRequest(): CancelDelayedRecordsRequest {
+  return { topic: "", ids: [], filter: undefined, all: false, dryRun: false, cursor: "", shard: undefined };
+}
+
+export const CancelDelayedRecordsRequest: MessageFns<CancelDelayedRecordsRequest> = {
+  encode(message: CancelDelayedRecordsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.topic !== "") {
+      writer.uint32(10).string(message.topic);
+    }
+    for (const v of message.ids) {
+      writer.uint32(18).string(v!);
+    }
+    if (message.filter !== undefined) {
+      DelayedRecordFilter.encode(message.filter, writer.uint32(26).fork()).join();
+    }
+    if (message.all !== false) {
+      writer.uint32(32).bool(message.all);
+    }
+    if (message.dryRun !== false) {
+      writer.uint32(40).bool(message.dryRun);
+    }
+    if (message.cursor !== "") {
+      writer.uint32(50).string(message.cursor);
+    }
+    if (message.shard !== undefined) {
+      writer.uint32(56).uint32(message.shard);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CancelDelayedRecordsRequest {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCancelDelayedRecordsRequest();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.topic = reader.string();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.ids.push(reader.string());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.filter = DelayedRecordFilter.decode(reader, reader.uint32());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.all = reader.bool();
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.dryRun = reader.bool();
+            continue;
+          }
+          case 6: {
+            if (tag !== 50) {
+              break;
+            }
+
+            message.cursor = reader.string();
+            continue;
+          }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.shard = reader.uint32();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CancelDelayedRecordsRequest>, I>>(base?: I): CancelDelayedRecordsRequest {
+    return CancelDelayedRecordsRequest.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CancelDelayedRecordsRequest>, I>>(object: I): CancelDelayedRecordsRequest {
+    const message = createBaseCancelDelayedRecordsRequest();
+    message.topic = object.topic ?? "";
+    message.ids = object.ids?.map((e) => e) || [];
+    message.filter = (object.filter !== undefined && object.filter !== null)
+      ? DelayedRecordFilter.fromPartial(object.filter)
+      : undefined;
+    message.all = object.all ?? false;
+    message.dryRun = object.dryRun ?? false;
+    message.cursor = object.cursor ?? "";
+    message.shard = object.shard ?? undefined;
+    return message;
+  },
+};
+
+function createBaseCancelDelayedRecordsResponse(): CancelDelayedRecordsResponse {
+  return { cancelled: 0, delivering: 0, nextCursor: "", lowerBound: false };
+}
+
+export const CancelDelayedRecordsResponse: MessageFns<CancelDelayedRecordsResponse> = {
+  encode(message: CancelDelayedRecordsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.cancelled !== 0) {
+      writer.uint32(8).uint64(message.cancelled);
+    }
+    if (message.delivering !== 0) {
+      writer.uint32(16).uint64(message.delivering);
+    }
+    if (message.nextCursor !== "") {
+      writer.uint32(26).string(message.nextCursor);
+    }
+    if (message.lowerBound !== false) {
+      writer.uint32(32).bool(message.lowerBound);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): CancelDelayedRecordsResponse {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseCancelDelayedRecordsResponse();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.cancelled = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.delivering = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.nextCursor = reader.string();
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.lowerBound = reader.bool();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<CancelDelayedRecordsResponse>, I>>(base?: I): CancelDelayedRecordsResponse {
+    return CancelDelayedRecordsResponse.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<CancelDelayedRecordsResponse>, I>>(object: I): CancelDelayedRecordsResponse {
+    const message = createBaseCancelDelayedRecordsResponse();
+    message.cancelled = object.cancelled ?? 0;
+    message.delivering = object.delivering ?? 0;
+    message.nextCursor = object.nextCursor ?? "";
+    message.lowerBound = object.lowerBound ?? false;
     return message;
   },
 };
@@ -1197,6 +2078,42 @@ export const SchedulesService = {
       Buffer.from(PreviewScheduleResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PreviewScheduleResponse => PreviewScheduleResponse.decode(value),
   },
+  /** Counts the delayed records that have not been delivered yet, per topic. */
+  countDelayedRecords: {
+    path: "/tidemark.v1.Schedules/CountDelayedRecords" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CountDelayedRecordsRequest): Buffer =>
+      Buffer.from(CountDelayedRecordsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CountDelayedRecordsRequest => CountDelayedRecordsRequest.decode(value),
+    responseSerialize: (value: CountDelayedRecordsResponse): Buffer =>
+      Buffer.from(CountDelayedRecordsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CountDelayedRecordsResponse => CountDelayedRecordsResponse.decode(value),
+  },
+  /** Returns one page of a topic's delayed records, in due order. */
+  listDelayedRecords: {
+    path: "/tidemark.v1.Schedules/ListDelayedRecords" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: ListDelayedRecordsRequest): Buffer =>
+      Buffer.from(ListDelayedRecordsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): ListDelayedRecordsRequest => ListDelayedRecordsRequest.decode(value),
+    responseSerialize: (value: ListDelayedRecordsResponse): Buffer =>
+      Buffer.from(ListDelayedRecordsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): ListDelayedRecordsResponse => ListDelayedRecordsResponse.decode(value),
+  },
+  /** Cancels delayed records. Responds when the cancellation is durable. A cancelled record is never delivered. */
+  cancelDelayedRecords: {
+    path: "/tidemark.v1.Schedules/CancelDelayedRecords" as const,
+    requestStream: false as const,
+    responseStream: false as const,
+    requestSerialize: (value: CancelDelayedRecordsRequest): Buffer =>
+      Buffer.from(CancelDelayedRecordsRequest.encode(value).finish()),
+    requestDeserialize: (value: Buffer): CancelDelayedRecordsRequest => CancelDelayedRecordsRequest.decode(value),
+    responseSerialize: (value: CancelDelayedRecordsResponse): Buffer =>
+      Buffer.from(CancelDelayedRecordsResponse.encode(value).finish()),
+    responseDeserialize: (value: Buffer): CancelDelayedRecordsResponse => CancelDelayedRecordsResponse.decode(value),
+  },
 } as const;
 
 export interface SchedulesServer extends UntypedServiceImplementation {
@@ -1210,6 +2127,12 @@ export interface SchedulesServer extends UntypedServiceImplementation {
   changeSchedule: handleUnaryCall<ChangeScheduleRequest, ChangeScheduleResponse>;
   /** When a schedule would come that is not made yet. */
   previewSchedule: handleUnaryCall<PreviewScheduleRequest, PreviewScheduleResponse>;
+  /** Counts the delayed records that have not been delivered yet, per topic. */
+  countDelayedRecords: handleUnaryCall<CountDelayedRecordsRequest, CountDelayedRecordsResponse>;
+  /** Returns one page of a topic's delayed records, in due order. */
+  listDelayedRecords: handleUnaryCall<ListDelayedRecordsRequest, ListDelayedRecordsResponse>;
+  /** Cancels delayed records. Responds when the cancellation is durable. A cancelled record is never delivered. */
+  cancelDelayedRecords: handleUnaryCall<CancelDelayedRecordsRequest, CancelDelayedRecordsResponse>;
 }
 
 type Builtin = Date | Function | Uint8Array | string | number | boolean | undefined;

@@ -1,0 +1,47 @@
+/** Builds pages of delayed records within their limits, and merges the pages of several shards. Pure. */
+import type { ListDelayedRecordsResponse, PendingRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { compareIds, parseId } from './delayed-id.ts'
+
+const PAGE_BYTES_MAX = 1024 * 1024
+
+/** Covers the id, the times and the field tags of a record, and the field tags of a header. */
+const RECORD_OVERHEAD_BYTES = 96
+const HEADER_OVERHEAD_BYTES = 16
+
+export class PageBuilder {
+  readonly records: PendingRecord[] = []
+  readonly #limit: number
+  #bytes = 0
+
+  constructor(limit: number) {
+    this.#limit = limit
+  }
+
+  /** Returns false if the record does not fit. The first record always fits. */
+  add(pending: PendingRecord): boolean {
+    const { key, value, headers = [] } = pending.record ?? {}
+    this.#bytes += RECORD_OVERHEAD_BYTES + (key?.length ?? 0) + (value?.length ?? 0)
+    for (const header of headers) this.#bytes += HEADER_OVERHEAD_BYTES + Buffer.byteLength(header.name) + (header.value?.length ?? 0)
+    if (this.records.length === this.#limit || (this.records.length > 0 && this.#bytes > PAGE_BYTES_MAX)) return false
+    this.records.push(pending)
+    return true
+  }
+
+  /** The page, for when more records follow its last one. */
+  truncated(): ListDelayedRecordsResponse {
+    return { records: this.records, nextCursor: this.records.at(-1)?.id ?? '' }
+  }
+}
+
+/** The merged page ends at the earliest cursor of a shard, because that shard's next record may precede the records of the others. */
+export function mergePages(pages: readonly ListDelayedRecordsResponse[], limit: number): ListDelayedRecordsResponse {
+  const cursors = pages.map(({ nextCursor }) => nextCursor).filter((cursor) => cursor !== '')
+  const [nextCursor = ''] = cursors.sort((a, b) => compareIds(parseId(a), parseId(b)))
+  const end = nextCursor === '' ? undefined : parseId(nextCursor)
+  const merged = pages
+    .flatMap(({ records }) => records.map((record) => ({ id: parseId(record.id), record })))
+    .filter(({ id }) => end === undefined || compareIds(id, end) <= 0)
+    .sort((a, b) => compareIds(a.id, b.id))
+  const page = new PageBuilder(limit)
+  return merged.every(({ record }) => page.add(record)) ? { records: page.records, nextCursor } : page.truncated()
+}

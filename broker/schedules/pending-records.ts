@@ -1,0 +1,176 @@
+/**
+ * The index of the delayed records in one partition of `__scheduled` that are neither delivered nor cancelled. The records themselves stay
+ * in the log. Pure.
+ *
+ * ```
+ * waiting ──takeDue──> due ──beginMove──> in a move ──endMove──> delivered, or due again if the topic rejected it
+ *    └──────────────────┴──remove──> cancelled
+ * ```
+ */
+import { crc32c } from '../../protocol/crc32c.ts'
+import { comparePositions, DueIndex, type IndexEntry, type IndexRange, type Position, WHOLE_INDEX } from './due-index.ts'
+import type { Move, WaitingRecord } from './schedule-records.ts'
+import type { WaitingSummary } from './waiting-summary.ts'
+
+/** The tag of an index entry is `slot * KEY_HASHES + hash`: the slot of its topic and the hash of its key. */
+const KEY_HASHES = 2 ** 32
+
+/** A delay that began further in the future than this came from a wrong clock. Later records are not postponed to stay behind it. */
+const CLOCK_SKEW_MAX_MS = 60_000
+
+export interface PendingCounts {
+  /** Not due yet. */
+  readonly waiting: number
+  /** Due, but not written to the topic yet. */
+  readonly due: number
+}
+
+interface TopicState {
+  readonly topicId: string
+  readonly slot: number
+  waiting: number
+  due: number
+  /** When the delay of the topic's most recently appended record began. */
+  delayStartMs: number
+}
+
+export class PendingRecords {
+  readonly #waiting = new DueIndex()
+  readonly #due = new DueIndex()
+  /** Only topics that have pending records. */
+  readonly #topics = new Map<string, TopicState>()
+  readonly #slots: (TopicState | undefined)[] = []
+  /** The open moves by their offset, and the offsets of their records. */
+  readonly #moves = new Map<number, Move>()
+  readonly #moving = new Set<number>()
+
+  get waitingCount(): number {
+    return this.#waiting.size
+  }
+
+  get dueCount(): number {
+    return this.#due.size
+  }
+
+  /** When the next waiting record is due. */
+  get nextDueMs(): number | undefined {
+    return this.#waiting.firstMs
+  }
+
+  /** By topic id. */
+  get counts(): ReadonlyMap<string, PendingCounts> {
+    return this.#topics
+  }
+
+  /**
+   * Postpones records of one topic so that no delay begins before that of a record appended earlier. Records with the same delay are then
+   * due in log order, whatever the network latency and the clock skew between nodes.
+   */
+  inSendOrder<Sent extends WaitingRecord & { readonly dueMs: number }>(records: readonly Sent[], nowMs: number): Sent[] {
+    let latestMs = this.#topics.get(records[0]?.topicId ?? '')?.delayStartMs ?? 0
+    return records.map((record) => {
+      const { delayStartMs, dueMs } = record
+      if (delayStartMs === undefined) return record
+      if (delayStartMs < latestMs && latestMs <= nowMs + CLOCK_SKEW_MAX_MS)
+        return { ...record, delayStartMs: latestMs, dueMs: dueMs + latestMs - delayStartMs }
+      latestMs = delayStartMs
+      return record
+    })
+  }
+
+  /** Counts a record that was appended to the log. Returns the entry to `add` when it is committed. */
+  register({ topicId, key, delayStartMs }: WaitingSummary, dueMs: number, offset: number): IndexEntry {
+    const topic = this.#topics.get(topicId) ?? this.#addTopic(topicId)
+    topic.waiting++
+    topic.delayStartMs = delayStartMs ?? topic.delayStartMs
+    return { dueMs, offset, tag: topic.slot * KEY_HASHES + hashOf(key) }
+  }
+
+  add(entry: IndexEntry): void {
+    this.#waiting.add(entry)
+  }
+
+  /** With `topicId`, the record must also belong to that topic. */
+  has(position: Position, topicId?: string): boolean {
+    const entry = this.#due.get(position) ?? this.#waiting.get(position)
+    return entry !== undefined && (topicId === undefined || this.#topicOf(entry).topicId === topicId)
+  }
+
+  isMoving({ offset }: Position): boolean {
+    return this.#moving.has(offset)
+  }
+
+  /** Does nothing for a record that is not pending. */
+  remove(position: Position): void {
+    const due = this.#due.remove(position)
+    const entry = due ?? this.#waiting.remove(position)
+    if (entry === undefined) return
+    const topic = this.#topicOf(entry)
+    topic[due === undefined ? 'waiting' : 'due']--
+    if (topic.waiting + topic.due > 0) return
+    this.#topics.delete(topic.topicId)
+    this.#slots[topic.slot] = undefined
+  }
+
+  /** Marks up to `countMax` waiting records as due, and returns their offsets in the order of delivery. */
+  takeDue(nowMs: number, countMax: number): number[] {
+    const entries = this.#waiting.take(nowMs, countMax)
+    for (const entry of entries) this.#markDue(entry)
+    return entries.map(({ offset }) => offset)
+  }
+
+  beginMove(moveOffset: number, move: Move): void {
+    this.#moves.set(moveOffset, move)
+    for (const offset of move.offsets) this.#moving.add(offset)
+  }
+
+  endMove(moveOffset: number, delivered: readonly Position[]): void {
+    for (const offset of this.#moves.get(moveOffset)?.offsets ?? []) this.#moving.delete(offset)
+    this.#moves.delete(moveOffset)
+    for (const position of delivered) this.remove(position)
+  }
+
+  /** Takes over the open moves of the previous leader, after the log has been replayed. */
+  resumeMoves(moves: ReadonlyMap<number, Move>): void {
+    for (const [offset, move] of moves) this.beginMove(offset, move)
+    for (const entry of this.#waiting.find(WHOLE_INDEX, this.#moving.size, (_, offset) => this.#moving.has(offset))) {
+      this.#waiting.remove(entry)
+      this.#markDue(entry)
+    }
+  }
+
+  /** The first records of a topic in the range. `key` is matched by its hash, so the caller has to compare the stored keys. */
+  find(topicId: string, range: IndexRange, key: Buffer | undefined, countMax: number): Position[] {
+    const topic = this.#topics.get(topicId)
+    if (topic === undefined) return []
+    const from = topic.slot * KEY_HASHES + (key === undefined ? 0 : hashOf(key))
+    const to = from + (key === undefined ? KEY_HASHES : 1)
+    return [this.#due, this.#waiting]
+      .flatMap((index) => index.find(range, countMax, (tag) => tag >= from && tag < to))
+      .sort(comparePositions)
+      .slice(0, countMax)
+  }
+
+  #markDue(entry: IndexEntry): void {
+    const topic = this.#topicOf(entry)
+    topic.waiting--
+    topic.due++
+    this.#due.add(entry)
+  }
+
+  #topicOf({ tag }: IndexEntry): TopicState {
+    return this.#slots[Math.floor(tag / KEY_HASHES)] as TopicState
+  }
+
+  #addTopic(topicId: string): TopicState {
+    const slot = this.#topics.size === this.#slots.length ? this.#slots.length : this.#slots.indexOf(undefined)
+    const topic = { topicId, slot, waiting: 0, due: 0, delayStartMs: 0 }
+    this.#slots[slot] = topic
+    this.#topics.set(topicId, topic)
+    return topic
+  }
+}
+
+function hashOf(key: Buffer | null): number {
+  return key === null ? 0 : crc32c(key) >>> 0
+}

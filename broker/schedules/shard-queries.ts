@@ -1,0 +1,92 @@
+/** Lists and cancels the delayed records of one topic in a shard that this node leads. */
+import type {
+  CancelDelayedRecordsResponse,
+  DelayedRecordFilter,
+  ListDelayedRecordsResponse,
+  PendingRecord,
+} from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { toRecordMessage } from '../../protocol/record-message.ts'
+import { type DelayedId, formatId, positionIn } from './delayed-id.ts'
+import { PageBuilder } from './delayed-pages.ts'
+import { comparePositions, type Position } from './due-index.ts'
+import type { DueRecord } from './lane.ts'
+import { BATCH_RECORDS, type ScheduleShard } from './schedule-shard.ts'
+
+/** Records that one request cancels by filter in one shard. */
+const CANCEL_STEP_MAX = 5000
+
+export interface ShardQuery {
+  /** The partition of `__scheduled`. */
+  readonly shard: number
+  readonly topicId: string
+  readonly filter: DelayedRecordFilter
+  /** Undefined: from the first record. */
+  readonly cursor: DelayedId | undefined
+}
+
+export type ShardCancellation = Omit<CancelDelayedRecordsResponse, 'lowerBound'>
+
+export async function listInShard(shard: ScheduleShard, query: ShardQuery, limit: number): Promise<ListDelayedRecordsResponse> {
+  const { positions, nextCursor } = findCandidates(shard, query, limit)
+  const page = new PageBuilder(limit)
+  for await (const record of readMatching(shard, positions, query.filter.key))
+    if (!page.add(toPendingRecord(query.shard, record))) return page.truncated()
+  return { records: page.records, nextCursor }
+}
+
+/** Cancels the records at `ids`, or if there are none, the next records that match the query's filter. */
+export async function cancelInShard(
+  shard: ScheduleShard,
+  query: ShardQuery,
+  ids: readonly Position[],
+  isDryRun: boolean,
+): Promise<ShardCancellation> {
+  const { positions, nextCursor } = ids.length > 0 ? { positions: ids, nextCursor: '' } : await findMatching(shard, query)
+  // There must be no `await` between this check and `cancel`: a move could begin in between.
+  const pending = shard.checkActive()
+  const selected = positions.filter((position) => pending.has(position, query.topicId))
+  const cancellable = selected.filter((position) => !pending.isMoving(position))
+  if (!isDryRun) await shard.cancel(cancellable)
+  return { cancelled: cancellable.length, delivering: selected.length - cancellable.length, nextCursor }
+}
+
+interface Found {
+  readonly positions: readonly Position[]
+  readonly nextCursor: string
+}
+
+/** Searches the index only, so a candidate's key may differ from that of the filter. */
+function findCandidates(shard: ScheduleShard, { shard: number, topicId, filter, cursor }: ShardQuery, countMax: number): Found {
+  const start = { dueMs: filter.dueFromMs ?? 0, offset: -1 }
+  const resumed = cursor === undefined ? start : positionIn(number, cursor)
+  const range = { after: comparePositions(resumed, start) > 0 ? resumed : start, beforeMs: filter.dueBeforeMs ?? Number.POSITIVE_INFINITY }
+  const found = shard.checkActive().find(topicId, range, filter.key, countMax + 1)
+  const last = found.length > countMax ? found[countMax - 1] : undefined
+  return { positions: found.slice(0, countMax), nextCursor: last === undefined ? '' : formatId({ ...last, shard: number }) }
+}
+
+async function findMatching(shard: ScheduleShard, query: ShardQuery): Promise<Found> {
+  const candidates = findCandidates(shard, query, CANCEL_STEP_MAX)
+  if (query.filter.key === undefined) return candidates
+  const positions: Position[] = []
+  const inLogOrder = candidates.positions.toSorted((a, b) => a.offset - b.offset)
+  for await (const { dueMs, offset } of readMatching(shard, inLogOrder, query.filter.key)) positions.push({ dueMs, offset })
+  return { positions, nextCursor: candidates.nextCursor }
+}
+
+/** Reads the records in the given order. Only neighbours in the log are read together, which bounds the memory for large records. */
+async function* readMatching(shard: ScheduleShard, positions: readonly Position[], key: Buffer | undefined): AsyncGenerator<DueRecord> {
+  const offsets = positions.map(({ offset }) => offset)
+  for (let from = 0, to = 0; from < offsets.length; from = to) {
+    while (to < offsets.length && Math.abs((offsets[to] as number) - (offsets[from] as number)) < BATCH_RECORDS) to++
+    const records = await shard.read(offsets.slice(from, to)).finally(() => shard.checkActive())
+    yield* records.filter((record) => key === undefined || record.key?.equals(key) === true)
+  }
+}
+
+/** Copies the bytes, so that a page does not keep whole batches in memory. */
+function toPendingRecord(shard: number, { dueMs, offset, partition, timestampMs, key, value, headers }: DueRecord): PendingRecord {
+  const copy = (bytes: Buffer | null): Buffer | null => bytes && Buffer.from(bytes)
+  const content = { timestampMs, key: copy(key), value: copy(value), headers: headers.map(([name, bytes]) => [name, copy(bytes)] as const) }
+  return { id: formatId({ dueMs, shard, offset }), dueMs, partition, record: toRecordMessage(content) }
+}

@@ -1,0 +1,69 @@
+/**
+ * Reads the indexed fields of a `WaitingRecordValue` without decoding the rest. A new leader reads millions of these values, and the
+ * generated decoder would take most of its loading time. Pure.
+ */
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { WaitingRecord } from './schedule-records.ts'
+
+export type WaitingSummary = Pick<WaitingRecord, 'topicId' | 'key' | 'delayStartMs'>
+
+const VARINT = 0
+const LENGTH_DELIMITED = 2
+
+/** Field numbers in `WaitingRecordValue` and in its `Record`. */
+const TOPIC_ID = 1
+const RECORD = 3
+const DELAY_START = 4
+const RECORD_KEY = 2
+
+/** Throws `CORRUPT_LOG`. */
+export function summarizeWaiting(value: Buffer): WaitingSummary {
+  let topicId = ''
+  let key: Buffer | null = null
+  let delayStartMs: number | undefined
+  for (const outer = new Fields(value, 0, value.length); outer.next(); ) {
+    if (outer.number === TOPIC_ID) topicId = value.toString('latin1', outer.start, outer.position)
+    else if (outer.number === DELAY_START) delayStartMs = outer.varint
+    else if (outer.number === RECORD)
+      for (const inner = new Fields(value, outer.start, outer.position); key === null && inner.next(); )
+        if (inner.number === RECORD_KEY) key = value.subarray(inner.start, inner.position)
+  }
+  return { topicId, key, delayStartMs }
+}
+
+/** Iterates over the fields of a protobuf message that has only varint and length-delimited fields. */
+class Fields {
+  number = 0
+  /** The value of a varint field, or the length of another. */
+  varint = 0
+  /** The bytes of a length-delimited field are between `start` and `position`. */
+  start = 0
+  position: number
+  readonly #bytes: Buffer
+  readonly #end: number
+
+  constructor(bytes: Buffer, from: number, end: number) {
+    this.#bytes = bytes
+    this.position = from
+    this.#end = end
+  }
+
+  next(): boolean {
+    if (this.position === this.#end) return false
+    const tag = this.#readVarint()
+    this.number = tag >>> 3
+    this.varint = this.#readVarint()
+    this.start = this.position
+    if ((tag & 7) === LENGTH_DELIMITED) this.position += this.varint
+    if (this.position <= this.#end && ((tag & 7) === VARINT || (tag & 7) === LENGTH_DELIMITED)) return true
+    throw new TidemarkError('CORRUPT_LOG', `a delayed record cannot be read: its field ${this.number} is malformed`)
+  }
+
+  #readVarint(): number {
+    for (let value = 0, weight = 1; ; weight *= 128) {
+      const byte = this.#bytes[this.position++] ?? 0
+      value += (byte & 127) * weight
+      if (byte < 128) return value
+    }
+  }
+}
