@@ -22,6 +22,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Adding>>> = {
   quota: async () => (await import('./quota.ts')).addQuota,
   queue: async () => (await import('./queue.ts')).addQueue,
   push: async () => (await import('./push.ts')).addPush,
+  delayed: async () => (await import('./delayed.ts')).addDelayed,
   schedule: async () => (await import('./schedule.ts')).addSchedule,
   offsets: async () => (await import('./offsets.ts')).addOffsets,
   user: async () => (await import('./user.ts')).addUser,
