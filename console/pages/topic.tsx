@@ -1,4 +1,4 @@
-/** One topic: its messages, partitions, settings and readers. */
+/** One topic: its messages, delayed records, partitions, settings and readers. */
 import { useState } from 'preact/hooks'
 import type { ConfigEntry } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { call, checked, type Json } from '../api/call.ts'
@@ -12,10 +12,11 @@ import { Head, Loading, Problem, State, Tabs } from '../parts/notices.tsx'
 import { go, hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { SETTING_COLUMNS } from './cluster.tsx'
+import { Delayed } from './delayed.tsx'
 import { GroupState } from './groups.tsx'
 import { Messages } from './messages.tsx'
 
-const TABS = { messages: 'Messages', partitions: 'Partitions', settings: 'Settings', readers: 'Read by' } as const
+const TABS = { messages: 'Messages', delayed: 'Delayed', partitions: 'Partitions', settings: 'Settings', readers: 'Read by' } as const
 
 type Change = 'grow' | 'delete'
 
@@ -25,11 +26,13 @@ export function TopicPage({ topic, route }: { readonly topic: string; readonly r
   const [change, setChange] = useState<Change>()
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const tab = route.query.get('tab') ?? 'messages'
-  const tabs = Object.entries(TABS).map(([name, title]) => ({
-    name,
-    title,
-    href: hrefOf(['topics', topic], name === 'messages' ? {} : { tab: name }),
-  }))
+  const tabs = Object.entries(TABS)
+    .filter(([name]) => name !== 'delayed' || !value.about.internal)
+    .map(([name, title]) => ({
+      name,
+      title,
+      href: hrefOf(['topics', topic], name === 'messages' ? {} : { tab: name }),
+    }))
   const close = (): void => setChange(undefined)
   return (
     <>
@@ -51,6 +54,7 @@ export function TopicPage({ topic, route }: { readonly topic: string; readonly r
       <Problem error={error} />
       <Tabs tabs={tabs} current={tab} />
       {tab === 'messages' && <Messages topic={value} route={route} onDenied={reload} />}
+      {tab === 'delayed' && <Delayed topic={topic} route={route} />}
       {tab === 'partitions' && <Partitions partitions={value.partitions} />}
       {tab === 'settings' && <Settings topic={topic} canChange={canChange('alter-configs', 'topic')} />}
       {tab === 'readers' && <Readers topic={topic} />}
