@@ -1,6 +1,6 @@
 /** The audit record for cancelling delayed records (see `audited.ts`). */
-import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { isoOf } from '../../protocol/times.ts'
+import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from '../schedules/delayed-requests.ts'
 import type { ChangeDescriber } from './audited.ts'
 
 /** The key of a filter is record data, and is never recorded. */

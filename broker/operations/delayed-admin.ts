@@ -3,6 +3,14 @@
  * of schedules and records accepted by older nodes may be in any. If a shard is unavailable, the request fails instead of omitting it.
  */
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
+import { isoOf } from '../../protocol/times.ts'
+import type { AclOperation, Permission } from '../access/access.ts'
+import { visibleTo } from '../access/topic-visibility.ts'
+import type { Broker } from '../broker.ts'
+import { checkDelayedAdminSupported } from '../schedules/delay-feature.ts'
+import { formatId, parseId } from '../schedules/delayed-id.ts'
+import { mergePages } from '../schedules/delayed-pages.ts'
 import type {
   CancelDelayedRecordsRequest,
   CancelDelayedRecordsResponse,
@@ -12,15 +20,7 @@ import type {
   DelayedRecordFilter,
   ListDelayedRecordsRequest,
   ListDelayedRecordsResponse,
-} from '../../protocol/gen/tidemark/v1/schedules.ts'
-import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
-import { isoOf } from '../../protocol/times.ts'
-import type { AclOperation, Permission } from '../access/access.ts'
-import { visibleTo } from '../access/topic-visibility.ts'
-import type { Broker } from '../broker.ts'
-import { checkDelayedAdminSupported } from '../schedules/delay-feature.ts'
-import { formatId, parseId } from '../schedules/delayed-id.ts'
-import { mergePages } from '../schedules/delayed-pages.ts'
+} from '../schedules/delayed-requests.ts'
 import type { ScheduleShard } from '../schedules/schedule-shard.ts'
 import { cancelInShard, listInShard, type ShardCancellation } from '../schedules/shard-queries.ts'
 import { topicOf, wrong } from './delayed-records.ts'

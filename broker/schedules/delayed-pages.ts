@@ -1,6 +1,6 @@
 /** Builds pages of delayed records within their limits, and merges the pages of several shards. Pure. */
-import type { ListDelayedRecordsResponse, PendingRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { compareIds, parseId } from './delayed-id.ts'
+import type { ListDelayedRecordsResponse, PendingRecord } from './delayed-requests.ts'
 
 const PAGE_BYTES_MAX = 1024 * 1024
 

@@ -1,13 +1,8 @@
 /** Lists and cancels the delayed records of one topic in a shard that this node leads. */
-import type {
-  CancelDelayedRecordsResponse,
-  DelayedRecordFilter,
-  ListDelayedRecordsResponse,
-  PendingRecord,
-} from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { toRecordMessage } from '../../protocol/record-message.ts'
 import { type DelayedId, formatId, positionIn } from './delayed-id.ts'
 import { PageBuilder } from './delayed-pages.ts'
+import type { CancelDelayedRecordsResponse, DelayedRecordFilter, ListDelayedRecordsResponse, PendingRecord } from './delayed-requests.ts'
 import { comparePositions, type Position } from './due-index.ts'
 import type { DueRecord } from './lane.ts'
 import { BATCH_RECORDS, type ScheduleShard } from './schedule-shard.ts'

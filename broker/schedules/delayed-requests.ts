@@ -1,0 +1,65 @@
+/** The requests that count, list and cancel delayed records, and their responses. They have the shape and the meaning of the gRPC messages. */
+import type { toRecordMessage } from '../../protocol/record-message.ts'
+
+interface TopicRequest {
+  readonly topic: string
+  /** Restricts the request to one partition of `__scheduled`. */
+  readonly shard?: number | undefined
+}
+
+export interface DelayedRecordFilter {
+  readonly key?: Buffer | undefined
+  readonly dueFromMs?: number | undefined
+  readonly dueBeforeMs?: number | undefined
+}
+
+interface FilteredRequest extends TopicRequest {
+  readonly filter: DelayedRecordFilter | undefined
+  /** Empty: from the first record. */
+  readonly cursor: string
+}
+
+/** An empty `topic` selects all topics. */
+export type CountDelayedRecordsRequest = TopicRequest
+
+export interface DelayedRecordCount {
+  readonly topic: string
+  readonly waiting: number
+  readonly due: number
+}
+
+export interface CountDelayedRecordsResponse {
+  readonly topics: DelayedRecordCount[]
+}
+
+export interface ListDelayedRecordsRequest extends FilteredRequest {
+  /** 0: the default. */
+  readonly limit: number
+}
+
+export interface PendingRecord {
+  readonly id: string
+  readonly dueMs: number
+  readonly partition?: number | undefined
+  readonly record: ReturnType<typeof toRecordMessage> | undefined
+}
+
+export interface ListDelayedRecordsResponse {
+  readonly records: PendingRecord[]
+  /** Empty: no record follows. */
+  readonly nextCursor: string
+}
+
+export interface CancelDelayedRecordsRequest extends FilteredRequest {
+  readonly ids: string[]
+  readonly all: boolean
+  readonly dryRun: boolean
+}
+
+export interface CancelDelayedRecordsResponse {
+  readonly cancelled: number
+  readonly delivering: number
+  /** Empty: the cancellation is complete. */
+  readonly nextCursor: string
+  readonly lowerBound: boolean
+}
