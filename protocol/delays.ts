@@ -18,8 +18,8 @@ export function tooFarAhead(dueMs: number): TidemarkError {
 /** When a delayed record is due, by the clock of this machine. */
 export interface DueTime {
   readonly atMs: number
-  /** It was said as a time from now on. */
-  readonly isRelative: boolean
+  /** Undefined: the record has a `deliverAt`. */
+  readonly delayMs: number | undefined
 }
 
 /** Nobody has a date of delivery before that: it is a duration, or a number in another unit. */
@@ -39,7 +39,7 @@ export function dueTimeOf(
       outcome: 'failed',
     })
   if (atMs - nowMs > DELAY_MAX_MS) throw tooFarAhead(atMs)
-  return atMs <= nowMs ? undefined : { atMs, isRelative: delay !== undefined }
+  return atMs <= nowMs ? undefined : { atMs, delayMs: delay === undefined ? undefined : Math.round(atMs - nowMs) }
 }
 
 function delayOf(delay: Duration): number {

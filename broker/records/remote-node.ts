@@ -66,7 +66,8 @@ export interface RemoteNode {
   reportRetention(place: QueuePlace, report: RetentionReport): Promise<void>
   peekQueue(place: QueuePlace, max: number): Promise<Peeked>
   purgeQueue(topic: string, place: QueuePlace, range: PurgedRange): Promise<number>
-  delayRecords(request: DelayRequest): Promise<void>
+  /** Resolves with the due times. */
+  delayRecords(request: DelayRequest): Promise<number[]>
   countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse>
   listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse>
   cancelDelayedRecords(request: CancelDelayedRecordsRequest): Promise<CancelDelayedRecordsResponse>

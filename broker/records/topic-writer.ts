@@ -107,7 +107,7 @@ export class TopicWriter {
     const results: WrittenRecord[] = []
     for (let from = 0; from < records.length; from += DELAYED_RECORDS_MAX) {
       const part = records.slice(from, from + DELAYED_RECORDS_MAX)
-      const delayed = part.map(({ due, ...record }) => ({ ...record, due: { atMs: due?.atMs ?? 0 } }))
+      const delayed = part.map(({ due, ...record }) => ({ ...record, due: { atMs: due?.atMs ?? 0 }, originalDelayMs: due?.delayMs }))
       const request = { topic: this.#topic.name, topicId: this.#topic.topicId, producer: undefined, records: delayed }
       const told = await delayRecords(this.#context, this.#broker, request).catch(delayError)
       for (const at of part.keys())

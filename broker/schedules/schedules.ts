@@ -82,7 +82,7 @@ export class Schedules {
       kind: 'write',
       permissions: [['write', 'topic', request.topic]],
       local: (shard) => shard.keep(request.records, request.producer),
-      remote: (node) => node.delayRecords(request).then(() => request.records.map(({ dueMs }) => dueMs)),
+      remote: (node) => node.delayRecords(request),
     })
   }
 

@@ -4,14 +4,14 @@
  * Of each topic one request is under way at a time, and the records that come meanwhile travel together in the next. A request that is sent
  * again has the same producer id and sequence, by which the nodes know it.
  */
-import { DELAYED_RECORDS_MAX } from '../../protocol/delays.ts'
+import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/delays.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { DelayedRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { sequenceAfter } from '../../protocol/batch-header.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'
-import type { EncodedRecord, RecordDue } from './record-encoding.ts'
+import type { EncodedRecord } from './record-encoding.ts'
 import type { SendGroup } from './send-group.ts'
 import { NOTHING_WRITTEN } from './sender.ts'
 import type { ProducerSettings } from './settings.ts'
@@ -27,7 +27,7 @@ const OF_ONE_RECORD: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'INVA
 
 interface Waiting {
   readonly message: DelayedRecord
-  readonly due: RecordDue
+  readonly due: DueTime
   readonly sizeBytes: number
   readonly group: SendGroup | undefined
   readonly index: number
@@ -64,7 +64,7 @@ export class DelayedRecords {
     this.#events = events
   }
 
-  add(topicName: string, record: EncodedRecord, due: RecordDue, group: SendGroup | undefined, index: number): void {
+  add(topicName: string, record: EncodedRecord, due: DueTime, group: SendGroup | undefined, index: number): void {
     const topic = this.#topicOf(topicName)
     const createdMs = this.#client.runtime.clock.monotonic()
     topic.waiting.push({ message: messageOf(record), due, sizeBytes: record.sizeBytes, group, index, createdMs })

@@ -3,7 +3,7 @@ import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
 import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { dueTimeOf } from '../../protocol/delays.ts'
+import { type DueTime, dueTimeOf } from '../../protocol/delays.ts'
 import { unitMistake } from '../../protocol/times.ts'
 import type { TopicInfo } from '../cluster-client.ts'
 import { encodeField } from '../serialization.ts'
@@ -19,14 +19,7 @@ export interface EncodedRecord {
   /** The most bytes it can take in a batch. */
   readonly sizeBytes: number
   /** Undefined: it is written at once. */
-  readonly due?: RecordDue | undefined
-}
-
-export interface RecordDue {
-  /** By the clock of this machine. */
-  readonly atMs: number
-  /** Undefined: the record has a `deliverAt`. */
-  readonly delayMs: number | undefined
+  readonly due?: DueTime | undefined
 }
 
 const NO_HEADERS: readonly HeaderEntry[] = []
@@ -52,18 +45,13 @@ export function encodeRecord<K, V>(
   const timestampMs = record.timestamp ?? nowMs
   const mistake = timestampMistake(timestampMs)
   if (mistake !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', mistake, { outcome: 'failed' })
-  const rest = { timestampMs, partition: record.partition, due: dueOf(record, nowMs) }
+  const rest = { timestampMs, partition: record.partition, due: dueTimeOf(record, nowMs) }
   if (!(key instanceof Promise || value instanceof Promise)) return assembled(key, value, headers, rest)
   const own = ownHeaders(headers)
   const encoded = Promise.all([ownOf(key, record.key), ownOf(value, record.value)]).then((fields) => assembled(...fields, own, rest))
   // Nobody awaits this record when another record of the same send is refused at once.
   encoded.catch(() => {})
   return encoded
-}
-
-function dueOf(record: Pick<OutgoingRecord<unknown, unknown>, 'delay' | 'deliverAt'>, nowMs: number): RecordDue | undefined {
-  const due = dueTimeOf(record, nowMs)
-  return due && { atMs: due.atMs, delayMs: due.isRelative ? Math.round(due.atMs - nowMs) : undefined }
 }
 
 function assembled(

@@ -27,6 +27,7 @@ const FEATURES = {
   'relayed-caller': { level: 2, title: 'caller identity in relayed HTTP requests' },
   'session-key': { level: 2, title: 'session tokens signed with a session key' },
   'schedule-owners': { level: 2, title: 'schedule owners' },
+  'delayed-admin': { level: 2, title: 'the administration of delayed records' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -89,7 +89,6 @@ async function lateness(tm: Tidemark): Promise<number[]> {
 }
 
 async function sendAll(tm: Tidemark, count: number, when: () => { readonly delay: number }): Promise<void> {
-  // Each producer has a place of its own in `__scheduled`.
   const producers = Array.from({ length: 8 }, () => tm.producer({}))
   const [value = ''] = valuesOf(RECORD_BYTES)
   await producers[0]?.ready({ topic: 't' })

@@ -62,12 +62,12 @@ export class GrpcRemoteNode implements RemoteNode {
     return decodeDecided(await this.#call(QueueCoordinatorService.decide, message))
   }
 
-  async delayRecords(request: DelayRequest): Promise<void> {
+  async delayRecords(request: DelayRequest): Promise<number[]> {
     const [{ SchedulesService }, { encodeDelayRequest }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/schedules.ts'),
       import('./schedules-codec.ts'),
     ])
-    await this.#call(SchedulesService.delayRecords, encodeDelayRequest(request))
+    return (await this.#call(SchedulesService.delayRecords, encodeDelayRequest(request))).dueMs
   }
 
   async countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse> {

@@ -12,6 +12,6 @@ it('placement by topic and administration wait until every node is upgraded', ()
   const current = versionWithLevel('0.1.0')
   const [mixed, upgraded] = [clusterOf(current, '0.1.0'), clusterOf(current, current)]
   expect([mixed, upgraded].map(isPlacedByTopic)).toEqual([false, true])
-  expect(() => checkDelayedAdminSupported(mixed)).toThrow(/delayed records until every node is upgraded; upgrade or remove node 2/)
+  expect(() => checkDelayedAdminSupported(mixed)).toThrow(/delayed records .* until every node is upgraded; upgrade or remove node 2/)
   expect(() => checkDelayedAdminSupported(upgraded)).not.toThrow()
 })

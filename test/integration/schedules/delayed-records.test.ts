@@ -43,6 +43,19 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(await deliveredValues(tm, 'ordered')).toEqual(values)
     })
 
+    it('records sent over HTTP keep their order, and report their due times, when the next request meets a slower clock', async () => {
+      const { entry, tm } = cluster
+      await cluster.createTopic('clocks', { partitions: 1 })
+      const send = async (value: string): Promise<object> => {
+        const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ value, delay: '1h' }) }
+        return { value, ...((await (await cluster.fetch('/topics/clocks/records', init)).json()) as object) }
+      }
+      entry.aheadMs = 5000
+      const first = await send('first').finally(() => (entry.aheadMs = 0))
+      const second = await send('second')
+      expect((await Array.fromAsync(tm.admin.delayed.list('clocks'))).map((record) => record.toJSON())).toMatchObject([first, second])
+    })
+
     it('a record whose remaining delay is shorter than that of its predecessor does not overtake it', async () => {
       await cluster.createTopic('skewed', { partitions: 1 })
       for (const [value, remainingMs] of [
