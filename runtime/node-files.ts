@@ -187,6 +187,10 @@ export const nodeFiles: Files = {
     const { bavail, bsize } = await statfs(path)
     return bavail * bsize
   },
+  async totalBytes(path) {
+    const { blocks, bsize } = await statfs(path)
+    return blocks * bsize
+  },
   lock: takeLock,
 }
 

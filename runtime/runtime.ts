@@ -113,6 +113,8 @@ export interface Files {
   readonly flushDrive?: (path: string) => Promise<void>
   /** Bytes an unprivileged process may still write on the file system that holds `path`. */
   freeBytes(path: string): Promise<number>
+  /** Capacity of the file system that holds `path`. */
+  totalBytes(path: string): Promise<number>
   /**
    * Takes the lock file at `path`. Rejects with `code: 'ELOCKED'` and a message that names the holder
    * while another process holds it. A lock left by a process that died does not count.

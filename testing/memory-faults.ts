@@ -12,6 +12,7 @@ export type FileOperation =
   | 'syncDirectory'
   | 'makeDirectory'
   | 'freeBytes'
+  | 'totalBytes'
 
 /** A failure to come. */
 export interface Fault {

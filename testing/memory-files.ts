@@ -166,6 +166,11 @@ export class MemoryFiles implements Files {
     return this.roomBytes()
   }
 
+  async totalBytes(path: string): Promise<number> {
+    await this.enter('totalBytes', path)
+    return this.capacityBytes
+  }
+
   async lock(path: string): Promise<DirectoryLock> {
     await this.#settle('open')
     this.#parentOf(path)

@@ -245,15 +245,34 @@ export async function describeLogs(
 
 export interface DataDirDescription {
   readonly path: string
-  /** Undefined: the disk does not say. */
+  /** Of the file system. Each is undefined if the file system does not report it. */
   readonly freeBytes: number | undefined
+  readonly totalBytes: number | undefined
 }
 
 /** Where this node stores everything. */
 export async function describeDataDir({ access }: RequestContext, { config, runtime }: Broker): Promise<DataDirDescription> {
   access.check('describe', 'cluster', CLUSTER_NAME)
   const path = config.dataDir
-  return { path, freeBytes: await runtime.files.freeBytes(path).catch(() => undefined) }
+  const [freeBytes, totalBytes] = await Promise.all([
+    runtime.files.freeBytes(path).catch(() => undefined),
+    runtime.files.totalBytes(path).catch(() => undefined),
+  ])
+  return { path, freeBytes, totalBytes }
+}
+
+export interface DiskUsage extends Omit<DataDirDescription, 'path'> {
+  /** Size of the segments of all replicas on this node. */
+  readonly logBytes: number
+}
+
+/** Sums segment sizes that are already in memory, so it reads no directory. */
+export async function describeDiskUsage(context: RequestContext, broker: Broker): Promise<DiskUsage> {
+  broker.checkServing()
+  const { freeBytes, totalBytes } = await describeDataDir(context, broker)
+  let logBytes = 0
+  for (const { log } of broker.partitions.open()) logBytes += log.describe().sizeBytes
+  return { logBytes, freeBytes, totalBytes }
 }
 
 export function describePartition(partition: Partition): PartitionLogDescription {

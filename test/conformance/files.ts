@@ -130,9 +130,10 @@ export function describeFiles(name: string, create: () => Promise<{ readonly fil
       expect(await files.list(directory)).toEqual([])
     })
 
-    it('says how many bytes are free', async () => {
+    it('reports the free space and the capacity', async () => {
       const { files, directory } = await create()
       expect(await files.freeBytes(directory)).toBeGreaterThan(0)
+      expect(await files.totalBytes(directory)).toBeGreaterThanOrEqual(await files.freeBytes(directory))
     })
 
     it('gives a lock to one holder at a time', async () => {

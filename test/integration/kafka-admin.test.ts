@@ -328,6 +328,7 @@ describe('records and replicas', () => {
     expect((await ask(null))?.topics.map((topic) => topic.name)).toContain(name)
     for (const none of [[], [{ topic: 'missing', partitions: [0] }]]) expect(await ask(none)).toMatchObject({ errorCode: 0, topics: [] })
     expect((await ask([]))?.usableBytes).toBeGreaterThan(0)
+    expect((await ask([]))?.totalBytes).toBeGreaterThan(0)
   })
 
   it('ElectLeaders says where no election is needed', async () => {

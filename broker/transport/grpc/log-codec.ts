@@ -213,7 +213,7 @@ export function encodeDeleteRecordsResults(results: readonly DeleteRecordsResult
 }
 
 export function encodeLogDescriptions(logs: readonly PartitionLogDescription[]): DescribeLogsResponse {
-  return { partitions: logs.map((log) => ({ ...log, error: toErrorDetail(log.error) })) }
+  return { partitions: logs.map((log) => ({ ...log, error: toErrorDetail(log.error) })), diskUsage: undefined }
 }
 
 /** On the wire an epoch is sent plus one, because epochs begin at 0 and 0 means that the field was left out. */

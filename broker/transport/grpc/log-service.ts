@@ -1,9 +1,11 @@
 /** The `Log` service: one handler stands behind the unary call and the stream of each kind. */
+import type { DescribeLogsRequest, DescribeLogsResponse } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { LogHandlers } from '../../../protocol/log-codec.ts'
 import type { Broker } from '../../broker.ts'
-import { deleteRecords, describeLogs, listOffsets } from '../../operations/logs.ts'
+import { deleteRecords, describeDiskUsage, describeLogs, listOffsets } from '../../operations/logs.ts'
+import type { RequestContext } from '../../operations/request-context.ts'
 import { ResponseShare } from '../../response-memory.ts'
-import { GrpcContext, handlersFor } from './calls.ts'
+import { GrpcContext, handlersFor, same } from './calls.ts'
 import { FetchStream, handleFetch } from './fetch-calls.ts'
 import {
   decodeDeleteRecordsRequest,
@@ -43,6 +45,11 @@ export function createLogService(broker: Broker): LogHandlers {
     fetchStream: (call) => new FetchStream(broker, streamCallOf(call, broker)).start(),
     listOffsets: handle(decodeListOffsetsRequest, listOffsets, encodeListOffsetsResults),
     deleteRecords: handle(decodeDeleteRecordsRequest, deleteRecords, encodeDeleteRecordsResults),
-    describeLogs: handle(({ topics }) => topics, describeLogs, encodeLogDescriptions),
+    describeLogs: handle(same, describeLogsOrDisk, same),
   }
+}
+
+async function describeLogsOrDisk(context: RequestContext, broker: Broker, request: DescribeLogsRequest): Promise<DescribeLogsResponse> {
+  if (request.diskUsageOnly === true) return { partitions: [], diskUsage: await describeDiskUsage(context, broker) }
+  return encodeLogDescriptions(await describeLogs(context, broker, request.topics))
 }

@@ -63,7 +63,7 @@ export async function handleDescribeLogDirs(
     logs.filter(({ topic, partition }) => wanted === undefined || wanted.get(topic)?.includes(partition)),
     ({ topic }) => topic,
   )
-  const { path, freeBytes } = directory
+  const { path, freeBytes, totalBytes } = directory
   return {
     errorCode: KAFKA_CODE.none,
     results: [
@@ -79,6 +79,7 @@ export async function handleDescribeLogDirs(
             isFutureKey: false,
           })),
         })),
+        totalBytes,
         usableBytes: freeBytes,
       },
     ],

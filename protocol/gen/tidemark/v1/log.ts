@@ -270,11 +270,27 @@ export interface DeleteRecordsResult {
 export interface DescribeLogsRequest {
   /** Empty: every topic. */
   topics: string[];
+  /** Returns `disk_usage` instead of `partitions`, and ignores `topics`. Requires `describe` on the cluster. */
+  diskUsageOnly?: boolean | undefined;
 }
 
 /** The logs this node holds of the topics asked for, by topic and partition. */
 export interface DescribeLogsResponse {
   partitions: PartitionLogDescription[];
+  /** Absent unless `disk_usage_only` was set. Older nodes ignore that field and return `partitions`. */
+  diskUsage: DiskUsage | undefined;
+}
+
+/** Disk usage of one node. */
+export interface DiskUsage {
+  /** Size of the log segments of all replicas on the node, including internal topics. Indexes and cluster metadata are not included. */
+  logBytes: number;
+  /** Space that the node can still write on the file system of its data directory. Absent if the file system does not report it. */
+  freeBytes?:
+    | number
+    | undefined;
+  /** Capacity of that file system. Absent if the file system does not report it. */
+  totalBytes?: number | undefined;
 }
 
 /** One partition log on this node. */
@@ -1948,13 +1964,16 @@ export const DeleteRecordsResult: MessageFns<DeleteRecordsResult> = {
 };
 
 function createBaseDescribeLogsRequest(): DescribeLogsRequest {
-  return { topics: [] };
+  return { topics: [], diskUsageOnly: undefined };
 }
 
 export const DescribeLogsRequest: MessageFns<DescribeLogsRequest> = {
   encode(message: DescribeLogsRequest, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.topics) {
       writer.uint32(10).string(v!);
+    }
+    if (message.diskUsageOnly !== undefined) {
+      writer.uint32(16).bool(message.diskUsageOnly);
     }
     return writer;
   },
@@ -1980,6 +1999,14 @@ export const DescribeLogsRequest: MessageFns<DescribeLogsRequest> = {
             message.topics.push(reader.string());
             continue;
           }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.diskUsageOnly = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1998,18 +2025,22 @@ export const DescribeLogsRequest: MessageFns<DescribeLogsRequest> = {
   fromPartial<I extends Exact<DeepPartial<DescribeLogsRequest>, I>>(object: I): DescribeLogsRequest {
     const message = createBaseDescribeLogsRequest();
     message.topics = object.topics?.map((e) => e) || [];
+    message.diskUsageOnly = object.diskUsageOnly ?? undefined;
     return message;
   },
 };
 
 function createBaseDescribeLogsResponse(): DescribeLogsResponse {
-  return { partitions: [] };
+  return { partitions: [], diskUsage: undefined };
 }
 
 export const DescribeLogsResponse: MessageFns<DescribeLogsResponse> = {
   encode(message: DescribeLogsResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
     for (const v of message.partitions) {
       PartitionLogDescription.encode(v!, writer.uint32(10).fork()).join();
+    }
+    if (message.diskUsage !== undefined) {
+      DiskUsage.encode(message.diskUsage, writer.uint32(18).fork()).join();
     }
     return writer;
   },
@@ -2035,6 +2066,14 @@ export const DescribeLogsResponse: MessageFns<DescribeLogsResponse> = {
             message.partitions.push(PartitionLogDescription.decode(reader, reader.uint32()));
             continue;
           }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.diskUsage = DiskUsage.decode(reader, reader.uint32());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -2053,6 +2092,88 @@ export const DescribeLogsResponse: MessageFns<DescribeLogsResponse> = {
   fromPartial<I extends Exact<DeepPartial<DescribeLogsResponse>, I>>(object: I): DescribeLogsResponse {
     const message = createBaseDescribeLogsResponse();
     message.partitions = object.partitions?.map((e) => PartitionLogDescription.fromPartial(e)) || [];
+    message.diskUsage = (object.diskUsage !== undefined && object.diskUsage !== null)
+      ? DiskUsage.fromPartial(object.diskUsage)
+      : undefined;
+    return message;
+  },
+};
+
+function createBaseDiskUsage(): DiskUsage {
+  return { logBytes: 0, freeBytes: undefined, totalBytes: undefined };
+}
+
+export const DiskUsage: MessageFns<DiskUsage> = {
+  encode(message: DiskUsage, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.logBytes !== 0) {
+      writer.uint32(8).uint64(message.logBytes);
+    }
+    if (message.freeBytes !== undefined) {
+      writer.uint32(16).uint64(message.freeBytes);
+    }
+    if (message.totalBytes !== undefined) {
+      writer.uint32(24).uint64(message.totalBytes);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): DiskUsage {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseDiskUsage();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.logBytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.freeBytes = longToNumber(reader.uint64());
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.totalBytes = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<DiskUsage>, I>>(base?: I): DiskUsage {
+    return DiskUsage.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<DiskUsage>, I>>(object: I): DiskUsage {
+    const message = createBaseDiskUsage();
+    message.logBytes = object.logBytes ?? 0;
+    message.freeBytes = object.freeBytes ?? undefined;
+    message.totalBytes = object.totalBytes ?? undefined;
     return message;
   },
 };
@@ -2294,7 +2415,7 @@ export const LogService = {
       Buffer.from(DeleteRecordsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeleteRecordsResponse => DeleteRecordsResponse.decode(value),
   },
-  /** Offsets and sizes of the logs this node holds. */
+  /** Offsets and sizes of the logs this node holds, or its disk usage. */
   describeLogs: {
     path: "/tidemark.v1.Log/DescribeLogs" as const,
     requestStream: false as const,
@@ -2327,7 +2448,7 @@ export interface LogServer extends UntypedServiceImplementation {
   listOffsets: handleUnaryCall<ListOffsetsRequest, ListOffsetsResponse>;
   /** Moves the log start of partitions forward; records below it can no longer be read. */
   deleteRecords: handleUnaryCall<DeleteRecordsRequest, DeleteRecordsResponse>;
-  /** Offsets and sizes of the logs this node holds. */
+  /** Offsets and sizes of the logs this node holds, or its disk usage. */
   describeLogs: handleUnaryCall<DescribeLogsRequest, DescribeLogsResponse>;
 }
 
