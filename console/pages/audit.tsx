@@ -21,7 +21,7 @@ interface AuditEvent {
 }
 
 /** No record is longer: each of its texts has a bound. */
-const TELLING: Telling = { lineOf, bytes: 32 * 1024 }
+const TELLING: Telling = { lineOf, bytes: 32 * 1024, keyTitle: 'Principal', valueTitle: 'Event' }
 
 interface State {
   readonly hasAudit: boolean

@@ -6,8 +6,8 @@ import { useRights } from '../api/session.ts'
 import type { Topic } from '../api/topics.ts'
 import { type List, PARTITIONS_MAX, useMessages } from '../api/use-messages.ts'
 import { Filter, matches } from '../parts/filter.tsx'
-import { count, partitionList } from '../parts/format.ts'
-import { MessageRow } from '../parts/message.tsx'
+import { count, localDateTime, partitionList, timeZone } from '../parts/format.ts'
+import { MessageHeadings, MessageRow } from '../parts/message.tsx'
 import { Problem } from '../parts/notices.tsx'
 import { type Route, setQuery } from '../parts/route.ts'
 import { contains } from '../parts/content.ts'
@@ -18,6 +18,9 @@ export interface Telling {
   readonly lineOf: (message: Message) => string
   /** So much of each value is needed for it. */
   readonly bytes: number
+  /** Column headings. */
+  readonly keyTitle: string
+  readonly valueTitle: string
 }
 
 interface MessagesProps {
@@ -75,6 +78,7 @@ export function Messages({ topic, route: { query }, telling, onDenied }: Message
       {partition === '' && topic.partitions.length > PARTITIONS_MAX && (
         <p class="hint">These are from the {PARTITIONS_MAX} partitions with the most records. Choose one to see others.</p>
       )}
+      {list.messages.length > 0 && <MessageHeadings keyTitle={telling?.keyTitle ?? 'Key'} valueTitle={telling?.valueTitle ?? 'Value'} />}
       <ol class="messages" aria-label="Messages" aria-busy={list.isReading}>
         {list.messages.map((message) => (
           <MessageRow
@@ -161,14 +165,18 @@ function From({ from }: { readonly from: string }) {
         />
       )}
       {chosen === 'time' && (
-        <input
-          type="datetime-local"
-          step="1"
-          aria-label="Time"
-          value={draft ?? (kind === 'time' ? from : '')}
-          onInput={({ currentTarget }) => setDraft(currentTarget.value)}
-          onChange={({ currentTarget }) => commit(currentTarget.value)}
-        />
+        <label class="check">
+          <input
+            type="datetime-local"
+            step="1"
+            aria-label={`Time (${timeZone()})`}
+            value={draft ?? (kind === 'time' ? localDateTime(new Date(from)) : '')}
+            onInput={({ currentTarget }) => setDraft(currentTarget.value)}
+            // The URL holds the time in UTC, so that a link selects the same messages in every time zone.
+            onChange={({ currentTarget }) => commit(new Date(currentTarget.value).toJSON() ?? '')}
+          />
+          {timeZone()}
+        </label>
       )}
     </>
   )

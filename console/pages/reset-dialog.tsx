@@ -5,7 +5,7 @@ import { call, CallError, type Json } from '../api/call.ts'
 import { coordinatorOf } from '../api/nodes.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
-import { count, numberOf, plural } from '../parts/format.ts'
+import { count, numberOf, plural, timeZone } from '../parts/format.ts'
 import { Problem } from '../parts/notices.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 
@@ -145,7 +145,7 @@ function Target({ kind, text, onKind, onText }: TargetProps) {
       </label>
       {kind === 'time' && (
         <label class="field">
-          <span>Time (yours)</span>
+          <span>Time ({timeZone()})</span>
           <input type="datetime-local" step="1" value={text} onInput={({ currentTarget }) => onText(currentTarget.value)} />
         </label>
       )}

@@ -1,6 +1,7 @@
-/** Curves over time. uPlot is loaded with the first of them. */
+/** A time-series chart with a legend. uPlot is loaded when the first chart is shown. */
 import { useEffect, useRef } from 'preact/hooks'
 import type uPlot from 'uplot'
+import { utcOffset } from './format.ts'
 
 export interface Curve {
   readonly label: string
@@ -42,16 +43,26 @@ export function Chart({ label, times, curves, format }: ChartProps) {
     }
   }, [])
   useEffect(() => plot.current?.setData(data), [times, curves])
-  const now = curves.map((curve) => `${curve.label} ${format(curve.values.at(-1) ?? 0)}`)
-  const [only] = curves
-  if (only !== undefined && curves.length === 1)
-    now.push(`most ${format(only.values.reduce<number>((most, one) => Math.max(most, one ?? 0), 0))}`)
   return (
     <figure class="chart">
       <figcaption>
-        <b>{label}</b> <span>{now.join(', ')}</span>
+        <b>{label}</b> <span class="faint">Times in {utcOffset(new Date())}</span>
       </figcaption>
-      <div ref={place} aria-hidden="true" />
+      <div ref={place} class="plot" aria-hidden="true" />
+      <ul class="legend" aria-label={`Legend of ${label}`}>
+        {curves.map((curve, at) => (
+          <li key={curve.label} class={`curve-${at + 1}`}>
+            {curve.label} <span class="faint">{summaryOf(curve, format)}</span>
+          </li>
+        ))}
+      </ul>
     </figure>
   )
+}
+
+function summaryOf({ values }: Curve, format: ChartProps['format']): string {
+  const known = values.filter((value) => value !== null)
+  if (known.length === 0) return 'no data yet'
+  const last = values.at(-1) ?? null
+  return `now ${last === null ? 'unknown' : format(last)}, peak ${format(Math.max(...known))}`
 }

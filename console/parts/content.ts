@@ -1,6 +1,7 @@
 /** What a key, a value or a header looks like to a person. */
 import { bytesFrom } from '../api/base64.ts'
 import type { Content, Message } from '../api/records.ts'
+import { indentJson, isJson } from './json.ts'
 
 /** So many bytes of a value are shown: a browser stands still over more. */
 export const SHOWN_MAX = 100_000
@@ -29,43 +30,12 @@ function hexOf(base64: string): string {
 
 export type Look = 'JSON' | 'Text' | 'Hex'
 
-export function textOf(content: Content, look: Look): string {
+/** `isTruncated`: the content is only the beginning of the value. */
+export function textOf(content: Content, look: Look, isTruncated = false): string {
   // A line for sixteen bytes is five times as long as they are.
   if (look === 'Hex') return dump(bytesOf(content).subarray(0, SHOWN_MAX / 4))
   const text = textual(content)
-  return look === 'JSON' ? indented(text) : text
-}
-
-/** Beyond it lines begin no further to the right: somebody may have written nothing but brackets. */
-const DEPTH_MAX = 40
-
-/**
- * Lays JSON out without reading its values, so that every digit stays as it was written. It may end anywhere. What is no JSON stays as it is.
- */
-export function indented(text: string): string {
-  if (!/^\s*[[{]/.test(text)) return text
-  let depth = 0
-  const tokens = text.match(/"(?:[^"\\]|\\.)*"?|[{}[\],:]|[^\s{}[\],:"]+/g) ?? []
-  if (hasAdjacentValues(tokens)) return text
-  const line = (): string => `\n${'  '.repeat(Math.min(depth, DEPTH_MAX))}`
-  return tokens
-    .map((token, at) => {
-      if (token === '{' || token === '[') {
-        depth++
-        return /^[}\]]/.test(tokens[at + 1] ?? '') ? token : token + line()
-      }
-      if (token === '}' || token === ']') {
-        depth = Math.max(0, depth - 1)
-        return /[{[]$/.test(tokens[at - 1] ?? '') ? token : line() + token
-      }
-      return token === ',' ? `,${line()}` : token === ':' ? ': ' : token
-    })
-    .join('')
-}
-
-/** JSON has punctuation between any two values. Formatting other text, such as `[INFO] 12 34`, would join them into `1234`. */
-function hasAdjacentValues(tokens: readonly string[]): boolean {
-  return tokens.some((token, at) => at > 0 && !/^[}\],:]/.test(token) && !/^[{[,:]/.test(tokens[at - 1] ?? ''))
+  return look === 'JSON' && isJson(text, isTruncated) ? indentJson(text, SHOWN_MAX) : text
 }
 
 /** Sixteen bytes a line: where they are, what they are, and what they are as letters. */
@@ -82,7 +52,7 @@ function dump(bytes: Uint8Array): string {
 
 /** Whole lines, together so long or a little longer. The browser lays out only those in sight. */
 export function piecesOf(text: string): readonly string[] {
-  return text.match(/[^]{1,5000}.*\n?/g) ?? []
+  return text.match(/[^]{1,5000}[^\n]*\n?/g) ?? []
 }
 
 /** Whether the text is in the key, the value or a header, in capitals or not. */

@@ -50,10 +50,38 @@ export function span(ms: number | string | undefined): string {
 
 const two = (value: number): string => String(value).padStart(2, '0')
 
-/** By the clock of who looks: `12-22 01:35:07.123`, and with the year where it is another. */
+/** In the browser's time zone: `12-22 01:35:07.123 UTC+1`. The year is shown unless it is the current one. */
 export function time(ms: number | string): string {
   const at = new Date(numberOf(ms))
-  const isThisYear = at.getFullYear() === new Date().getFullYear()
-  const day = `${isThisYear ? '' : `${at.getFullYear()}-`}${two(at.getMonth() + 1)}-${two(at.getDate())}`
-  return `${day} ${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}.${String(at.getMilliseconds()).padStart(3, '0')}`
+  return `${dateAndTime(at)}.${String(at.getMilliseconds()).padStart(3, '0')} ${utcOffset(at)}`
+}
+
+/** Like `time`, without milliseconds. */
+export function timeInSeconds(ms: number | string): string {
+  const at = new Date(numberOf(ms))
+  return `${dateAndTime(at)} ${utcOffset(at)}`
+}
+
+function dateAndTime(at: Date): string {
+  const text = localDateTime(at).replace('T', ' ')
+  return at.getFullYear() === new Date().getFullYear() ? text.slice('0000-'.length) : text
+}
+
+/** The value of a `datetime-local` input: `2026-12-22T01:35:07`. */
+export function localDateTime(at: Date): string {
+  const day = `${String(at.getFullYear()).padStart(4, '0')}-${two(at.getMonth() + 1)}-${two(at.getDate())}`
+  return `${day}T${two(at.getHours())}:${two(at.getMinutes())}:${two(at.getSeconds())}`
+}
+
+/** The offset of the browser's time zone at that instant: `UTC`, `UTC-8`, `UTC+5:30`. Abbreviations such as `IST` are ambiguous. */
+export function utcOffset(at: Date): string {
+  const offset = -Math.round(at.getTimezoneOffset())
+  if (offset === 0) return 'UTC'
+  const minutes = Math.abs(offset)
+  return `UTC${offset < 0 ? '-' : '+'}${Math.floor(minutes / 60)}${minutes % 60 === 0 ? '' : `:${two(minutes % 60)}`}`
+}
+
+/** The browser's time zone, such as `Europe/Berlin`. */
+export function timeZone(): string {
+  return new Intl.DateTimeFormat().resolvedOptions().timeZone
 }

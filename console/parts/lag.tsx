@@ -43,10 +43,12 @@ export function LagCharts({ reader, records, ms, look, label }: LagChartsProps) 
     ...earlier.map((at) => before?.[of][at] ?? null),
     ...all.map((one) => one[of]),
   ]
+  const [unit, age] =
+    reader.topic === undefined ? ['Unread records', 'Age of the oldest unread record'] : ['Ready jobs', 'Age of the oldest unfinished job']
   return (
     <div class="charts">
-      <Chart label={label} times={times} curves={[{ label: 'now', values: valuesOf('records') }]} format={count} />
-      <Chart label="Behind by" times={times} curves={[{ label: 'now', values: valuesOf('ms') }]} format={span} />
+      <Chart label={label} times={times} curves={[{ label: unit, values: valuesOf('records') }]} format={count} />
+      <Chart label="Behind by" times={times} curves={[{ label: age, values: valuesOf('ms') }]} format={span} />
     </div>
   )
 }

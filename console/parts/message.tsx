@@ -5,6 +5,8 @@ import { useLoaded } from '../api/use-loaded.ts'
 import { type Look, piecesOf, shortOf, SHOWN_MAX, sizeOf, textOf } from './content.ts'
 import { Copy } from './copy.tsx'
 import { bytes, count, time } from './format.ts'
+import { JsonBlock, JsonLine } from './highlight.tsx'
+import { isJson } from './json.ts'
 import { Loading, Problem } from './notices.tsx'
 
 interface MessageProps {
@@ -16,9 +18,21 @@ interface MessageProps {
   readonly sought: string
 }
 
+export function MessageHeadings({ keyTitle, valueTitle }: { readonly keyTitle: string; readonly valueTitle: string }) {
+  return (
+    <div class="message-headings">
+      <span>Time</span>
+      <span>Partition:offset</span>
+      <span>{keyTitle}</span>
+      <span>{valueTitle}</span>
+    </div>
+  )
+}
+
 export function MessageRow({ topic, message, line, sought }: MessageProps) {
   const [isOpen, setOpen] = useState(false)
   const { partition, offset, timestampMs, key, value } = message
+  const preview = useMemo(() => previewOf(message, line, sought), [message, line, sought])
   return (
     <li class={isOpen ? 'open' : undefined}>
       <button type="button" class="line" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
@@ -29,11 +43,18 @@ export function MessageRow({ topic, message, line, sought }: MessageProps) {
           {partition}:{offset}
         </span>
         <span class={key.kind === 'none' ? 'key faint' : 'key'}>{marked(shortOf(key), sought)}</span>
-        <span class={value.kind === 'none' ? 'value faint' : 'value'}>{marked(line ?? shortOf(value), sought)}</span>
+        <span class={value.kind === 'none' ? 'value faint' : 'value'}>{preview}</span>
       </button>
       {isOpen && <Details topic={topic} message={message} />}
     </li>
   )
+}
+
+/** During a search, the match is marked instead of the JSON syntax. */
+function previewOf({ value, valueBytes }: Message, line: string | undefined, sought: string) {
+  const text = line ?? shortOf(value)
+  const isHighlighted = line === undefined && sought === '' && value.kind === 'text' && isJson(value.text, sizeOf(value) < valueBytes)
+  return isHighlighted ? <JsonLine text={text} /> : marked(text, sought)
 }
 
 function marked(text: string, sought: string) {
@@ -63,7 +84,9 @@ function Details({ topic, message }: DetailsProps) {
         <dt>Offset</dt>
         <dd>{count(offset)}</dd>
         <dt>Written</dt>
-        <dd>{new Date(timestampMs).toISOString()}</dd>
+        <dd>
+          {time(timestampMs)} <span class="faint">({new Date(timestampMs).toISOString()})</span>
+        </dd>
         <dt>Key</dt>
         <dd>
           <code>{textOf(key, key.kind === 'binary' ? 'Hex' : 'Text') || '–'}</code>
@@ -96,10 +119,11 @@ function WholeValue({ topic, message }: DetailsProps) {
 function Value({ topic, message }: DetailsProps) {
   const { partition, offset, value, valueBytes } = message
   const command = commandOf(topic, message)
-  const [look, setLook] = useState<Look>(value.kind === 'binary' ? 'Hex' : 'JSON')
-  const [error, setError] = useState<Error>()
-  const text = useMemo(() => textOf(value, look), [value, look])
   const isWhole = valueBytes <= SHOWN_MAX
+  const hasJson = useMemo(() => isJson(textOf(value, 'Text'), !isWhole), [value])
+  const [look, setLook] = useState<Look>(value.kind === 'binary' ? 'Hex' : hasJson ? 'JSON' : 'Text')
+  const [error, setError] = useState<Error>()
+  const text = useMemo(() => textOf(value, look, !isWhole), [value, look])
   const save = async (): Promise<void> => {
     const link = document.createElement('a')
     link.href = URL.createObjectURL(await valueOf(topic, message))
@@ -111,7 +135,7 @@ function Value({ topic, message }: DetailsProps) {
     <>
       <div class="bar">
         <select aria-label="Show as" value={look} onChange={({ currentTarget }) => setLook(currentTarget.value as Look)}>
-          <option>JSON</option>
+          <option disabled={!hasJson}>JSON</option>
           <option>Text</option>
           <option>Hex</option>
         </select>
@@ -126,9 +150,9 @@ function Value({ topic, message }: DetailsProps) {
       </div>
       <Problem error={error} />
       <pre tabIndex={0} aria-label="Value">
-        {piecesOf(text.slice(0, SHOWN_MAX)).map((piece, at) => (
-          <div key={at}>{piece}</div>
-        ))}
+        {piecesOf(text.slice(0, SHOWN_MAX)).map((piece, at) =>
+          look === 'JSON' ? <JsonBlock key={at} text={piece} isFirst={at === 0} /> : <div key={at}>{piece}</div>,
+        )}
       </pre>
       {(!isWhole || text.length > SHOWN_MAX) && <p class="hint">This is the beginning. Save it to see all of it.</p>}
     </>

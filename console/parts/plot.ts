@@ -12,6 +12,8 @@ interface PlotOptions {
 const SECONDS_MIN = 60
 
 const COLOURS = ['--curve-1', '--curve-2', '--curve-3']
+/** Series differ in more than colour. The legend in style.css uses the same line styles. */
+const DASHES = [[], [6, 3], [2, 2]]
 
 export function createPlot(target: HTMLElement, data: uPlot.AlignedData, { labels, size, format }: PlotOptions): uPlot {
   // Asked for with each drawing, because light and dark may change meanwhile.
@@ -28,7 +30,13 @@ export function createPlot(target: HTMLElement, data: uPlot.AlignedData, { label
     series: [
       {},
       ...labels.map(
-        (label, at): uPlot.Series => ({ label, stroke: colour(COLOURS[at] ?? '--curve-1'), width: 1.5, points: { show: false } }),
+        (label, at): uPlot.Series => ({
+          label,
+          stroke: colour(COLOURS[at] ?? '--curve-1'),
+          dash: DASHES[at] ?? [],
+          width: 1.5,
+          points: { show: false },
+        }),
       ),
     ],
     axes: [
@@ -36,7 +44,7 @@ export function createPlot(target: HTMLElement, data: uPlot.AlignedData, { label
         ...axis,
         size: 26,
         space: 80,
-        values: (_, times) => times.map(clockOf),
+        values: (_, times, __, ___, stepS) => times.map((time) => clockOf(time, stepS)),
         grid: { show: false },
       },
       { ...axis, size: 64, values: (_, values) => values.map(format), space: 36 },
@@ -45,8 +53,12 @@ export function createPlot(target: HTMLElement, data: uPlot.AlignedData, { label
   return new uPlot(options, data, target)
 }
 
-function clockOf(seconds: number): string {
-  return new Date(seconds * 1000).toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit' })
+function clockOf(seconds: number, stepS: number): string {
+  return new Date(seconds * 1000).toLocaleTimeString('en-GB', {
+    hour: '2-digit',
+    minute: '2-digit',
+    ...(stepS < 60 && { second: '2-digit' }),
+  })
 }
 
 function timesShown({ data: [times] }: uPlot): [number, number] {

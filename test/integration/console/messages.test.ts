@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { TOPOLOGIES } from '../topologies.ts'
 import { open, shareConsole } from './console-support.ts'
+import { faultsOf } from './visit.ts'
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology)
@@ -71,6 +72,49 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await page.getByRole('heading', { name: markup }).waitFor()
     expect(await page.locator('img[src=x]').count()).toBe(0)
     expect(await page.title()).toBe(`${markup} · tidemark`)
+  })
+
+  it('shows column headings, highlighted JSON, and times in the zone of the browser', async (context) => {
+    const cluster = deployment()
+    await cluster.createTopic('orders', { partitions: 1 })
+    const line = '[INFO] user 7 logged in at 10:15'
+    const long = JSON.stringify([...Array.from({ length: 5000 }, (_, at) => at), 'last'])
+    await cluster.tm.producer().send('orders', [
+      { key: 'log', value: line, timestamp: Date.parse('2020-01-15T12:00:00Z') },
+      { key: 'order', value: '{"id":1541815603606036481,"item":"lamp","paid":true}', timestamp: Date.parse('2020-07-15T12:00:00Z') },
+      { key: 'long', value: long },
+    ])
+    const page = await open(context, cluster, '#/topics/orders', {
+      timezoneId: 'Europe/Berlin',
+      colorScheme: cluster.isSecured ? 'dark' : 'light',
+    })
+    const value = page.getByLabel('Value', { exact: true })
+    const toggle = (name: string) => page.locator('.messages .key').getByText(name, { exact: true }).click()
+    await page.getByText('2020-01-15 13:00:00.000 UTC+1').waitFor()
+    await page.getByText('2020-07-15 14:00:00.000 UTC+2').waitFor()
+    expect(await page.locator('.message-headings span').allTextContents()).toEqual(['Time', 'Partition:offset', 'Key', 'Value'])
+
+    await toggle('log')
+    expect(await value.textContent()).toBe(line)
+    expect(await page.getByLabel('Show as').inputValue()).toBe('Text')
+    await toggle('log')
+    await toggle('order')
+    await value.waitFor()
+    const tokens = ['key', 'number', 'string', 'literal'].map((kind) => value.locator(`.json-${kind}`).allTextContents())
+    expect(await Promise.all(tokens)).toEqual([['"id"', '"item"', '"paid"'], ['1541815603606036481'], ['"lamp"'], ['true']])
+    expect(await faultsOf(page)).toEqual([])
+    await toggle('order')
+
+    await toggle('long')
+    await value.locator('.json-number').first().waitFor()
+    expect(await value.locator('.json-string').count()).toBe(0)
+    await value.locator('div').last().scrollIntoViewIfNeeded()
+    await value.locator('.json-string').waitFor()
+
+    await page.getByLabel('Order').selectOption('time')
+    await page.getByLabel('Time (Europe/Berlin)').fill('2020-07-15T14:00')
+    await page.waitForURL(/from=2020-07-15T12%3A00%3A00.000Z/)
+    await expect.poll(() => page.locator('.messages .key').allTextContents()).toEqual(['order', 'long'])
   })
 
   it('opens a message of ten million bytes and goes on answering', async (context) => {

@@ -43,6 +43,7 @@ export interface Look {
   readonly token?: string | undefined
   readonly colorScheme?: 'light' | 'dark'
   readonly width?: number
+  readonly timezoneId?: string
   /** Answers that are errors by design: the browser mentions each of them. */
   readonly expected?: RegExp
   /** The client certificate that the browser presents. */
@@ -54,14 +55,14 @@ export async function visit(
   context: TestContext,
   { address, settings }: TestNode,
   hash = '',
-  { colorScheme = 'light', width = 1280, expected, certificate, token }: Look = {},
+  { colorScheme = 'light', width = 1280, timezoneId = 'UTC', expected, certificate, token }: Look = {},
 ): Promise<Page> {
   if (browser === undefined) return context.skip('needs Chromium or Chrome on the PATH')
   const origin = `${settings.tls === undefined ? 'http' : 'https'}://${address}`
   const visitor = await browser.newContext({
     colorScheme,
     viewport: { width, height: 800 },
-    timezoneId: 'UTC',
+    timezoneId,
     // The browser does not know the test CA.
     ignoreHTTPSErrors: true,
     ...(certificate && { clientCertificates: [{ origin, cert: Buffer.from(certificate.cert), key: Buffer.from(certificate.key) }] }),
