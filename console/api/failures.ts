@@ -27,9 +27,14 @@ export function isPermanent(error: unknown): boolean {
 export async function withTimeout<T>(timeoutMs: number, signal: AbortSignal, read: (signal: AbortSignal) => Promise<T>): Promise<T> {
   const timeout = new AbortController()
   const error = new CallError('REQUEST_TIMED_OUT', `The cluster did not respond within ${timeoutMs / 1000} s.`)
-  const timer = setTimeout(() => timeout.abort(error), timeoutMs)
+  // A request that several loads share does not take the signal, so the abort alone would not end the wait for it.
+  const expired = Promise.withResolvers<never>()
+  const timer = setTimeout(() => {
+    expired.reject(error)
+    timeout.abort(error)
+  }, timeoutMs)
   try {
-    return await read(AbortSignal.any([signal, timeout.signal]))
+    return await Promise.race([read(AbortSignal.any([signal, timeout.signal])), expired.promise])
   } finally {
     clearTimeout(timer)
   }

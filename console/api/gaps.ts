@@ -1,21 +1,29 @@
 /** A load that gets only part of its data succeeds and reports a gap: a sentence that says what is missing. The page lists them. */
 import { useEffect, useState } from 'preact/hooks'
 
+/** Each gap, and whether a retry may close it. */
+type Gaps = Map<string, 'transient' | 'permanent'>
+
 /** By the signal of a load in progress, which every function that loads something receives anyway. */
-const collected = new WeakMap<AbortSignal, Set<string>>()
+const collected = new WeakMap<AbortSignal, Gaps>()
 /** The gaps in the data that is on the page, by its owner. */
 const shown = new Map<object, readonly string[]>()
 const listeners = new Set<() => void>()
 
-/** Returns the set that receives the gaps of the load with this signal. */
-export function collectGaps(signal: AbortSignal): ReadonlySet<string> {
-  const gaps = new Set<string>()
+/** Returns the map that receives the gaps of the load with this signal. */
+export function collectGaps(signal: AbortSignal): Gaps {
+  const gaps: Gaps = new Map()
   collected.set(signal, gaps)
   return gaps
 }
 
 export function reportGap(signal: AbortSignal, gap: string): void {
-  collected.get(signal)?.add(gap)
+  collected.get(signal)?.set(gap, 'transient')
+}
+
+/** Reports a list that was cut at a limit. Unlike other gaps, this causes no early retry. */
+export function reportTruncation(signal: AbortSignal, gap: string): void {
+  collected.get(signal)?.set(gap, 'permanent')
 }
 
 /** Replaces the gaps of `owner`. */

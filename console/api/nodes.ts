@@ -1,14 +1,16 @@
 /** What only some nodes know, asked of all of them and put together. */
 import type { NodeDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { GroupDescription } from '../../protocol/gen/tidemark/v1/groups.ts'
-import type { PartitionLogDescription } from '../../protocol/gen/tidemark/v1/log.ts'
+import type { DiskUsage as DiskUsageMessage, PartitionLogDescription } from '../../protocol/gen/tidemark/v1/log.ts'
+import { count, numberOf } from '../parts/format.ts'
 import { ask, call, CallError, checked, type Json, ownNodeAsked, pathAt } from './call.ts'
 import { isDenied, withTimeout } from './failures.ts'
-import { reportGap } from './gaps.ts'
+import { reportGap, reportTruncation } from './gaps.ts'
 import { shared } from './shared.ts'
 
 export type Node = Json<NodeDescription>
 export type PartitionLog = Json<PartitionLogDescription>
+export type DiskUsage = Json<DiskUsageMessage>
 export type Group = Json<GroupDescription>
 
 export function nodesOf(): Promise<readonly Node[]> {
@@ -45,21 +47,36 @@ export async function logsOf(topic: string | undefined, signal: AbortSignal): Pr
   return answers.flatMap(({ partitions }) => partitions).filter(({ error }) => !error)
 }
 
+/** By node id. A node of an older version reports none. */
+export async function diskUsageOfAll(signal: AbortSignal): Promise<ReadonlyMap<number, DiskUsage | undefined>> {
+  return new Map(
+    await askAll(signal, async (node, own) => {
+      const { diskUsage } = await call('Log', 'describeLogs', { diskUsageOnly: true }, { node, signal: own })
+      return [node, diskUsage] as const
+    }),
+  )
+}
+
 /** The node that coordinates a group, which alone can change it. */
 export async function coordinatorOf(group: string, signal?: AbortSignal): Promise<number> {
   const { coordinators } = await call('Groups', 'findCoordinators', { groups: [group] }, { signal })
   return Number(checked(coordinators[0]).nodeId)
 }
 
-/** As many as are described at once. */
-const DESCRIBED_MAX = 200
+/** The limit of one `DescribeGroups` request. */
+const DESCRIBED_MAX = 1000
 
-/** Groups with their lag. Of very many only the first by name. */
+/** Groups with their lag: up to `DESCRIBED_MAX` per coordinator, those with members first. */
 export async function describedGroups(signal: AbortSignal): Promise<readonly Group[]> {
   const answers = await askAll(signal, async (node, own) => {
     const { groups, loadingPartitions } = await call('Groups', 'listGroups', {}, { node, signal: own })
     if (loadingPartitions.length > 0) reportGap(signal, `Node ${node} is still loading groups.`)
-    const names = groups.slice(0, DESCRIBED_MAX).map(({ group }) => group)
+    if (groups.length > DESCRIBED_MAX)
+      reportTruncation(signal, `Only ${count(DESCRIBED_MAX)} of the ${count(groups.length)} consumer groups on node ${node} are included.`)
+    const names = groups
+      .toSorted((a, b) => Math.sign(numberOf(b.memberCount)) - Math.sign(numberOf(a.memberCount)))
+      .slice(0, DESCRIBED_MAX)
+      .map(({ group }) => group)
     return names.length === 0 ? [] : (await call('Groups', 'describeGroups', { groups: names }, { node, signal: own })).groups
   })
   const groups = answers.flat()
@@ -79,8 +96,9 @@ export interface Reason {
 }
 
 export interface Health {
-  readonly nodeId?: number
+  readonly nodeId: number
   readonly status: 'healthy' | 'unhealthy'
+  /** Reasons and warnings require `describe` on the cluster. */
   readonly reasons?: readonly Reason[]
   readonly warnings?: readonly Reason[]
 }
@@ -90,6 +108,6 @@ export function healthOfAll(signal: AbortSignal): Promise<readonly Health[]> {
     const body = await (await ask(pathAt(node, '/healthz'), { signal: own }, [503])).json()
     // An unreachable node has the same status as an unhealthy one.
     if (body.status === undefined) throw new CallError(body.code, body.message)
-    return body
+    return { ...body, nodeId: node }
   })
 }

@@ -1,5 +1,6 @@
 /** Who looks, at which node, and what they may do. What they may not is not offered. */
 import { ask, isLoggedIn, knowOwnNode } from './call.ts'
+import { syncClock } from './clock.ts'
 import { shared } from './shared.ts'
 import { useLoaded } from './use-loaded.ts'
 
@@ -32,7 +33,9 @@ export function loadSession({ topic = '', group = '' }: Resource = {}): Promise<
   return shared(`${path} ${isLoggedIn()}`, async () => {
     let session: Session | undefined
     try {
-      session = (await (await ask(path)).json()) as Session
+      const response = await ask(path)
+      syncClock(response)
+      session = (await response.json()) as Session
       return session
     } finally {
       knowOwnNode(session?.nodeId)

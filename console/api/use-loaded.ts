@@ -7,6 +7,8 @@ export interface Loaded<T> {
   /** The last answer, also while a later one fails. Undefined: there was none yet, or the permission for it is gone. */
   readonly value: T | undefined
   readonly error: Error | undefined
+  /** Part of `value` is missing. The notice at the top of the page says which. */
+  readonly hasGaps: boolean
   /** Asks again at once. */
   readonly reload: () => void
 }
@@ -36,12 +38,12 @@ export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: re
     const pace = new Pace(everyMs)
     const run = async (): Promise<void> => {
       const startedMs = performance.now()
-      const { value, gaps = [], error } = await attempt(load, abort.signal)
+      const { value, gaps = [], needsRetry = false, error } = await attempt(load, abort.signal)
       if (abort.signal.aborted) return
-      if (error === undefined) setState({ value })
+      if (error === undefined) setState({ value, gaps })
       else setState((last) => ({ value: isDenied(error) ? undefined : last.value, error }))
       if (error === undefined || isDenied(error)) showGaps(shown, gaps)
-      const delayMs = error === undefined ? pace.next(performance.now() - startedMs, gaps.length > 0) : pace.next(0, !isPermanent(error))
+      const delayMs = error === undefined ? pace.next(performance.now() - startedMs, needsRetry) : pace.next(0, !isPermanent(error))
       if (delayMs !== undefined) timer = setTimeout(again, delayMs)
     }
     const again = (): void => {
@@ -56,19 +58,21 @@ export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: re
   }, [name, turn, everyMs])
   useEffect(() => () => showGaps(shown, []), [])
   const reload = useCallback(() => setTurn((last) => last + 1), [])
-  return { value: state.value, error: state.error, reload }
+  return { value: state.value, error: state.error, hasGaps: (state.gaps?.length ?? 0) > 0, reload }
 }
 
 interface Result<T> {
   readonly value?: T | undefined
   readonly gaps?: readonly string[]
+  readonly needsRetry?: boolean
   readonly error?: Error
 }
 
 function attempt<T>(load: (signal: AbortSignal) => Promise<T>, signal: AbortSignal): Promise<Result<T>> {
   return withTimeout(READ_TIMEOUT_MS, signal, async (limited) => {
     const gaps = collectGaps(limited)
-    return { value: await load(limited), gaps: [...gaps] }
+    const value = await load(limited)
+    return { value, gaps: [...gaps.keys()], needsRetry: [...gaps.values()].includes('transient') }
   }).catch((error: Error) => ({ error }))
 }
 

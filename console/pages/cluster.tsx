@@ -7,7 +7,8 @@ import { useRights } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { Filter, matches } from '../parts/filter.tsx'
-import { bytes, count, numberOf } from '../parts/format.ts'
+import { count, numberOf } from '../parts/format.ts'
+import { NodeTable } from '../parts/node-table.tsx'
 import { Head, Loading, Problem, State, Tabs } from '../parts/notices.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
@@ -30,25 +31,6 @@ export function ClusterPage({ route }: { readonly route: Route }) {
   )
 }
 
-export function NodeState({ node }: { readonly node: Node }) {
-  if (!node.alive) return <State mood="bad">silent</State>
-  if (node.diskMissingBytes !== undefined) return <State mood="bad">disk full, {bytes(node.diskMissingBytes)} missing</State>
-  if (node.shuttingDown) return <State mood="warn">stopping</State>
-  return node.draining ? <State mood="warn">drained</State> : <State mood="good">alive</State>
-}
-
-export const NODE_COLUMNS: readonly Column<Node>[] = [
-  {
-    title: 'Node',
-    value: ({ nodeId }) => numberOf(nodeId),
-    cell: ({ nodeId }) => <a href={hrefOf(['cluster'], { tab: 'settings', node: nodeId })}>{nodeId}</a>,
-  },
-  { title: 'Address', isWide: true, value: ({ host, port }) => `${host}:${port}` },
-  { title: 'State', value: ({ alive }) => (alive ? 1 : 0), cell: (node) => <NodeState node={node} /> },
-  { title: 'Rack', value: ({ rack }) => rack || '–' },
-  { title: 'Version', value: ({ version }) => version },
-]
-
 function Nodes() {
   const nodes = useLoaded(nodesOf, [])
   const quorum = useLoaded((signal) => call('Cluster', 'describeQuorum', {}, { signal }), [])
@@ -64,11 +46,11 @@ function Nodes() {
     ),
   }
   if (nodes.value === undefined) return nodes.error === undefined ? <Loading /> : <Problem error={nodes.error} />
-  const columns = canChange('alter', 'cluster') && nodes.value.length > 1 ? [...NODE_COLUMNS, actions] : NODE_COLUMNS
+  const canDrain = canChange('alter', 'cluster') && nodes.value.length > 1
   return (
     <>
       <Problem error={nodes.error} />
-      <Table label="Nodes" columns={columns} rows={nodes.value} keyOf={({ nodeId }) => nodeId} empty="There is no node." />
+      <NodeTable nodes={nodes.value} actions={canDrain ? actions : undefined} />
       <h2>Controllers</h2>
       <Problem error={quorum.error} />
       {quorum.value !== undefined && (

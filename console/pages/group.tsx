@@ -38,7 +38,7 @@ const PARTITIONS: readonly Column<Json<GroupPartition>>[] = [
   },
   { title: 'Behind by', isNumber: true, value: ({ lagMs }) => numberOf(lagMs), cell: ({ lagMs, error }) => (error ? '–' : span(lagMs)) },
   {
-    title: 'Stands still',
+    title: 'No progress',
     isNumber: true,
     value: ({ noProgressMs }) => numberOf(noProgressMs),
     cell: ({ noProgressMs, error }) => (error ? '–' : span(noProgressMs)),
@@ -107,7 +107,7 @@ export function GroupPage({ group }: { readonly group: string }) {
         </Figure>
         <Figure label="Lag">{plural(lagRecordsOf(value), 'record')}</Figure>
         <Figure label="Behind by">{span(lagMsOf(value))}</Figure>
-        <Figure label="Stands still">{span(standstillOf(value))}</Figure>
+        <Figure label="No progress">{span(standstillOf(value))}</Figure>
         <Figure label="Members">{value.members.length}</Figure>
       </dl>
       <LagCharts reader={{ group }} records={lagRecordsOf(value)} ms={lagMsOf(value)} look={value} label="Lag" />

@@ -39,7 +39,7 @@ export const GROUP_COLUMNS: readonly Column<Group>[] = [
   { title: 'Members', isNumber: true, value: ({ members }) => members.length },
   { title: 'Lag', isNumber: true, value: lagRecordsOf, cell: (group) => count(lagRecordsOf(group)) },
   { title: 'Behind by', isNumber: true, value: lagMsOf, cell: (group) => span(lagMsOf(group)) },
-  { title: 'Stands still', isNumber: true, value: standstillOf, cell: (group) => span(standstillOf(group)) },
+  { title: 'No progress', isNumber: true, value: standstillOf, cell: (group) => span(standstillOf(group)) },
 ]
 
 export function GroupsPage({ route }: { readonly route: Route }) {

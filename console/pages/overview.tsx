@@ -1,86 +1,157 @@
-/** Is it healthy, how much goes through, and who is behind. */
+/** The overview: problems, throughput, the largest backlogs, and the nodes. */
 import { call } from '../api/call.ts'
+import { clusterNow } from '../api/clock.ts'
 import { lagsOf, type Reader } from '../api/lags.ts'
-import { describedGroups, type Health, healthOfAll, type Node, nodesOf, type Reason } from '../api/nodes.ts'
+import { describedGroups, type Group, healthOfAll, nodesOf } from '../api/nodes.ts'
+import { problemsOf } from '../api/problems.ts'
+import { type Queue, queueKey, queuesOf } from '../api/queues.ts'
 import { type Rates, ratesOf } from '../api/rates.ts'
+import { isDeadLetterTopic, recentDeadLetters } from '../api/recent-dead-letters.ts'
+import { loadSession, type Session } from '../api/session.ts'
+import { shared } from '../api/shared.ts'
 import { troubleOf } from '../api/topics.ts'
-import { useLoaded } from '../api/use-loaded.ts'
+import { type Loaded, useLoaded } from '../api/use-loaded.ts'
 import { Chart } from '../parts/chart.tsx'
-import { bytes, count, rate } from '../parts/format.ts'
+import { bytes, count, plural, rate } from '../parts/format.ts'
 import { Sparkline } from '../parts/lag.tsx'
-import { Head, Loading, Problem } from '../parts/notices.tsx'
+import { NodeTable } from '../parts/node-table.tsx'
+import { Head, Loading } from '../parts/notices.tsx'
 import { hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
-import { NODE_COLUMNS } from './cluster.tsx'
+import { Verdict } from '../parts/verdict.tsx'
 import { GROUP_COLUMNS, lagRecordsOf } from './groups.tsx'
-import { QUEUE_COLUMNS, queuesOf } from './queues.tsx'
+import { BACKLOG_COLUMNS } from './queues.tsx'
 
-/** So many are named of those that are behind. */
-const NAMED_MAX = 5
+/** Rows in each table of backlogs. */
+const ROWS_MAX = 5
 
-interface State {
-  readonly nodes: readonly Node[]
-  readonly health: readonly Health[]
-  readonly topicCount: number
-  readonly partitionCount: number
-  /** Of the replicas. */
-  readonly trouble: string | undefined
+function allTopics() {
+  return shared('topics', async () => (await call('Cluster', 'describeTopics', { all: true })).topics)
 }
 
-async function loadState(signal: AbortSignal): Promise<State> {
-  const [nodes, health, { topics }] = await Promise.all([
-    nodesOf(),
-    healthOfAll(signal),
-    call('Cluster', 'describeTopics', { all: true }, { signal }),
-  ])
+/** Only an ACL for all names allows the name `*`. The response also sets the clock of `clusterNow`. */
+function wildcardSession(): Promise<Session> {
+  return loadSession({ topic: '*', group: '*' })
+}
+
+async function loadCluster(signal: AbortSignal) {
+  const [nodes, health, topics, { allowed }] = await Promise.all([nodesOf(), healthOfAll(signal), allTopics(), wildcardSession()])
   const partitions = topics.flatMap((topic) => topic.partitions)
   const topicCount = topics.filter(({ internal }) => !internal).length
-  return { nodes, health, topicCount, partitionCount: partitions.length, trouble: troubleOf(partitions) }
+  return { nodes, health, allowed, topicCount, partitionCount: partitions.length, partitionTrouble: troubleOf(partitions) }
+}
+
+async function loadDeadLetters(signal: AbortSignal): Promise<ReadonlyMap<string, number>> {
+  const [topics] = await Promise.all([allTopics(), wildcardSession()])
+  return recentDeadLetters(topics, signal)
 }
 
 export function OverviewPage() {
-  const state = useLoaded(loadState, [])
-  const rates = useLoaded(ratesOf, [], 10_000)
+  const cluster = useLoaded(loadCluster, [])
   const groups = useLoaded(describedGroups, [], 10_000)
   const queues = useLoaded(queuesOf, [], 10_000)
-  const behind = (groups.value?.filter((group) => lagRecordsOf(group) > 0) ?? [])
-    .toSorted((a, b) => lagRecordsOf(b) - lagRecordsOf(a))
-    .slice(0, NAMED_MAX)
-  const waiting = (queues.value?.filter(({ ready, delayed }) => ready + delayed > 0) ?? [])
-    .toSorted((a, b) => b.ready - a.ready)
-    .slice(0, NAMED_MAX)
-  const groupHistory = useHistory(behind.map(({ group }) => ({ group })))
-  const queueHistory = useHistory(waiting.map(({ topic, group }) => ({ topic, group })))
+  const showsRates = cluster.value?.allowed.cluster.includes('describe') === true
+  const rates = useLoaded(async (signal) => (showsRates ? ratesOf(signal) : undefined), [showsRates], 10_000)
   return (
     <>
       <Head title="Overview" />
-      <Problem error={state.error} />
-      {state.value === undefined ? state.error === undefined && <Loading /> : <Verdict state={state.value} />}
+      <Health cluster={cluster} groups={groups} queues={queues} />
       {rates.value !== undefined && <Traffic rates={rates.value} />}
-      <h2>Furthest behind</h2>
-      {state.error === undefined && <Problem error={groups.error ?? queues.error} />}
-      <Table
-        label="Groups that are behind"
-        columns={[...GROUP_COLUMNS, groupHistory]}
-        rows={behind}
-        keyOf={({ group }) => group}
-        empty={groups.value === undefined ? 'Loading …' : 'Every consumer group has read everything.'}
-      />
-      {waiting.length > 0 && (
+      <GroupBacklogs groups={groups} />
+      <QueueBacklogs queues={queues.value ?? []} />
+      {cluster.value !== undefined && (
         <>
-          <h2>Queues with work</h2>
-          <Table
-            label="Queues with work"
-            columns={[...QUEUE_COLUMNS, queueHistory]}
-            rows={waiting}
-            keyOf={({ topic, group }) => `${topic} ${group}`}
-            empty=""
-          />
+          <h2>Nodes</h2>
+          <NodeTable nodes={cluster.value.nodes} />
         </>
       )}
-      <h2>Nodes</h2>
-      <Table label="Nodes" columns={NODE_COLUMNS} rows={state.value?.nodes ?? []} keyOf={({ nodeId }) => nodeId} empty="Loading …" />
     </>
+  )
+}
+
+interface HealthProps {
+  readonly cluster: Loaded<Awaited<ReturnType<typeof loadCluster>>>
+  readonly groups: Loaded<readonly Group[]>
+  readonly queues: Loaded<readonly Queue[]>
+}
+
+const HIDDEN = [
+  ['cluster', 'node warnings'],
+  ['topic', 'other topics'],
+  ['group', 'other groups, queues and webhooks'],
+] as const
+
+/** Each check loads on its own, so that one that fails or is slow does not hide the findings of the others. */
+function Health({ cluster, groups, queues }: HealthProps) {
+  const webhooks = useLoaded((signal) => call('Push', 'listSubscriptions', {}, { signal }), [], 10_000)
+  const deadLetters = useLoaded(loadDeadLetters, [], 10_000)
+  const schedules = useLoaded((signal) => call('Schedules', 'listSchedules', {}, { signal }), [], 30_000)
+  const { value } = cluster
+  if (value === undefined && cluster.error === undefined) return <Loading />
+  const sections = problemsOf({
+    nowMs: clusterNow(),
+    nodes: value?.nodes ?? [],
+    health: value?.health ?? [],
+    partitionTrouble: value?.partitionTrouble,
+    groups: groups.value ?? [],
+    queues: queues.value ?? [],
+    webhooks: webhooks.value?.subscriptions ?? [],
+    schedules: schedules.value?.schedules ?? [],
+    deadLetters: deadLetters.value ?? new Map(),
+  })
+  const checks = { nodes: cluster, webhooks, queues, 'consumer groups': groups, 'dead letters': deadLetters, schedules }
+  const hidden = HIDDEN.filter(([type]) => value?.allowed[type].includes('describe') === false).map(([, what]) => what)
+  return (
+    <Verdict sections={sections} checks={checks} hidden={hidden}>
+      {value !== undefined && (
+        <p>
+          {count(value.nodes.filter(({ alive }) => alive).length)} of {plural(value.nodes.length, 'node')} up,{' '}
+          <a href={hrefOf(['topics'])}>{plural(value.topicCount, 'topic')}</a>, {plural(value.partitionCount, 'partition')}
+        </p>
+      )}
+    </Verdict>
+  )
+}
+
+function GroupBacklogs({ groups: { value, error } }: { readonly groups: Loaded<readonly Group[]> }) {
+  const behind = (value ?? []).filter((group) => lagRecordsOf(group) > 0).sort((a, b) => lagRecordsOf(b) - lagRecordsOf(a))
+  const rows = behind.slice(0, ROWS_MAX)
+  const history = useHistory(rows.map(({ group }) => ({ group })))
+  return (
+    <>
+      <h2>Consumer groups with lag</h2>
+      <Table
+        label="Consumer groups with lag"
+        columns={[...GROUP_COLUMNS, history]}
+        rows={rows}
+        keyOf={({ group }) => group}
+        empty={error !== undefined ? 'The lag could not be loaded.' : value === undefined ? 'Loading …' : 'No lag was found.'}
+      />
+      <Truncation total={behind.length} page="groups" />
+    </>
+  )
+}
+
+function QueueBacklogs({ queues }: { readonly queues: readonly Queue[] }) {
+  const waiting = queues.filter(({ topic, ready, delayed }) => ready + delayed > 0 && !isDeadLetterTopic(topic))
+  const rows = waiting.sort((a, b) => b.ready - a.ready).slice(0, ROWS_MAX)
+  const history = useHistory(rows.map(({ topic, group }) => ({ topic, group })))
+  if (rows.length === 0) return null
+  return (
+    <>
+      <h2>Queues with a backlog</h2>
+      <Table label="Queues with a backlog" columns={[...BACKLOG_COLUMNS, history]} rows={rows} keyOf={queueKey} empty="" />
+      <Truncation total={waiting.length} page="queues" />
+    </>
+  )
+}
+
+function Truncation({ total, page }: { readonly total: number; readonly page: 'groups' | 'queues' }) {
+  if (total <= ROWS_MAX) return null
+  return (
+    <p class="hint">
+      These are the {ROWS_MAX} largest of {count(total)}. <a href={hrefOf([page])}>All {page}</a>
+    </p>
   )
 }
 
@@ -91,55 +162,18 @@ function useHistory(readers: readonly Reader[]): Column<Reader> {
   return { title: 'Last hour', value: () => undefined, cell: (reader) => <Sparkline curve={value?.[placeOf(reader)]} /> }
 }
 
-function Verdict({ state: { nodes, health, topicCount, partitionCount, trouble } }: { readonly state: State }) {
-  const reasons = reasonsOf(nodes, health)
-  if (reasons.length === 0 && trouble !== undefined) reasons.push({ code: 'PARTITIONS', message: `Of the partitions, ${trouble}.` })
-  const warnings = health.flatMap((one) => one.warnings ?? [])
-  const mood = reasons.length > 0 ? 'bad' : warnings.length > 0 ? 'warn' : 'good'
-  const words = { good: 'Everything is fine', warn: 'It works, and something wants your attention', bad: 'Something is wrong' }
-  return (
-    <section class={`verdict ${mood}`} aria-label="Health">
-      <p class="word">{words[mood]}</p>
-      <p>
-        {count(nodes.filter(({ alive }) => alive).length)} of {count(nodes.length)} nodes,{' '}
-        <a href={hrefOf(['topics'])}>{count(topicCount)} topics</a>, {count(partitionCount)} partitions
-      </p>
-      {[...reasons, ...warnings].length > 0 && (
-        <ul>
-          {[...reasons, ...warnings].map(({ code, message }) => (
-            <li key={message}>
-              {message} <code>{code}</code>
-            </li>
-          ))}
-        </ul>
-      )}
-    </section>
-  )
-}
-
-function reasonsOf(nodes: readonly Node[], health: readonly Health[]): Reason[] {
-  const silent = nodes.filter(({ alive }) => !alive).map(({ nodeId }) => nodeId)
-  const own = health.filter(({ status }) => status === 'unhealthy').flatMap((one) => one.reasons ?? [])
-  const isUnreachable = health.length < nodes.filter(({ alive, roles }) => alive && roles.includes('broker')).length
-  return [
-    ...(silent.length === 0 ? [] : [{ code: 'SILENT', message: `Nothing is heard of node ${silent.join(', ')}.` }]),
-    ...(isUnreachable ? [{ code: 'UNAVAILABLE', message: 'Not every node has responded to the health check.' }] : []),
-    ...own,
-  ]
-}
-
 function Traffic({ rates }: { readonly rates: Rates }) {
   const { times, recordsIn, bytesIn, bytesOut } = rates
   const bytesASecond = (value: number): string => `${bytes(value)}/s`
   return (
     <div class="charts">
-      <Chart label="Records written" times={times} curves={[{ label: 'a second', values: recordsIn }]} format={rate} />
+      <Chart label="Records per second" times={times} curves={[{ label: 'Written', values: recordsIn }]} format={rate} />
       <Chart
-        label="Bytes"
+        label="Throughput"
         times={times}
         curves={[
-          { label: 'in', values: bytesIn },
-          { label: 'out', values: bytesOut },
+          { label: 'Written', values: bytesIn },
+          { label: 'Read', values: bytesOut },
         ]}
         format={bytesASecond}
       />

@@ -1,56 +1,29 @@
-/** All queues: what waits, what is at work, what was given up. */
-import type { QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
-import { call, type Json } from '../api/call.ts'
-import { reportGap } from '../api/gaps.ts'
+/** All queues, with their backlog and totals. */
+import { clusterNow } from '../api/clock.ts'
+import { backlogFinding } from '../api/problems.ts'
+import { type Queue, queueKey, queuesOf } from '../api/queues.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Filter, matches } from '../parts/filter.tsx'
-import { count, numberOf, span } from '../parts/format.ts'
-import { Head, Loading, Problem, State, Tabs } from '../parts/notices.tsx'
+import { count, span } from '../parts/format.ts'
+import { Head, Loading, type Mood, Problem, State, Tabs } from '../parts/notices.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { Schedules } from './schedules.tsx'
 
-/** The partitions of a topic together, as the workers of a group have them. */
-export interface Queue {
-  readonly topic: string
-  readonly group: string
-  readonly ready: number
-  readonly delayed: number
-  readonly leased: number
-  readonly oldestAgeMs: number
-  readonly isPaused: boolean
+export { queuePartitionsOf, sumOf } from '../api/queues.ts'
+
+function countColumn(title: string, value: (queue: Queue) => number): Column<Queue> {
+  return { title, isNumber: true, value, cell: (queue) => count(value(queue)) }
 }
 
-/** The partitions of one queue, or of all. */
-export async function queuePartitionsOf(
-  name: { readonly topic?: string; readonly group?: string },
-  signal: AbortSignal,
-): Promise<readonly Json<QueueDescription>[]> {
-  const { queues } = await call('Queues', 'describeQueues', name, { signal })
-  if (queues.some(({ error }) => error)) reportGap(signal, 'Ready jobs are not fully counted in partitions whose leader is unavailable.')
-  return queues
+function stateOf(queue: Queue): readonly [Mood, string] {
+  if (queue.isPaused) return ['warn', 'paused']
+  if (backlogFinding(queue, clusterNow()) !== undefined) return ['warn', 'stalled']
+  if (queue.warnings.length > 0) return ['warn', 'warning']
+  return ['idle', queue.ready + queue.delayed + queue.leased > 0 ? 'backlog' : 'empty']
 }
 
-export async function queuesOf(signal: AbortSignal): Promise<readonly Queue[]> {
-  const queues = await queuePartitionsOf({}, signal)
-  return [...Map.groupBy(queues, ({ topic, group }) => `${topic}\n${group}`).values()].map(sumOf)
-}
-
-export function sumOf(partitions: readonly Json<QueueDescription>[]): Queue {
-  const sum = (read: (one: Json<QueueDescription>) => number | string): number =>
-    partitions.reduce((total, one) => total + numberOf(read(one)), 0)
-  return {
-    topic: partitions[0]?.topic ?? '',
-    group: partitions[0]?.group ?? '',
-    ready: sum(({ ready }) => ready),
-    delayed: sum(({ delayed }) => delayed),
-    leased: sum(({ leased }) => leased),
-    oldestAgeMs: Math.max(0, ...partitions.map(({ oldestAgeMs }) => numberOf(oldestAgeMs))),
-    isPaused: partitions.some(({ paused }) => paused),
-  }
-}
-
-export const QUEUE_COLUMNS: readonly Column<Queue>[] = [
+export const BACKLOG_COLUMNS: readonly Column<Queue>[] = [
   {
     title: 'Queue',
     isWide: true,
@@ -58,19 +31,30 @@ export const QUEUE_COLUMNS: readonly Column<Queue>[] = [
     cell: ({ topic, group }) => <a href={hrefOf(['queues', topic, group])}>{topic}</a>,
   },
   {
-    title: 'Workers of',
+    title: 'Group',
     value: ({ group }) => group,
-    cell: ({ group, isPaused }) => (
-      <>
-        {group} {isPaused && <State mood="warn">paused</State>}
-      </>
+    cell: ({ group }) => (
+      <span class="cut" title={group}>
+        {group}
+      </span>
     ),
   },
-  { title: 'Ready', isNumber: true, value: ({ ready }) => ready, cell: ({ ready }) => count(ready) },
-  { title: 'At work', isNumber: true, value: ({ leased }) => leased, cell: ({ leased }) => count(leased) },
-  { title: 'Again later', isNumber: true, value: ({ delayed }) => delayed, cell: ({ delayed }) => count(delayed) },
+  {
+    title: 'State',
+    value: (queue) => stateOf(queue)[1],
+    cell: (queue) => {
+      const [mood, state] = stateOf(queue)
+      return <State mood={mood}>{state}</State>
+    },
+  },
+  countColumn('Ready', ({ ready }) => ready),
+  countColumn('In flight', ({ leased }) => leased),
+  countColumn('Delayed', ({ delayed }) => delayed),
   { title: 'Oldest', isNumber: true, value: ({ oldestAgeMs }) => oldestAgeMs, cell: ({ oldestAgeMs }) => span(oldestAgeMs) },
 ]
+
+const COLUMNS = [...BACKLOG_COLUMNS, countColumn('Completed', ({ completed }) => completed), countColumn('Failed', ({ failed }) => failed)]
+const EXPIRED = countColumn('Expired', ({ expired }) => expired)
 
 export function QueuesPage({ route }: { readonly route: Route }) {
   const sought = route.query.get('q') ?? ''
@@ -98,9 +82,9 @@ function Queues({ sought }: { readonly sought: string }) {
       <Problem error={error} />
       <Table
         label="Queues"
-        columns={QUEUE_COLUMNS}
+        columns={value.some(({ expired }) => expired > 0) ? [...COLUMNS, EXPIRED] : COLUMNS}
         rows={value.filter(({ topic, group }) => matches(`${topic} ${group}`, sought))}
-        keyOf={({ topic, group }) => `${topic} ${group}`}
+        keyOf={queueKey}
         sortedBy="-Ready"
         empty={
           sought === ''

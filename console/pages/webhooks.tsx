@@ -2,6 +2,7 @@
 import { useState } from 'preact/hooks'
 import type { PushDescription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { call, type Json } from '../api/call.ts'
+import { clusterNow } from '../api/clock.ts'
 import { useRights } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Filter, matches } from '../parts/filter.tsx'
@@ -25,7 +26,7 @@ export function attemptsOf({ nodes }: Webhook): Webhook['nodes'][number]['attemp
 
 export function WebhookState({ webhook }: { readonly webhook: Webhook }) {
   const trouble = webhook.trouble || webhook.nodes.find((node) => node.trouble !== '')?.trouble
-  const heldMs = Math.max(0, ...webhook.nodes.map(({ heldUntilMs }) => numberOf(heldUntilMs))) - Date.now()
+  const heldMs = Math.max(0, ...webhook.nodes.map(({ heldUntilMs }) => numberOf(heldUntilMs))) - clusterNow()
   if (webhook.paused) return <State mood="warn">paused</State>
   if (trouble) return <State mood="bad">sends nothing</State>
   if (heldMs > 0) return <State mood="bad">fails, left alone for {span(heldMs)}</State>

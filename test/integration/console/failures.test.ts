@@ -58,7 +58,8 @@ it('says what is missing while a node is down, and completes the pages when it i
   await node.stop()
 
   const openAt = (hash: string): Promise<Page> => open(context, cluster, hash, { expected: OUTAGE })
-  const [messages, groups, settings] = [
+  const [overview, messages, groups, settings] = [
+    await openAt(''),
     await openAt('#/topics/orders'),
     await openAt('#/groups'),
     await openAt(`#/cluster?tab=settings&node=${node.nodeId}`),
@@ -72,6 +73,11 @@ it('says what is missing while a node is down, and completes the pages when it i
   await groups.getByRole('row', { name: /^billing .* 2 / }).waitFor()
   await gapsOn(groups).getByText('The lag does not include partitions whose leader is unavailable.').waitFor()
   await settings.getByRole('alert').waitFor()
+  await overview.getByText('Something is wrong').waitFor()
+  await overview
+    .getByRole('listitem')
+    .filter({ hasText: `down Node ${node.nodeId}:` })
+    .waitFor()
 
   await cluster.start(node)
   await expect.poll(values).toEqual(all)

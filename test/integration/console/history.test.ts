@@ -70,12 +70,12 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await tm.admin.groups.resetOffsets('billing', 'latest')
 
     const page = await open(context, cluster, '#/groups/billing')
-    await page.getByText('now 0, most 10').waitFor()
+    await page.getByText('now 0, peak 10').waitFor()
     await page.goto(cluster.url('/#/queues/orders/mailers'))
-    await page.getByText('now 9, most 9').waitFor()
+    await page.getByText('now 9, peak 9').waitFor()
     await page.goto(cluster.url('/'))
     await page
-      .getByRole('row', { name: /^orders mailers 9 / })
+      .getByRole('row', { name: /^orders mailers backlog 9 / })
       .getByRole('img', { name: 'from 9 to 9' })
       .waitFor()
 

@@ -19,7 +19,7 @@ const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
 
 /** Every page, and a text that is there once it is ready. */
 const PAGES: readonly (readonly [hash: string, text: string])[] = [
-  ['', 'Everything is fine'],
+  ['', 'Webhook invoices'],
   ['#/topics', 'orders'],
   ['#/topics/orders', 'first message'],
   ['#/topics/orders?tab=partitions', 'in sync'],

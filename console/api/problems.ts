@@ -1,0 +1,201 @@
+/** Derives the problems that the overview lists from the state of the cluster. Pure. */
+import type { PushDescription } from '../../protocol/gen/tidemark/v1/push.ts'
+import type { Schedule } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { count, numberOf, plural, span } from '../parts/format.ts'
+import { hrefOf } from '../parts/route.ts'
+import type { Json } from './call.ts'
+import type { Group, Health, Node, Reason } from './nodes.ts'
+import { type Queue, queueKey } from './queues.ts'
+import { isDeadLetterTopic, RECENT_MS, sourceFinder } from './recent-dead-letters.ts'
+
+type Webhook = Json<PushDescription>
+
+export interface Finding {
+  /** `idle`: intended by an operator, so not a fault. */
+  readonly mood: 'bad' | 'warn' | 'idle'
+  /** One or two words, such as `stalled`. */
+  readonly state: string
+  readonly subject?: { readonly name: string; readonly href: string }
+  readonly text: string
+  readonly code?: string
+}
+
+export interface Section {
+  readonly title: string
+  /** The page that lists everything of this kind. */
+  readonly href: string
+  /** The most severe first. */
+  readonly findings: readonly Finding[]
+}
+
+/** Data that is not loaded is empty. */
+export interface ClusterState {
+  readonly nowMs: number
+  readonly nodes: readonly Node[]
+  readonly health: readonly Health[]
+  /** The result of `troubleOf` for all partitions. */
+  readonly partitionTrouble: string | undefined
+  readonly groups: readonly Group[]
+  readonly queues: readonly Queue[]
+  readonly webhooks: readonly Webhook[]
+  readonly schedules: readonly Json<Schedule>[]
+  /** The result of `recentDeadLetters`. */
+  readonly deadLetters: ReadonlyMap<string, number>
+}
+
+/** A backlog without progress for this long is stalled. */
+export const STALLED_MS = 5 * 60_000
+
+const SEVERITY = { bad: 0, warn: 1, idle: 2 }
+
+/** Only sections with findings. */
+export function problemsOf(state: ClusterState): readonly Section[] {
+  const { nowMs, groups, queues, webhooks, schedules } = state
+  // A webhook is also a queue, whose group is the name of the webhook.
+  const webhookKeys = new Set(webhooks.map(webhookKey))
+  const queueByKey = new Map(queues.map((queue) => [queueKey(queue), queue]))
+  const subjectOf = (queue: Queue): Subject => ({
+    name: webhookKeys.has(queueKey(queue)) ? `Webhook ${queue.group}` : `Queue ${queue.topic} (${queue.group})`,
+    href: hrefOf(['queues', queue.topic, queue.group]),
+  })
+  const ofQueue = (queue: Queue): Finding[] => {
+    const backlog = webhookKeys.has(queueKey(queue)) ? undefined : backlogFinding(queue, nowMs)
+    return [...(backlog === undefined ? [] : [backlog]), ...warningsOf(queue)].map((one) => ({ ...one, subject: subjectOf(queue) }))
+  }
+  const ofWebhook = (webhook: Webhook): Finding[] => {
+    const name = webhook.subscription?.name ?? ''
+    const finding = webhookFinding(webhook, queueByKey.get(webhookKey(webhook)), nowMs)
+    return finding === undefined ? [] : [{ ...finding, subject: { name: `Webhook ${name}`, href: hrefOf(['webhooks', name]) } }]
+  }
+  const sections: Section[] = [
+    { title: 'Cluster', href: hrefOf(['cluster']), findings: clusterFindings(state) },
+    { title: 'Webhooks', href: hrefOf(['webhooks']), findings: webhooks.flatMap(ofWebhook) },
+    { title: 'Queues', href: hrefOf(['queues']), findings: queues.toSorted((a, b) => b.ready - a.ready).flatMap(ofQueue) },
+    { title: 'Consumer groups', href: hrefOf(['groups']), findings: groups.flatMap(groupFindings) },
+    { title: 'Dead letters', href: hrefOf(['topics'], { q: '.dead' }), findings: deadLetterFindings(state, subjectOf) },
+    { title: 'Schedules', href: hrefOf(['queues'], { tab: 'schedules' }), findings: schedules.flatMap(scheduleFindings) },
+  ]
+  return sections
+    .filter(({ findings }) => findings.length > 0)
+    .map((section) => ({ ...section, findings: section.findings.toSorted((a, b) => SEVERITY[a.mood] - SEVERITY[b.mood]) }))
+}
+
+type Subject = NonNullable<Finding['subject']>
+
+function webhookKey({ subscription }: Webhook): string {
+  return queueKey({ topic: subscription?.topic ?? '', group: subscription?.name ?? '' })
+}
+
+function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterState): Finding[] {
+  const subjectOf = (nodeId: number | string): Subject => ({ name: `Node ${nodeId}`, href: hrefOf(['cluster']) })
+  const errors: Finding[] = nodes
+    .filter(({ alive }) => !alive)
+    .map(({ nodeId }) => ({ mood: 'bad', state: 'down', subject: subjectOf(nodeId), text: 'it sends no heartbeats', code: 'SILENT' }))
+  const warnings: Finding[] = []
+  // The queue's own warning is preferred, because it links to the queue.
+  const queueCodes = new Set(queues.flatMap((queue) => queue.warnings.map(({ code }) => code)))
+  const seen = new Set<string>()
+  const isNew = ({ code, message }: Reason): boolean => {
+    const key = `${code} ${message}`
+    if (queueCodes.has(code) || seen.has(key)) return false
+    // Other warnings are about the node that reports them, even if their texts are equal.
+    if (code.startsWith('QUEUE_')) seen.add(key)
+    return true
+  }
+  for (const { nodeId, status, reasons = [], warnings: own = [] } of health) {
+    const subject = subjectOf(nodeId)
+    if (status === 'unhealthy' && reasons.length === 0)
+      errors.push({ mood: 'bad', state: 'unhealthy', subject, text: 'the details require the describe permission on the cluster' })
+    for (const { code, message } of reasons) errors.push({ mood: 'bad', state: 'unhealthy', subject, text: message, code })
+    for (const { code, message } of own.filter(isNew)) warnings.push({ mood: 'warn', state: 'warning', subject, text: message, code })
+  }
+  if (errors.length === 0 && partitionTrouble !== undefined) {
+    const subject = { name: 'Partitions', href: hrefOf(['topics']) }
+    errors.push({ mood: 'bad', state: 'degraded', subject, text: partitionTrouble, code: 'PARTITIONS' })
+  }
+  return [...errors, ...warnings]
+}
+
+/** The most important finding about a webhook. `queue` is undefined before its first lease, or while queues are not loaded. */
+function webhookFinding({ paused, trouble, nodes }: Webhook, queue: Queue | undefined, nowMs: number): Finding | undefined {
+  const backlog = queue && backlogFinding(queue, nowMs)
+  if (paused) return backlog?.mood === 'idle' ? backlog : undefined
+  const blocked = trouble || nodes.find((node) => node.trouble !== '')?.trouble
+  if (blocked) return { mood: 'bad', state: 'blocked', text: blocked }
+  const isRetrying = queue !== undefined && queue.delayed > 0
+  // The last request of an idle webhook stays in its history indefinitely.
+  const failure = nodes
+    .flatMap(({ attempts }) => attempts.slice(0, 1))
+    .find(({ problem, timeMs }) => problem !== '' && (isRetrying || nowMs - numberOf(timeMs) < RECENT_MS))
+  const heldMs = Math.max(0, ...nodes.map(({ heldUntilMs }) => numberOf(heldUntilMs))) - nowMs
+  const reasons = [
+    ...(heldMs > 0 ? [`delivery is suspended for ${span(heldMs)} after repeated failures`] : []),
+    ...(failure === undefined ? [] : [`the last request failed (${failure.problem})`]),
+  ]
+  if (reasons.length > 0) return { mood: 'bad', state: 'failing', text: reasons.join('; ') }
+  if (backlog !== undefined || !isRetrying) return backlog
+  return { mood: 'warn', state: 'retrying', text: `${plural(queue.delayed, 'record')} waiting for a retry` }
+}
+
+/** Reports a queue that has waiting jobs and is paused or stalled. */
+export function backlogFinding(queue: Queue, nowMs: number): Finding | undefined {
+  const { topic, ready, delayed, leased, oldestAgeMs, lastCompletedMs, lastDeadLetterMs, isPaused } = queue
+  // Dead letters wait for an operator, not for a worker.
+  if (ready + delayed === 0 || isDeadLetterTopic(topic)) return undefined
+  const backlog = `${count(ready)} ready, ${count(delayed)} delayed, ${count(leased)} in flight`
+  if (isPaused) return { mood: 'idle', state: 'paused', text: backlog }
+  const idleMs = Math.min(oldestAgeMs, nowMs - Math.max(lastCompletedMs, lastDeadLetterMs))
+  return idleMs < STALLED_MS ? undefined : { mood: 'warn', state: 'stalled', text: `no job has finished for ${span(idleMs)}; ${backlog}` }
+}
+
+export function warningsOf({ warnings }: Queue): Finding[] {
+  return warnings.map(({ code, message, others }) => {
+    const text = others === 0 ? message : `${message} (and ${plural(others, 'more partition')})`
+    return { mood: 'warn', state: 'warning', text, code }
+  })
+}
+
+function groupFindings({ group, paused, members, partitions }: Group): Finding[] {
+  const subject = { name: `Group ${group}`, href: hrefOf(['groups', group]) }
+  const affected = partitions.filter((one) => (paused ? numberOf(one.lagRecords) > 0 : numberOf(one.noProgressMs) >= STALLED_MS))
+  if (affected.length === 0) return []
+  const lag = affected.reduce((sum, { lagRecords }) => sum + numberOf(lagRecords), 0)
+  const backlog = `${plural(lag, 'unread record')} in ${plural(affected.length, 'partition')}`
+  if (paused) return [{ mood: 'idle', state: 'paused', subject, text: backlog }]
+  const idleMs = affected.reduce((most, { noProgressMs }) => Math.max(most, numberOf(noProgressMs)), 0)
+  const text = `no progress for ${span(idleMs)}; ${backlog}, ${members.length === 0 ? 'no members' : plural(members.length, 'member')}`
+  return [{ mood: 'warn', state: 'stalled', subject, text }]
+}
+
+/** Counts come from the dead-letter topics. A user who may not describe those still gets the time of a queue's last dead letter. */
+function deadLetterFindings({ nowMs, queues, groups, deadLetters }: ClusterState, subjectOf: (queue: Queue) => Subject): Finding[] {
+  const findQueue = sourceFinder(queues)
+  const findGroup = sourceFinder(
+    groups.flatMap(({ group, partitions }) => [...new Set(partitions.map(({ topic }) => topic))].map((topic) => ({ topic, group }))),
+  )
+  const finding = (subject: Subject, text: string): Finding => ({ mood: 'warn', state: 'dead letters', subject, text })
+  const lettersOf = (queue: Queue): Subject => ({
+    ...subjectOf(queue),
+    href: hrefOf(['queues', queue.topic, queue.group], { tab: 'dead' }),
+  })
+  const counted = new Set<Queue | undefined>()
+  const fromTopics = [...deadLetters]
+    .sort(([, a], [, b]) => b - a)
+    .map(([topic, letters]) => {
+      const [queue, group] = [findQueue(topic), findGroup(topic)]
+      counted.add(queue)
+      const name = group === undefined ? `Topic ${topic}` : `Group ${group.group} (${group.topic})`
+      const subject = queue === undefined ? { name, href: hrefOf(['topics', topic]) } : lettersOf(queue)
+      return finding(subject, `${count(letters)} in the last hour`)
+    })
+  const fromQueues = queues
+    .filter((queue) => !counted.has(queue) && nowMs - queue.lastDeadLetterMs < RECENT_MS)
+    .map((queue) => finding(lettersOf(queue), `the last one ${span(Math.max(1000, nowMs - queue.lastDeadLetterMs))} ago`))
+  return [...fromTopics, ...fromQueues]
+}
+
+function scheduleFindings({ name, paused, blocked }: Json<Schedule>): Finding[] {
+  if (paused || !blocked) return []
+  const subject = { name: `Schedule ${name}`, href: hrefOf(['queues'], { tab: 'schedules', q: name }) }
+  return [{ mood: 'bad', state: 'blocked', subject, text: blocked }]
+}

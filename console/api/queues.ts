@@ -1,0 +1,77 @@
+/** Queues, summed over their partitions. */
+import type { QueueDescription, QueueWarning } from '../../protocol/gen/tidemark/v1/queues.ts'
+import { numberOf } from '../parts/format.ts'
+import { call, type Json } from './call.ts'
+import { reportGap } from './gaps.ts'
+
+export type QueuePartition = Json<QueueDescription>
+
+/** One group on one topic. `QueueDescription` in queues.proto defines the counts. */
+export interface Queue {
+  readonly topic: string
+  readonly group: string
+  readonly ready: number
+  readonly delayed: number
+  readonly leased: number
+  readonly completed: number
+  readonly failed: number
+  readonly deadLettered: number
+  readonly expired: number
+  readonly compacted: number
+  readonly purged: number
+  readonly oldestAgeMs: number
+  /** 0: never. */
+  readonly lastCompletedMs: number
+  /** 0: never. */
+  readonly lastDeadLetterMs: number
+  readonly isPaused: boolean
+  /** One for each code: the first partition's, with the number of further partitions that have it. */
+  readonly warnings: readonly (QueueWarning & { readonly others: number })[]
+}
+
+/** The partitions of one queue, or of all. */
+export async function queuePartitionsOf(
+  name: { readonly topic?: string; readonly group?: string },
+  signal: AbortSignal,
+): Promise<readonly QueuePartition[]> {
+  const { queues } = await call('Queues', 'describeQueues', name, { signal })
+  if (queues.some(({ error }) => error)) reportGap(signal, 'Ready jobs are not fully counted in partitions whose leader is unavailable.')
+  return queues
+}
+
+export async function queuesOf(signal: AbortSignal): Promise<readonly Queue[]> {
+  return [...Map.groupBy(await queuePartitionsOf({}, signal), queueKey).values()].map(sumOf)
+}
+
+/** Unique, because a topic name contains no space. */
+export function queueKey({ topic, group }: { readonly topic: string; readonly group: string }): string {
+  return `${topic} ${group}`
+}
+
+export function sumOf(partitions: readonly QueuePartition[]): Queue {
+  type Field = keyof Queue & Exclude<keyof QueuePartition, 'warnings'>
+  const sum = (field: Field): number => partitions.reduce((total, one) => total + numberOf(one[field]), 0)
+  const max = (field: Field): number => partitions.reduce((most, one) => Math.max(most, numberOf(one[field])), 0)
+  const byCode = Map.groupBy(
+    partitions.flatMap(({ warnings }) => warnings),
+    ({ code }) => code,
+  )
+  return {
+    topic: partitions[0]?.topic ?? '',
+    group: partitions[0]?.group ?? '',
+    ready: sum('ready'),
+    delayed: sum('delayed'),
+    leased: sum('leased'),
+    completed: sum('completed'),
+    failed: sum('failed'),
+    deadLettered: sum('deadLettered'),
+    expired: sum('expired'),
+    compacted: sum('compacted'),
+    purged: sum('purged'),
+    oldestAgeMs: max('oldestAgeMs'),
+    lastCompletedMs: max('lastCompletedMs'),
+    lastDeadLetterMs: max('lastDeadLetterMs'),
+    isPaused: partitions.some(({ paused }) => paused),
+    warnings: [...byCode].map(([code, all]) => ({ code, message: all[0]?.message ?? '', others: all.length - 1 })),
+  }
+}

@@ -1,0 +1,60 @@
+/** The table of nodes, with their disk usage. */
+import { type DiskUsage, diskUsageOfAll, type Node } from '../api/nodes.ts'
+import { useRights } from '../api/session.ts'
+import { useLoaded } from '../api/use-loaded.ts'
+import { bytes, numberOf } from './format.ts'
+import { State } from './notices.tsx'
+import { hrefOf } from './route.ts'
+import { type Column, Table } from './table.tsx'
+
+interface Row extends Node {
+  /** Undefined: not loaded, or the node is down, is not a broker or runs an older version. */
+  readonly disk: DiskUsage | undefined
+}
+
+function NodeState({ node }: { readonly node: Node }) {
+  if (!node.alive) return <State mood="bad">silent</State>
+  if (node.diskMissingBytes !== undefined) return <State mood="bad">disk full, {bytes(node.diskMissingBytes)} missing</State>
+  if (node.shuttingDown) return <State mood="warn">stopping</State>
+  return node.draining ? <State mood="warn">drained</State> : <State mood="good">alive</State>
+}
+
+const COLUMNS: readonly Column<Row>[] = [
+  {
+    title: 'Node',
+    value: ({ nodeId }) => numberOf(nodeId),
+    cell: ({ nodeId }) => <a href={hrefOf(['cluster'], { tab: 'settings', node: nodeId })}>{nodeId}</a>,
+  },
+  { title: 'Address', isWide: true, value: ({ host, port }) => `${host}:${port}` },
+  { title: 'State', value: ({ alive }) => (alive ? 1 : 0), cell: (node) => <NodeState node={node} /> },
+  { title: 'Rack', value: ({ rack }) => rack || '–' },
+  { title: 'Version', value: ({ version }) => version },
+]
+
+function diskColumn(title: string, field: keyof DiskUsage): Column<Row> {
+  return {
+    title,
+    isNumber: true,
+    value: ({ disk }) => numberOf(disk?.[field]),
+    cell: ({ disk }) => (disk?.[field] === undefined ? '–' : bytes(disk[field])),
+  }
+}
+
+const DISK_COLUMNS = [diskColumn('Used by logs', 'logBytes'), diskColumn('Disk free', 'freeBytes'), diskColumn('Disk total', 'totalBytes')]
+
+export function NodeTable({ nodes, actions }: { readonly nodes: readonly Node[]; readonly actions?: Column<Node> | undefined }) {
+  const showsDisks = useRights().allows('describe', 'cluster')
+  const disks = useLoaded(async (signal) => (showsDisks ? diskUsageOfAll(signal) : undefined), [showsDisks], 10_000)
+  return (
+    <>
+      <Table
+        label="Nodes"
+        columns={[...COLUMNS, ...(showsDisks ? DISK_COLUMNS : []), ...(actions === undefined ? [] : [actions])]}
+        rows={nodes.map((node) => ({ ...node, disk: disks.value?.get(numberOf(node.nodeId)) }))}
+        keyOf={({ nodeId }) => nodeId}
+        empty="Loading …"
+      />
+      {disks.error !== undefined && <p class="hint">Disk usage could not be updated: {disks.error.message}</p>}
+    </>
+  )
+}

@@ -1,0 +1,28 @@
+/** The warnings and totals of one queue, for its page. */
+import { warningsOf } from '../api/problems.ts'
+import type { Queue } from '../api/queues.ts'
+import { Findings } from './findings.tsx'
+import { count, timeInSeconds } from './format.ts'
+import { Figure } from './notices.tsx'
+
+export function QueueTotals({ queue }: { readonly queue: Queue }) {
+  const { completed, failed, deadLettered, expired, compacted, purged, lastCompletedMs, warnings } = queue
+  return (
+    <>
+      <dl class="figures">
+        <Figure label="Completed">{count(completed)}</Figure>
+        <Figure label="Failed attempts">{count(failed)}</Figure>
+        <Figure label="Dead-lettered">{count(deadLettered)}</Figure>
+        {expired > 0 && <Figure label="Expired">{count(expired)}</Figure>}
+        {compacted > 0 && <Figure label="Compacted">{count(compacted)}</Figure>}
+        {purged > 0 && <Figure label="Purged">{count(purged)}</Figure>}
+        <Figure label="Last completed">{lastCompletedMs === 0 ? 'never' : timeInSeconds(lastCompletedMs)}</Figure>
+      </dl>
+      {warnings.length > 0 && (
+        <div class="verdict warn">
+          <Findings label="Warnings" findings={warningsOf(queue)} />
+        </div>
+      )}
+    </>
+  )
+}

@@ -1,0 +1,63 @@
+/** The health summary of the overview. It says "Everything is fine" only if every check has run completely and found nothing. */
+import type { ComponentChildren } from 'preact'
+import type { Finding, Section } from '../api/problems.ts'
+import type { Loaded } from '../api/use-loaded.ts'
+import { Findings } from './findings.tsx'
+import { count } from './format.ts'
+import type { Mood } from './notices.tsx'
+
+/** Findings listed per section. */
+const LISTED_MAX = 5
+
+interface VerdictProps {
+  readonly sections: readonly Section[]
+  /** The loads that the sections are derived from, by what they check. */
+  readonly checks: Readonly<Record<string, Loaded<unknown>>>
+  /** What the user's permissions hide, such as `some topics`. */
+  readonly hidden: readonly string[]
+  readonly children: ComponentChildren
+}
+
+export function Verdict(props: VerdictProps) {
+  const { sections, checks, hidden, children } = props
+  const [mood, headline] = headlineOf(props)
+  // When the node is unreachable, all checks fail with the same error.
+  const byError = Map.groupBy(Object.keys(checks), (name) => checks[name]?.error?.message)
+  const failures = [...byError].flatMap(([message, names]): Finding[] =>
+    message === undefined ? [] : [{ mood: 'warn', state: 'unknown', text: `Could not check ${names.join(', ')}: ${message}` }],
+  )
+  return (
+    <section class={`verdict ${mood}`} aria-label="Health">
+      <p class="word" role="status">
+        {headline}
+      </p>
+      {children}
+      {hidden.length > 0 && <p class="hint">Not checked, because you lack the describe permission: {hidden.join(', ')}.</p>}
+      <Findings label="Failed checks" findings={failures} />
+      {sections.map(({ title, href, findings }) => (
+        <div key={title}>
+          <h2>{title}</h2>
+          <Findings label={title} findings={findings.slice(0, LISTED_MAX)} />
+          {findings.length > LISTED_MAX && (
+            <p>
+              <a href={href}>
+                and {count(findings.length - LISTED_MAX)} more in {title.toLowerCase()}
+              </a>
+            </p>
+          )}
+        </div>
+      ))}
+    </section>
+  )
+}
+
+function headlineOf({ sections, checks, hidden }: VerdictProps): readonly [Mood, string] {
+  const moods = new Set(sections.flatMap(({ findings }) => findings.map(({ mood }) => mood)))
+  const loads = Object.values(checks)
+  if (moods.has('bad')) return ['bad', 'Something is wrong']
+  if (moods.has('warn')) return ['warn', 'Something needs your attention']
+  if (loads.some(({ error, hasGaps }) => error !== undefined || hasGaps)) return ['warn', 'Not everything could be checked']
+  if (loads.some(({ value }) => value === undefined)) return ['idle', 'Checking …']
+  if (hidden.length > 0) return ['idle', 'No problems found in what you may see']
+  return moods.has('idle') ? ['idle', 'No problems, but some work is paused'] : ['good', 'Everything is fine']
+}
