@@ -60,8 +60,9 @@ export function problemsOf(state: ClusterState): readonly Section[] {
   })
   const ofQueue = (queue: Queue): Finding[] => {
     const backlog = webhookKeys.has(queueKey(queue)) ? undefined : backlogFinding(queue, nowMs)
-    return [...(backlog === undefined ? [] : [backlog]), ...warningsOf(queue)].map((one) => ({ ...one, subject: subjectOf(queue) }))
+    return backlog === undefined ? [] : [{ ...backlog, subject: subjectOf(queue) }]
   }
+  const warnings = queues.flatMap((queue) => warningsOf(queue).map((one) => ({ ...one, subject: subjectOf(queue) })))
   const ofWebhook = (webhook: Webhook): Finding[] => {
     const name = webhook.subscription?.name ?? ''
     const finding = webhookFinding(webhook, queueByKey.get(webhookKey(webhook)), nowMs)
@@ -70,6 +71,8 @@ export function problemsOf(state: ClusterState): readonly Section[] {
   const sections: Section[] = [
     { title: 'Cluster', href: hrefOf(['cluster']), findings: clusterFindings(state) },
     { title: 'Webhooks', href: hrefOf(['webhooks']), findings: webhooks.flatMap(ofWebhook) },
+    // Separate, so that many stalled queues cannot push a warning about data loss out of the list.
+    { title: 'Queue warnings', href: hrefOf(['queues']), findings: warnings },
     { title: 'Queues', href: hrefOf(['queues']), findings: queues.toSorted((a, b) => b.ready - a.ready).flatMap(ofQueue) },
     { title: 'Consumer groups', href: hrefOf(['groups']), findings: groups.flatMap(groupFindings) },
     { title: 'Dead letters', href: hrefOf(['topics'], { q: '.dead' }), findings: deadLetterFindings(state, subjectOf) },

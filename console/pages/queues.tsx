@@ -17,9 +17,9 @@ function countColumn(title: string, value: (queue: Queue) => number): Column<Que
 }
 
 function stateOf(queue: Queue): readonly [Mood, string] {
-  if (queue.isPaused) return ['warn', 'paused']
-  if (backlogFinding(queue, clusterNow()) !== undefined) return ['warn', 'stalled']
-  if (queue.warnings.length > 0) return ['warn', 'warning']
+  const backlog = queue.isPaused ? 'paused' : backlogFinding(queue, clusterNow())?.state
+  if (queue.warnings.length > 0) return ['warn', backlog === undefined ? 'warning' : `${backlog}, warning`]
+  if (backlog !== undefined) return ['warn', backlog]
   return ['idle', queue.ready + queue.delayed + queue.leased > 0 ? 'backlog' : 'empty']
 }
 

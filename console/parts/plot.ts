@@ -25,7 +25,7 @@ export function createPlot(target: HTMLElement, data: uPlot.AlignedData, { label
     cursor: { points: { show: false }, drag: { x: false, y: false } },
     scales: {
       x: { range: timesShown },
-      y: { range: (_, __, max) => [0, Math.max(1, max * 1.1)] },
+      y: { range: (_, __, max) => [0, Math.max(2, max * 1.1)] },
     },
     series: [
       {},

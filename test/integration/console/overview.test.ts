@@ -14,6 +14,10 @@ function linkOf(item: Locator): Promise<string | null> {
   return item.getByRole('link').getAttribute('href')
 }
 
+function json(body: object, headers: object = {}) {
+  return { method: 'POST', headers: { ...headers, 'content-type': 'application/json' }, body: JSON.stringify(body) }
+}
+
 function fromStart(cluster: Deployment, group: string, topic: string): Promise<unknown> {
   return cluster.tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic, partitions: [] }] })
 }
@@ -30,7 +34,7 @@ async function settleOne({ tm }: Deployment, topic: string, group: string, outco
 /** Creates one problem of each kind, and six stalled queues. */
 async function causeProblems(cluster: Deployment): Promise<void> {
   const { tm } = cluster
-  await Promise.all(['orders', 'reports'].map((topic) => cluster.createTopic(topic, { partitions: 1 })))
+  await Promise.all(['orders', 'reports', 'logs'].map((topic) => cluster.createTopic(topic, { partitions: 1 })))
   await tm.producer().send('orders', [{ value: '1' }, { value: '2' }, { value: '3' }])
   await tm.producer().send('reports', { value: 'old', timestamp: Date.now() - 600_000 })
   const receiver = await Receiver.start()
@@ -39,6 +43,12 @@ async function causeProblems(cluster: Deployment): Promise<void> {
   await Promise.all(Array.from({ length: 6 }, (_, at) => settleOne(cluster, 'reports', `printers-${at}`, 'release')))
   await settleOne(cluster, 'orders', 'mailers', 'ack')
   await settleOne(cluster, 'orders', 'mailers', 'reject')
+  await tm.producer().send('logs', [{ value: '1' }, { value: '2' }, { value: '3' }])
+  await settleOne(cluster, 'logs', 'indexers', 'ack')
+  await tm.admin.deleteRecords('logs', 0, 'all')
+  await expect
+    .poll(async () => (await cluster.fetch('/tidemark.v1.Queues/DescribeQueues', json({}))).text())
+    .toContain('QUEUE_JOBS_EXPIRED')
   await fromStart(cluster, 'archive', 'orders')
   await tm.admin.groups.pause('archive')
   await using consumer = tm.consumer('orders', { group: 'billing', start: 'earliest' })
@@ -49,7 +59,7 @@ async function causeProblems(cluster: Deployment): Promise<void> {
 }
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
-  const deployment = shareConsole(topology, { settings: { pushAllow: ['127.0.0.1'] } })
+  const deployment = shareConsole(topology, { settings: { pushAllow: ['127.0.0.1'], retentionCheckMs: 500 } })
 
   it('says that everything is fine only when every check has succeeded', async (context) => {
     const page = await open(context, deployment(), '', { expected: OUTAGE })
@@ -72,7 +82,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await cluster.createTopic('pictures', { partitions: 1 })
     const leader = await cluster.leaderOf('pictures')
     const diskUsage = async (): Promise<Record<string, string>> => {
-      const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: '{"diskUsageOnly": true}' }
+      const init = json({ diskUsageOnly: true })
       return (await (await cluster.fetch(`/nodes/${leader.nodeId}/tidemark.v1.Log/DescribeLogs`, init)).json()).diskUsage
     }
     leader.files.capacityBytes = 2 ** 40
@@ -103,9 +113,14 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await linkOf(problem(page, 'paused Group archive: 3 unread records'))).toBe('#/groups/archive')
     expect(await linkOf(problem(page, 'Queue orders (mailers): 1 in the last hour'))).toBe('#/queues/orders/mailers?tab=dead')
     expect(await linkOf(problem(page, 'Group billing (orders): 3 in the last hour'))).toBe('#/topics/orders.billing.dead')
+    // The health of the coordinator carries this warning too. A second match would fail the locator.
+    expect(await linkOf(problem(page, 'QUEUE_JOBS_EXPIRED'))).toBe('#/queues/logs/indexers')
     expect(await faultsOf(page)).toEqual([])
     await page.goto(cluster.url('/#/queues'))
     await page.getByRole('row', { name: /^reports printers-5 stalled 1 0 0 / }).waitFor()
+    await page.getByRole('row', { name: /Completed Failed Expired$/ }).waitFor()
+    await page.getByRole('row', { name: /^orders mailers backlog 1 0 0 .* 1 1 0$/ }).waitFor()
+    await page.getByRole('row', { name: /^logs indexers warning 0 0 0 .* 1 0 2$/ }).waitFor()
     if (!cluster.isSecured) return
 
     // These pages fail the test if any of their requests is denied.
@@ -119,8 +134,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await problem(limited, '').allTextContents()).toEqual([expect.stringContaining('printers-0')])
     const guest = await cluster.createUser('guest')
     await (await open(context, cluster, '', { token: guest.token })).getByText('No problems found in what you may see').waitFor()
-    const headers = { ...printer.headers, 'content-type': 'application/json' }
-    const denied = await cluster.fetch('/tidemark.v1.Log/DescribeLogs', { method: 'POST', headers, body: '{"diskUsageOnly": true}' })
+    const denied = await cluster.fetch('/tidemark.v1.Log/DescribeLogs', json({ diskUsageOnly: true }, printer.headers))
     expect(denied.status).toBe(403)
   })
 
