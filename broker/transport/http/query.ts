@@ -15,6 +15,12 @@ export function queryOf<Name extends string>({ url = '' }: http.IncomingMessage,
   return values
 }
 
+/** Refuses a query parameter such as `?delay=1h` that names a field of the body, because it would have no effect. Others are ignored. */
+export function checkNotInQuery({ url = '' }: http.IncomingMessage, fields: readonly string[]): void {
+  const name = [...new URLSearchParams(url.split('?').slice(1).join('?')).keys()].find((key) => fields.includes(key))
+  if (name !== undefined) throw badRequest(`the query parameter ${JSON.stringify(name)} is not allowed: it is a field of the body`)
+}
+
 /** Undefined: `text` is not given. */
 export function numberOf(text: string | undefined, name: string, min: number, max: number): number | undefined {
   if (text === undefined) return undefined
