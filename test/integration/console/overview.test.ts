@@ -101,9 +101,11 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   it('lists problems with links to their pages, even if the clock of the browser is wrong', async (context) => {
     const cluster = deployment()
     await causeProblems(cluster)
-    const page = await open(context, cluster)
+    // Playwright's clock starts in 1970 before it is set, so the overview must not be loading yet.
+    const page = await open(context, cluster, '#/topics')
     await page.clock.setSystemTime(Date.now() + 86_400_000)
     await page.reload()
+    await page.getByRole('link', { name: 'Overview' }).click()
     await page.getByText('Something is wrong').waitFor()
     expect(await linkOf(problem(page, /^failing Webhook invoices: .*500: <b>down<\/b>/))).toBe('#/webhooks/invoices')
     expect(await linkOf(problem(page, 'stalled Queue reports (printers-0): no job has finished for 10 min'))).toBe(
