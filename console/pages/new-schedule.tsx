@@ -5,7 +5,7 @@ import { call } from '../api/call.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { TextField } from '../parts/field.tsx'
-import { time } from '../parts/format.ts'
+import { timeInSeconds } from '../parts/format.ts'
 import { Problem } from '../parts/notices.tsx'
 
 /** That of who looks. */
@@ -72,7 +72,7 @@ function NextTimes(wanted: Wanted) {
       {value.length === 0 ? 'That never comes.' : 'It comes, by your clock:'}
       <ul>
         {value.map((one) => (
-          <li key={one}>{time(one).slice(0, -'.000'.length)}</li>
+          <li key={one}>{timeInSeconds(one)}</li>
         ))}
       </ul>
     </div>
