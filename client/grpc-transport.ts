@@ -53,14 +53,15 @@ const CALLS = { ...ClusterService, ...GroupsService, ...QueuesService, ...Quotas
 
 type Definition = grpc.MethodDefinition<unknown, unknown>
 
-/** The calls of log-ins, rights, delays, schedules and push subscriptions, which few applications need. */
+/** The calls for authentication, ACLs, dead letters, delays, schedules and push subscriptions, which few applications need. */
 async function loadRareCalls(): Promise<Readonly<Record<string, Definition>>> {
-  const [{ AccessService }, { PushService }, { SchedulesService }] = await Promise.all([
+  const [{ AccessService }, { DeadLettersService }, { PushService }, { SchedulesService }] = await Promise.all([
     import('../protocol/gen/tidemark/v1/access.ts'),
+    import('../protocol/gen/tidemark/v1/dead_letters.ts'),
     import('../protocol/gen/tidemark/v1/push.ts'),
     import('../protocol/gen/tidemark/v1/schedules.ts'),
   ])
-  return { ...AccessService, ...PushService, ...SchedulesService } as unknown as Readonly<Record<string, Definition>>
+  return { ...AccessService, ...DeadLettersService, ...PushService, ...SchedulesService } as unknown as Readonly<Record<string, Definition>>
 }
 
 export interface GrpcTransportOptions {

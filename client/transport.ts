@@ -4,6 +4,7 @@
 import type { TidemarkError } from '../protocol/errors.ts'
 import type * as access from '../protocol/gen/tidemark/v1/access.ts'
 import type * as cluster from '../protocol/gen/tidemark/v1/cluster.ts'
+import type * as letters from '../protocol/gen/tidemark/v1/dead_letters.ts'
 import type * as groups from '../protocol/gen/tidemark/v1/groups.ts'
 import type * as log from '../protocol/gen/tidemark/v1/log.ts'
 import type * as quotas from '../protocol/gen/tidemark/v1/quotas.ts'
@@ -56,6 +57,9 @@ export interface UnaryCalls {
   describeQueues: [queues.DescribeQueuesRequest, queues.DescribeQueuesResponse]
   peekJobs: [queues.PeekJobsRequest, queues.PeekJobsResponse]
   purgeQueues: [queues.PurgeQueuesRequest, queues.PurgeQueuesResponse]
+  listDeadLetters: [letters.ListDeadLettersRequest, letters.ListDeadLettersResponse]
+  redriveDeadLetters: [letters.RedriveDeadLettersRequest, letters.RedriveDeadLettersResponse]
+  dropDeadLetters: [letters.DropDeadLettersRequest, letters.DropDeadLettersResponse]
   createSubscription: [push.CreateSubscriptionRequest, push.CreateSubscriptionResponse]
   updateSubscription: [push.UpdateSubscriptionRequest, push.UpdateSubscriptionResponse]
   listSubscriptions: [push.ListSubscriptionsRequest, push.ListSubscriptionsResponse]

@@ -66,6 +66,13 @@ const NO_TIMESTAMP = -1
 /** Sequences and offset deltas are 31-bit. */
 const INT31_MAX = 0x7fffffff
 
+/**
+ * Producer ids from here on mark a batch that a node has built itself: dead letters and redriven records. The controller never allocates
+ * such an id and a leader refuses it from clients, so the record headers in a marked batch are trustworthy. To Kafka clients and older nodes
+ * it is an ordinary producer id, and compaction preserves it.
+ */
+export const NODE_PRODUCER_ID_MIN: number = 2 ** 52
+
 /** The fields of a batch header. Timestamps in milliseconds since 1970. */
 export interface BatchHeader {
   readonly baseOffset: number
@@ -138,6 +145,11 @@ export function readMaxTimestamp(buffer: Buffer, at = 0): number {
 
 export function readProducerId(buffer: Buffer, at = 0): number {
   return readInt64(buffer, at + AT.producerId)
+}
+
+/** Whether the batch has a producer id that is reserved for nodes. Safe for bytes that have not been validated. */
+export function hasNodeProducerId(batch: Buffer): boolean {
+  return batch.length >= BATCH_HEADER_BYTES && batch.readInt32BE(AT.producerId) >= NODE_PRODUCER_ID_MIN / 0x1_0000_0000
 }
 
 export function readProducerEpoch(buffer: Buffer, at = 0): number {

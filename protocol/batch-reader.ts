@@ -9,6 +9,7 @@ import {
   isAppendTime,
   isChecksumRight,
   isControl,
+  NODE_PRODUCER_ID_MIN,
   readBatchHeader,
 } from './batch-header.ts'
 import { compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCodec } from './compression.ts'
@@ -22,6 +23,8 @@ export interface RecordView {
   readonly key: Buffer | null
   readonly value: Buffer | null
   readonly headers: readonly (readonly [name: string, value: Buffer | null])[]
+  /** A node has built the batch, so no producer can have supplied the dead-letter headers. See `NODE_PRODUCER_ID_MIN`. */
+  readonly isFromNode?: boolean
 }
 
 export interface BatchReadOptions {
@@ -97,7 +100,7 @@ function decodeRecords(bytes: Buffer, start: number, header: BatchHeader): Recor
   }
   if (cursor.position !== cursor.end)
     throw new TidemarkError('CORRUPT_BATCH', `the batch at offset ${header.baseOffset} has bytes after its last record`)
-  return records
+  return header.producerId < NODE_PRODUCER_ID_MIN ? records : records.map((record) => ({ ...record, isFromNode: true }))
 }
 
 function decodeRecord(cursor: Cursor, header: BatchHeader, fixedTimestamp: number | undefined): RecordView {

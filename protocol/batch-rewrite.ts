@@ -14,9 +14,11 @@ import {
   readAttributes,
   readBaseTimestamp,
   readMaxTimestamp,
+  readRecordCount,
   renewChecksum,
   writeInt64,
 } from './batch-header.ts'
+import { codecNumber, compressAside } from './compression.ts'
 
 /** The delete horizon of a batch. Undefined for a batch without one. */
 export function readDeleteHorizon(batch: Buffer): number | undefined {
@@ -58,4 +60,21 @@ export function withoutRecords(batch: Buffer): Buffer {
   writeInt64(empty, readMaxTimestamp(batch), AT.baseTimestamp)
   renewChecksum(empty, 0)
   return empty
+}
+
+/**
+ * An uncompressed batch as it is if it has at most `maxBytes`, else compressed. Undefined if that is too large as well. gzip is tried first
+ * because every Kafka client can read it.
+ */
+export async function compressToFit(batch: Buffer, maxBytes: number): Promise<Buffer | undefined> {
+  if (batch.length <= maxBytes) return batch
+  for (const codec of ['gzip', 'zstd'] as const) {
+    const records = await compressAside(codec, batch.subarray(BATCH_HEADER_BYTES))
+    if (BATCH_HEADER_BYTES + records.length > maxBytes) continue
+    const header = Buffer.from(batch.subarray(0, BATCH_HEADER_BYTES))
+    header.writeInt16BE(readAttributes(batch) | codecNumber(codec), AT.attributes)
+    const [recordCount, maxTimestamp] = [readRecordCount(batch), readMaxTimestamp(batch)]
+    return withRecords(header, { records, recordCount, maxTimestamp, deleteHorizonMs: undefined })
+  }
+  return undefined
 }

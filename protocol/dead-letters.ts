@@ -1,42 +1,64 @@
-/** Records that the workers of a group have given up: the topic they are copied to, and what their headers say there. */
+/** Dead letters: the names and settings of dead-letter topics, and the headers of their records. */
 import { createHash } from 'node:crypto'
 import type { HeaderEntry } from './batch-builder.ts'
+import type { RecordView } from './batch-reader.ts'
+import { TidemarkError } from './errors.ts'
 import { TOPIC_NAME_MAX_LENGTH } from './names.ts'
+import { DEFAULT_TOPIC_CONFIG, parseSetting, topicSetting } from './topic-config.ts'
 
-/** The headers of a dead letter, all as text. */
+/** The headers of a dead letter. All values are text. */
 export const DEAD_HEADERS = {
   topic: 'tidemark-dead-topic',
   partition: 'tidemark-dead-partition',
   offset: 'tidemark-dead-offset',
   group: 'tidemark-dead-group',
-  /** How often it was handed out. */
+  /** Delivery attempts. */
   attempts: 'tidemark-dead-attempts',
   reason: 'tidemark-dead-reason',
-  /** When the record was written, in milliseconds since 1970. */
+  /** The timestamp of the original record, in milliseconds since 1970. */
   timestamp: 'tidemark-dead-timestamp',
-  /** How often it was given up, also before it was sent back. */
+  /** How often the record was dead-lettered, including before a redrive. */
   count: 'tidemark-dead-count',
-  /** `partition-offset` of the record when it was given up for the first time: by this it is known when it has come back. */
+  /** `partition-offset` of the record when it was first dead-lettered. It identifies the record after a redrive. */
   first: 'tidemark-dead-first',
+  /** Only in letters that a node wrote. It distinguishes the topic from a later one with the same name. */
+  topicId: 'tidemark-dead-topic-id',
 } as const
 
 const OWN: ReadonlySet<string> = new Set(Object.values(DEAD_HEADERS))
 
-/** These go with a record that is sent back to its topic. */
+/** The dead-letter headers that a redriven record has. */
 export const KEPT_HEADERS: readonly string[] = [DEAD_HEADERS.count, DEAD_HEADERS.first]
+
+/** Why a redrive or drop leaves a letter unresolved. */
+export const SKIP_REASONS = ['exhausted', 'superseded', 'unverifiable', 'no-key', 'too-large', 'no-partition', 'leased'] as const
+export type SkipReason = (typeof SKIP_REASONS)[number]
 
 const SUFFIX = '.dead'
 
-/**
- * `<topic>.<group>.dead`. What may not stand in the name of a topic becomes `-`, and what is too long is cut off; then a hash tells groups
- * apart.
- */
+/** Dead letters should be rare, so their topic needs few partitions. */
+const PARTITIONS_MAX = 12
+
+/** `<topic>.<group>.dead`. If that is no valid topic name, `fallbackDeadLetterTopic`. */
 export function deadLetterTopic(topic: string, group: string): string {
+  const name = `${topic}.${group}${SUFFIX}`
+  return /^[a-zA-Z0-9._-]+$/.test(name) && name.length <= TOPIC_NAME_MAX_LENGTH ? name : fallbackDeadLetterTopic(topic, group)
+}
+
+/**
+ * `<topic>.<group>-<hash>.dead`, truncated if necessary and with `-` for invalid characters. Also used when the plain name cannot be created
+ * because it differs from an existing topic only in dots and underscores.
+ */
+export function fallbackDeadLetterTopic(topic: string, group: string): string {
   const wanted = `${topic}.${group}`
   const clean = wanted.replaceAll(/[^a-zA-Z0-9._-]/g, '-')
-  if (clean === wanted && clean.length + SUFFIX.length <= TOPIC_NAME_MAX_LENGTH) return `${clean}${SUFFIX}`
   const hash = createHash('sha256').update(wanted).digest('hex').slice(0, 8)
   return `${clean.slice(0, TOPIC_NAME_MAX_LENGTH - SUFFIX.length - hash.length - 1)}-${hash}${SUFFIX}`
+}
+
+/** Every topic that can hold letters of the queue. New letters go to the first that exists. */
+export function deadLetterTopics(topic: string, group: string): string[] {
+  return [...new Set([deadLetterTopic(topic, group), fallbackDeadLetterTopic(topic, group)])]
 }
 
 /**
@@ -54,8 +76,69 @@ export function truncatedDeadLetterSource(name: string): string | undefined {
   return name.length === TOPIC_NAME_MAX_LENGTH ? /^(.+)-[0-9a-f]{8}\.dead$/.exec(name)?.[1] : undefined
 }
 
+export interface SourceTopic {
+  readonly partitions: readonly { readonly replicas: readonly number[] }[]
+  /** The settings that differ from the defaults. */
+  readonly configs: Readonly<Record<string, string>>
+}
+
+/**
+ * How to create the dead-letter topic of `source`. It inherits only settings that make letters safer: `min.insync.replicas`, and a
+ * `retention.ms` above the default. Others, such as `retention.bytes` or `durability`, could make it lose or refuse letters.
+ */
+export function deadLetterTopicOptions(source: SourceTopic): { partitions: number; replicas: number; configs: Record<string, string> } {
+  const { 'retention.ms': retention, 'min.insync.replicas': minInsync } = source.configs
+  const replicas = source.partitions[0]?.replicas.length ?? 1
+  // A record may be larger than the compressed batch that it came in.
+  const configs: Record<string, string> = { 'max.message.bytes': '64MiB' }
+  if (minInsync !== undefined) configs['min.insync.replicas'] = String(Math.min(Number(minInsync), replicas))
+  if (retention !== undefined && Number(parseSetting('retention.ms', topicSetting('retention.ms'), retention)) > DEFAULT_TOPIC_CONFIG.retentionMs)
+    configs['retention.ms'] = retention
+  return { partitions: Math.min(PARTITIONS_MAX, source.partitions.length), replicas, configs }
+}
+
+/** Creates the first of `names` that does not collide with another topic, unless it exists. Resolves with its name. */
+export async function createDeadLetterTopic(names: readonly string[], create: (name: string) => Promise<unknown>): Promise<string> {
+  let collision: unknown
+  for (const name of names) {
+    try {
+      await create(name)
+      return name
+    } catch (error) {
+      const { code } = TidemarkError.from(error)
+      if (code === 'TOPIC_ALREADY_EXISTS') return name
+      if (code !== 'INVALID_TOPIC_NAME') throw error
+      collision = error
+    }
+  }
+  throw collision
+}
+
+type Headers = RecordView['headers']
+
+/** What is known about the earlier redrives of a record. */
+export interface RedriveHistory {
+  /** `partition-offset` of the first incarnation of the record. Undefined: unknown, or this is the first. */
+  readonly first: string | undefined
+  readonly redriven: number
+}
+
+export const NO_HISTORY: RedriveHistory = { first: undefined, redriven: 0 }
+
+/** The history of a record that a node has redriven. Any other record has none, whatever its headers say. */
+export function verifiedHistory({ headers, isFromNode }: Pick<RecordView, 'headers' | 'isFromNode'>): RedriveHistory {
+  // Nodes write dead letters too. Their headers describe a record of another topic.
+  return isFromNode === true && textOf(headers, 'topic') === undefined ? claimedHistory(headers) : NO_HISTORY
+}
+
+/** The history according to the headers of a record, which a producer may have copied or forged. */
+export function claimedHistory(headers: Headers): RedriveHistory {
+  return { first: textOf(headers, 'first'), redriven: countOf(headers, 'count') }
+}
+
 export interface Death {
   readonly topic: string
+  readonly topicId?: string
   readonly partition: number
   readonly offset: number
   readonly group: string
@@ -64,13 +147,72 @@ export interface Death {
   readonly timestampMs: number
 }
 
-/** The headers of the record, and those of its death instead of earlier ones. */
-export function deadHeaders(headers: readonly HeaderEntry[], { timestampMs, ...death }: Death): HeaderEntry[] {
-  const before = (key: 'count' | 'first'): string | undefined => headers.find(([name]) => name === DEAD_HEADERS[key])?.[1]?.toString()
-  const first = before('first') ?? `${death.partition}-${death.offset}`
-  const values = { ...death, timestamp: timestampMs, count: (Number(before('count') ?? 0) || 0) + 1, first }
-  const added = Object.entries(DEAD_HEADERS).map(
-    ([key, name]): HeaderEntry => [name, Buffer.from(String(values[key as keyof typeof values]))],
-  )
-  return [...headers.filter(([name]) => !OWN.has(name)), ...added]
+/** The headers of the dead letter of a record: its own, with the dead-letter headers replaced. */
+export function deadHeaders(headers: Headers, { timestampMs, ...death }: Death, { first, redriven }: RedriveHistory): HeaderEntry[] {
+  const values = { ...death, timestamp: timestampMs, count: redriven + 1, first: first ?? `${death.partition}-${death.offset}` }
+  const all = applicationHeaders(headers)
+  for (const [field, name] of Object.entries(DEAD_HEADERS)) {
+    const value = values[field as keyof typeof DEAD_HEADERS]
+    if (value !== undefined) all.push([name, Buffer.from(String(value))])
+  }
+  return all
+}
+
+/** The headers with which a dead letter is redriven. `history` is that of the record before this redrive. */
+export function redrivenHeaders(headers: Headers, { first, redriven }: RedriveHistory): HeaderEntry[] {
+  const all = applicationHeaders(headers)
+  all.push([DEAD_HEADERS.count, Buffer.from(String(redriven + 1))])
+  if (first !== undefined) all.push([DEAD_HEADERS.first, Buffer.from(first)])
+  return all
+}
+
+/** All headers except the dead-letter headers. */
+export function applicationHeaders(headers: Headers): HeaderEntry[] {
+  return headers.filter(([name]) => !OWN.has(name))
+}
+
+/** What the headers of a dead letter say. Unless a node wrote the letter, these are unverified claims. */
+export interface DeadLetterOrigin {
+  readonly topic: string
+  readonly topicId: string | undefined
+  readonly partition: number
+  readonly offset: number
+  readonly group: string
+  readonly attempts: number
+  readonly reason: string
+  /** The history of the record before this failure. */
+  readonly history: RedriveHistory
+}
+
+/** Undefined: the record is not a dead letter. */
+export function originOf(headers: Headers): DeadLetterOrigin | undefined {
+  const [topic, group] = [textOf(headers, 'topic'), textOf(headers, 'group')]
+  const [partition, offset] = [numberOf(headers, 'partition', INT31_MAX), numberOf(headers, 'offset', Number.MAX_SAFE_INTEGER)]
+  if (topic === undefined || group === undefined || partition === undefined || offset === undefined) return undefined
+  return {
+    topic,
+    topicId: textOf(headers, 'topicId'),
+    partition,
+    offset,
+    group,
+    attempts: countOf(headers, 'attempts'),
+    reason: textOf(headers, 'reason') ?? '',
+    history: { first: textOf(headers, 'first'), redriven: Math.max(0, countOf(headers, 'count') - 1) },
+  }
+}
+
+const INT31_MAX = 2 ** 31 - 1
+
+function textOf(headers: Headers, field: keyof typeof DEAD_HEADERS): string | undefined {
+  const wanted = DEAD_HEADERS[field]
+  return headers.find(([name]) => name === wanted)?.[1]?.toString()
+}
+
+function numberOf(headers: Headers, field: keyof typeof DEAD_HEADERS, max: number): number | undefined {
+  const text = textOf(headers, field) ?? ''
+  return /^\d{1,16}$/.test(text) && Number(text) <= max ? Number(text) : undefined
+}
+
+function countOf(headers: Headers, field: 'attempts' | 'count'): number {
+  return numberOf(headers, field, INT31_MAX) ?? 0
 }

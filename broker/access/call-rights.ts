@@ -74,6 +74,10 @@ export const GRPC_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   'Queues/DescribeQueues': [group('describe'), topic('describe')],
   'Queues/PeekJobs': [group('describe'), topic('read')],
   'Queues/PurgeQueues': [group('delete'), topic('read')],
+  // `read` is on the dead-letter topic, `write` on the topic of the queue.
+  'DeadLetters/ListDeadLetters': [group('describe'), topic('read')],
+  'DeadLetters/RedriveDeadLetters': [group('read'), topic('read'), topic('write')],
+  'DeadLetters/DropDeadLetters': [group('read'), topic('read')],
   'Push/CreateSubscription': [group('read'), topic('read')],
   'Push/UpdateSubscription': [group('read'), topic('read')],
   'Push/ListSubscriptions': [group('describe'), topic('describe')],

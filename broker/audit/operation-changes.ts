@@ -1,5 +1,6 @@
 /** Audit records for the administrative operations that do not go through the controller with their caller (see `audited.ts`). */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import type { Page, PageRequest } from '../dead-letters/page.ts'
 import type { PurgeResult } from '../operations/describe-queues.ts'
 import type { ResetOffsetsRequest } from '../operations/reset-offsets.ts'
 import type { ScheduleChange } from '../schedules/recurring.ts'
@@ -30,6 +31,13 @@ export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly top
       purged.length === 0 ? undefined : { ...requested, details: `${count} jobs ${requested.details}, partitions ${partitions}` }
     return uncertain(change ?? requested, results) ?? change
   },
+}
+
+/** One record for each page that resolves letters. The filter is not recorded, because it can hold a key. */
+export const DEAD_LETTER_CHANGE: ChangeDescriber<PageRequest, Page> = {
+  requested: ({ action, group, topic, isDryRun }) =>
+    isDryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details: `of ${topic}` },
+  applied: (requested, { count }) => (count === 0 ? undefined : { ...requested, details: `${count} letters ${requested.details}` }),
 }
 
 export const OFFSET_RESET: ChangeDescriber<ResetOffsetsRequest, readonly TopicResult[]> = {

@@ -4,6 +4,7 @@
  * Every batch is appended before `produce` returns, in the order of the request. So the requests of one stream reach a partition in the
  * order in which they were sent.
  */
+import { hasNodeProducerId } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic } from '../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../access/access.ts'
@@ -36,6 +37,8 @@ export interface ProduceRequest {
   readonly partitions: readonly ProducePartition[]
   /** The request has waited for room. One that has not gets none that others wait for. */
   readonly hasWaited?: boolean
+  /** This node has built the batches, so they may have a producer id that is reserved for nodes. No transport sets it. */
+  readonly isFromNode?: boolean
 }
 
 export interface ProduceResult {
@@ -105,7 +108,7 @@ function appendOne(
   context: RequestContext,
   broker: Broker,
   entry: ProducePartition,
-  { acks, hasWaited = false }: ProduceRequest,
+  { acks, hasWaited = false, isFromNode = false }: ProduceRequest,
   deadlineMs: number,
   settle: (result: ProduceResult) => void,
 ): void {
@@ -116,6 +119,8 @@ function appendOne(
     context.access.check('write', 'topic', entry.topic)
     // Nodes write the audit to wherever its leader is.
     if (isInternalTopic(entry.topic) && !(context.isForwarded && entry.topic === AUDIT_TOPIC)) throw writtenByUs(entry.topic)
+    // Nodes forward only batches that they have built, never those of a client.
+    if (hasNodeProducerId(entry.batch) && !isFromNode && !context.isForwarded) throw reservedProducerId()
     partition = broker.partitions.find(entry.topic, entry.partition, entry.topicId)
     partition.checkLeadership(entry.leaderEpoch)
     if (acks === 'all') partition.checkEnoughReplicas()
@@ -187,6 +192,11 @@ function checkEnd({ log, name }: Partition, { expectedOffset }: ProducePartition
 
 export function writtenByUs(topic: string): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal: only tidemark writes to it`, { outcome: 'failed' })
+}
+
+function reservedProducerId(): TidemarkError {
+  const message = 'producer ids of 2^52 and above are reserved for nodes; request an id with InitProducer'
+  return new TidemarkError('INVALID_RECORD', message, { outcome: 'failed' })
 }
 
 function isRepeated(seen: Set<string>, entry: ProducePartition): boolean {

@@ -1,7 +1,7 @@
 /** A record as a receiver gets it: the value is the body, all else is in headers. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { StoredSubscription } from '../../controller/metadata/push.ts'
-import { DEAD_HEADERS, KEPT_HEADERS } from '../../protocol/dead-letters.ts'
+import { KEPT_HEADERS, verifiedHistory } from '../../protocol/dead-letters.ts'
 import { secondsOf, signaturesOf } from './signature.ts'
 
 /** Many servers refuse requests with more than 8 or 16 KiB of headers. Those of a record that do not fit are left out. */
@@ -25,6 +25,8 @@ export function messageOf(subscription: StoredSubscription, record: RecordView, 
     'content-type': typeOf(record, body),
     ...recordHeaders(record.headers),
     ...(record.key === null ? {} : { 'tidemark-key': printable(record.key).slice(0, RECORD_HEADERS_MAX_BYTES) }),
+    // The body of a tombstone is empty, like that of an empty value.
+    ...(record.value === null && { 'tidemark-tombstone': 'true' }),
     'tidemark-topic': subscription.topic,
     'tidemark-partition': String(origin.partition),
     'tidemark-offset': String(record.offset),
@@ -49,9 +51,9 @@ function signed(subscription: StoredSubscription, id: string, headers: Message['
   return { headers: { ...headers, ...subscription.headers, ...signature }, body }
 }
 
-/** The same for every attempt, also when the record was given up and sent back to its topic: so a receiver can tell a repetition. */
-function placeOf({ offset, headers }: RecordView, { partition }: Origin): string {
-  return headers.find(([name]) => name === DEAD_HEADERS.first)?.[1]?.toString() ?? `${partition}-${offset}`
+/** The same for every attempt and after a redrive, so that a receiver can deduplicate. A producer cannot influence it. */
+function placeOf(record: RecordView, { partition }: Origin): string {
+  return verifiedHistory(record).first ?? `${partition}-${record.offset}`
 }
 
 function typeOf({ headers }: RecordView, body: Buffer): string {
@@ -76,7 +78,7 @@ function recordHeaders(headers: RecordView['headers']): Record<string, string> {
   const fitting: Record<string, string> = {}
   let bytes = 0
   for (const [name, value] of headers) {
-    // What is remembered of a death is our own business.
+    // The redrive history is internal.
     if (!isHeaderName(name) || KEPT_HEADERS.includes(name)) continue
     const text = printable(value ?? Buffer.alloc(0))
     bytes += name.length + text.length

@@ -1,17 +1,18 @@
 /**
- * Copies records that were given up to a topic of their own, whichever nodes lead the partitions. Only what is durable there is done here. So
- * a crash in between leaves a second copy, which has the same origin in its headers.
+ * Copies failed jobs to the dead-letter topic, whichever nodes lead the partitions. A job is finished only when its copy is durable, so a
+ * crash in between leaves a second copy with the same origin in its headers. `../dead-letters/` lists, redrives and drops the copies.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { readLeaderEpoch } from '../../protocol/batch-header.ts'
+import { patchProducer, readLeaderEpoch } from '../../protocol/batch-header.ts'
 import { readRecords, type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
-import { deadHeaders, deadLetterTopic } from '../../protocol/dead-letters.ts'
+import { compressToFit } from '../../protocol/batch-rewrite.ts'
+import { createDeadLetterTopic, deadHeaders, deadLetterTopicOptions, deadLetterTopics, verifiedHistory } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import { fetchPartition } from '../operations/fetch.ts'
-import { writeAsNode } from '../records/append.ts'
+import { withNodeStamp, writeAsNode } from '../records/append.ts'
 import type { RemoteNode } from '../records/remote-node.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Job, QueuePlace } from './queue-state.ts'
@@ -19,17 +20,11 @@ import type { Job, QueuePlace } from './queue-state.ts'
 /** How long to wait for another node. */
 const TIMEOUT_MS = 10_000
 
-/** As many partitions are enough for what should be few records. */
-const PARTITIONS_MAX = 12
-
-/** A batch of dead letters ends with the record with which it reaches this size. */
+/** Maximum size of a batch with more than one letter. */
 const BATCH_BYTES = 512 * 1024
 
 /** Dead letters of one queue that are copied together. */
 export const LETTERS_MAX = 500
-
-/** A record may be larger than the compressed batch it came in. */
-const MAX_MESSAGE_BYTES = '64MiB'
 
 export interface DeadJob extends Pick<Job, 'attempts' | 'reason'> {
   readonly offset: number
@@ -58,25 +53,37 @@ export class DeadLetters {
     const source = topicById(view.image, topicId)
     // It was deleted, and its records with it.
     if (source === undefined) return new Set()
-    const place = { topic: source.name, partition, group }
+    const place = { topic: source.name, topicId, partition, group }
     const records = await this.#read(source, dead)
     if (records.size === 0) return new Set()
     const topic = await this.#topicFor(source, group)
     const target = partition % topic.partitions.length
+    const bytesMax = Math.min(BATCH_BYTES, topic.config.maxMessageBytes)
     let builder = new BatchBuilder()
     const nowMs = time.atMost()
     for (const { offset, attempts, reason } of dead.jobs) {
       const record = records.get(offset)
       if (record === undefined) continue
-      const { key, value, headers, timestampMs } = record
-      builder.append(key, value, nowMs, deadHeaders(headers, { ...place, offset, attempts, reason, timestampMs }))
-      if (builder.sizeBytes < BATCH_BYTES) continue
-      await writeAsNode(this.#broker, 'dead letters', { topic: topic.name, partition: target, batch: await builder.build() })
-      builder = new BatchBuilder()
+      const { key, value, timestampMs } = record
+      const headers = deadHeaders(record.headers, { ...place, offset, attempts, reason, timestampMs }, verifiedHistory(record))
+      if (builder.recordCount > 0 && builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) {
+        await this.#write(topic, target, builder)
+        builder = new BatchBuilder()
+      }
+      builder.append(key, value, nowMs, headers)
     }
-    if (builder.recordCount > 0)
-      await writeAsNode(this.#broker, 'dead letters', { topic: topic.name, partition: target, batch: await builder.build() })
+    if (builder.recordCount > 0) await this.#write(topic, target, builder)
     return new Set(records.keys())
+  }
+
+  async #write({ name, topicId, config }: TopicMetadata, partition: number, builder: BatchBuilder): Promise<void> {
+    const plain = builder.buildSync()
+    // The leader refuses a batch that does not fit, with an error that names the limit.
+    const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain
+    await withNodeStamp(this.#broker, { topicId, partition }, builder.recordCount, (stamp) => {
+      patchProducer(batch, 0, stamp)
+      return writeAsNode(this.#broker, 'dead letters', { topic: name, topicId, partition, batch })
+    })
   }
 
   /** Those of the records that are still there. */
@@ -120,23 +127,18 @@ export class DeadLetters {
 
   async #topicFor(source: TopicMetadata, group: string): Promise<TopicMetadata> {
     const { view, controller, catchUp, partitions } = this.#broker
-    const name = deadLetterTopic(source.name, group)
-    const known = view.image.topics.get(name)
+    const names = deadLetterTopics(source.name, group)
+    const [known] = names.flatMap((name) => view.image.topics.get(name) ?? [])
     if (known !== undefined) return known
-    const { 'cleanup.policy': _, ...configs } = source.configs
-    const wanted = {
-      name,
-      partitions: Math.min(PARTITIONS_MAX, source.partitions.length),
-      replicas: source.partitions[0]?.replicas.length,
-      configs: { ...configs, 'max.message.bytes': MAX_MESSAGE_BYTES },
-    }
-    const { topics } = await controller.ask('createTopics', { topics: [wanted], validateOnly: false })
-    const error = topics[0]?.error
-    if (error !== undefined && error.code !== 'TOPIC_ALREADY_EXISTS') throw error
+    const name = await createDeadLetterTopic(names, async (wanted) => {
+      const request = { topics: [{ name: wanted, ...deadLetterTopicOptions(source) }], validateOnly: false }
+      const error = (await controller.ask('createTopics', request)).topics[0]?.error
+      if (error !== undefined) throw error
+    })
     await catchUp.present()
     await partitions.opened([name])
     const made = view.image.topics.get(name)
-    if (made === undefined) throw new TidemarkError('LEADER_NOT_AVAILABLE', `topic ${name} was made, and is not known on this node yet`)
+    if (made === undefined) throw new TidemarkError('LEADER_NOT_AVAILABLE', `topic ${name} was created, but this node does not know it yet`)
     return made
   }
 }

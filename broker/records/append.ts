@@ -1,6 +1,7 @@
 /** Appends a batch to a partition, whichever node leads it. */
 import type { BatchBuilder, ProducerStamp } from '../../protocol/batch-builder.ts'
-import { withOutcome } from '../../protocol/errors.ts'
+import { NODE_PRODUCER_ID_MIN } from '../../protocol/batch-header.ts'
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import { nodeContext } from '../operations/node-context.ts'
 import { produce, type ProduceRequest, type ProduceResult } from '../operations/produce.ts'
@@ -45,6 +46,22 @@ export async function writeAsNode(broker: Broker, writer: string, batch: Partiti
   await route(nodeContext(broker, writer), broker, batch, { kind: 'write', timeoutMs: NODE_TIMEOUT_MS, retryMs: 0, hasWaited: true })
 }
 
+/**
+ * Calls `write` with a producer stamp that marks a batch of `recordCount` records as built by a node (see `NODE_PRODUCER_ID_MIN`). The stamp
+ * is used again only if `write` rejects with the outcome `failed`.
+ */
+export function withNodeStamp<Result>(
+  broker: Broker,
+  { topicId, partition }: { readonly topicId: string; readonly partition: number },
+  recordCount: number,
+  write: (stamp: ProducerStamp) => Promise<Result>,
+): Promise<Result> {
+  return broker.producers.use(`node ${topicId} ${partition}`, recordCount, (stamp) => {
+    if (stamp === undefined) throw new TidemarkError('UNAVAILABLE', 'the controller has not allocated a producer id', { outcome: 'failed' })
+    return write({ ...stamp, id: NODE_PRODUCER_ID_MIN + stamp.id })
+  })
+}
+
 interface RouteOptions extends Pick<RetriedCall<number>, 'kind' | 'timeoutMs'> {
   readonly retryMs: number
   readonly hasWaited: boolean
@@ -56,6 +73,7 @@ function route(context: RequestContext, broker: Broker, entry: PartitionBatch, o
     acks: 'all',
     timeoutMs,
     hasWaited,
+    isFromNode: true,
     partitions: [{ ...entry, batch, topicId: entry.topicId, leaderEpoch: undefined }],
   })
   return broker.router.toLeader(context, entry, {
@@ -63,14 +81,16 @@ function route(context: RequestContext, broker: Broker, entry: PartitionBatch, o
     permissions: [['write', 'topic', entry.topic]],
     timeoutMs: timeoutMs + RESPONSE_MS,
     retryMs,
-    local: async () => {
-      // The log changes and keeps the buffer that it appends, so a batch that may be sent again is copied.
-      const request = requestWith(kind === 'idempotent' ? Buffer.from(entry.batch) : entry.batch)
-      const [result] = await new Promise<ProduceResult[]>((resolve) => produce(context, broker, request, resolve))
-      const { error, notWritten, baseOffset } = result as ProduceResult
-      if (error === undefined) return baseOffset
-      throw withOutcome(error, notWritten ? 'failed' : 'indeterminate')
-    },
+    // The log changes and keeps the buffer that it appends, so a batch that may be sent again is copied.
+    local: () => produceLocally(context, broker, requestWith(kind === 'idempotent' ? Buffer.from(entry.batch) : entry.batch)),
     remote: (node) => node.produce(requestWith(entry.batch)),
   })
+}
+
+/** For a request with one partition that this node leads. Appends before it returns, and resolves with the offset of the first record. */
+export async function produceLocally(context: RequestContext, broker: Broker, request: ProduceRequest): Promise<number> {
+  const [result] = await new Promise<ProduceResult[]>((resolve) => produce(context, broker, request, resolve))
+  const { error, notWritten, baseOffset } = result as ProduceResult
+  if (error === undefined) return baseOffset
+  throw withOutcome(error, notWritten ? 'failed' : 'indeterminate')
 }

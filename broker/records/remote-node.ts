@@ -2,6 +2,8 @@
  * The operations of another node, for one attempt of a routed call. A method rejects with that node's error, or with `UNAVAILABLE` or
  * `REQUEST_TIMED_OUT` if it does not respond. An error has an `outcome` only where that is known.
  */
+import type { AppendRequest, Inspection, InspectRequest } from '../dead-letters/originals.ts'
+import type { Page, PageRequest } from '../dead-letters/page.ts'
 import type { PeekedJob } from '../operations/describe-queues.ts'
 import type { FetchRequest, FetchResult } from '../operations/fetch.ts'
 import type { CommittedOffsets, FetchOffsetsRequest } from '../operations/groups.ts'
@@ -46,6 +48,9 @@ export interface RemoteNode {
   fetch(request: FetchRequest): Promise<readonly FetchResult[]>
   listOffsets(partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]>
   fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets>
+  deadLetterPage(request: PageRequest): Promise<Page>
+  inspectOriginals(request: InspectRequest): Promise<Inspection>
+  appendRedriven(request: AppendRequest): Promise<void>
   /** Leases and settles jobs. */
   work(request: JobsRequest): Promise<JobAnswer>
   peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]>

@@ -1,8 +1,8 @@
 /**
- * Sets aside records that a member of a group cannot handle, so that the group goes on behind them. A record is done only when its copy is
- * durable. A crash in between leaves a second copy, which says that it comes from the same place.
+ * Dead-letters records that a member of a consumer group cannot handle, so that the group continues after them. A record is done only when
+ * its copy is durable. A crash in between leaves a second copy with the same origin.
  */
-import { deadHeaders, deadLetterTopic } from '../../protocol/dead-letters.ts'
+import { claimedHistory, createDeadLetterTopic, deadHeaders, deadLetterTopicOptions, deadLetterTopics, type SourceTopic } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
@@ -13,17 +13,17 @@ import { topicsNow } from '../topic-metadata.ts'
 import type { Message } from '../types.ts'
 import type { GroupHandler } from './types.ts'
 
-/** As many partitions are enough for what should be few records. */
-const PARTITIONS_MAX = 12
-/** A record may be larger than the compressed batch it came in. */
-const MAX_MESSAGE_BYTES = '64MiB'
+interface Destination {
+  readonly name: string
+  readonly partitionCount: number
+}
 
 export class DeadLetters {
   readonly #client: ClusterClient
   readonly #group: string
   readonly #producer: Producer
-  /** By topic: how many partitions its dead letters have. */
-  readonly #counts = new Map<string, Promise<number>>()
+  /** The dead-letter topic of each source topic. */
+  readonly #destinations = new Map<string, Promise<Destination>>()
 
   constructor(client: ClusterClient, group: string) {
     this.#client = client
@@ -31,7 +31,7 @@ export class DeadLetters {
     this.#producer = new Producer(client)
   }
 
-  /** The handler, whose failures set the record aside. */
+  /** Wraps the handler so that a failure dead-letters the record. */
   handlerOf<K, V>(handler: GroupHandler<K, V>): GroupHandler<K, V> {
     return async (message, context) => {
       try {
@@ -55,38 +55,40 @@ export class DeadLetters {
       reason: reasonOf(error),
       timestampMs: timestamp,
     }
-    const headers = deadHeaders(StoredMessage.headersOf(message), death)
-    const count = await this.#countOf(topic)
-    await this.#producer.send(deadLetterTopic(topic, this.#group), { key: rawKey, value: raw, headers, partition: partition % count })
+    const own = StoredMessage.headersOf(message)
+    // Nodes do not trust the history in a letter from a client. They take it from the original record.
+    const headers = deadHeaders(own, death, claimedHistory(own))
+    const { name, partitionCount } = await this.#destinationOf(topic)
+    await this.#producer.send(name, { key: rawKey, value: raw, headers, partition: partition % partitionCount })
   }
 
   close(): Promise<void> {
     return this.#producer.close()
   }
 
-  #countOf(topic: string): Promise<number> {
-    const count = this.#counts.get(topic) ?? this.#ensure(topic)
-    this.#counts.set(topic, count)
-    count.catch(() => this.#counts.delete(topic))
-    return count
+  #destinationOf(topic: string): Promise<Destination> {
+    const destination = this.#destinations.get(topic) ?? this.#ensure(topic)
+    this.#destinations.set(topic, destination)
+    destination.catch(() => this.#destinations.delete(topic))
+    return destination
   }
 
-  /** Makes the topic of the dead letters like the one they come from, unless it is there. */
-  async #ensure(topic: string): Promise<number> {
-    const name = deadLetterTopic(topic, this.#group)
-    const { topics } = await this.#client.call('describeTopics', topicsNow([topic, name]))
-    const [source, present] = topics
-    if (present?.error === undefined && present !== undefined) return present.partitions.length
-    if (source === undefined || source.error !== undefined)
-      throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-    const { 'cleanup.policy': _, ...configs } = source.configs
-    const partitions = Math.min(PARTITIONS_MAX, source.partitions.length)
-    const replicas = source.partitions[0]?.replicas.length ?? 1
-    try {
-      await createTopic(this.#client, name, { partitions, replicas, configs: { ...configs, 'max.message.bytes': MAX_MESSAGE_BYTES } })
-    } catch (error) {
-      if (!TidemarkError.is(error) || error.code !== 'TOPIC_ALREADY_EXISTS') throw error
+  /** Creates the dead-letter topic unless it exists. */
+  async #ensure(topic: string): Promise<Destination> {
+    const names = deadLetterTopics(topic, this.#group)
+    // One at a time: an ACL may cover only the first name, and a refusal for the second would be audited.
+    for (const name of names) {
+      const present = await this.#describe(name)
+      if (present !== undefined) return { name, partitionCount: present.partitions.length }
     }
-    return (await this.#client.refresh(name)).partitions.length
+    const source = await this.#describe(topic)
+    if (source === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+    const name = await createDeadLetterTopic(names, (wanted) => createTopic(this.#client, wanted, deadLetterTopicOptions(source)))
+    return { name, partitionCount: (await this.#client.refresh(name)).partitions.length }
+  }
+
+  async #describe(name: string): Promise<SourceTopic | undefined> {
+    const [topic] = (await this.#client.call('describeTopics', topicsNow([name]))).topics
+    return topic?.error === undefined ? topic : undefined
   }
 }

@@ -1,59 +1,67 @@
-/**
- * What a group has given up: lists it, sends it back to its topic, or drops it.
- *
- * The topic of dead letters is a queue itself, of the same group. So each letter is done once, and what is at work is left alone.
- */
-import { deadLetterTopic } from '../../protocol/dead-letters.ts'
+/** Lists, redrives and drops the dead letters of a queue. The cluster does the work, one page per request; this file drives the pages. */
+import { SKIP_REASONS, type SkipReason } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { JobOrder, JobOutcome, type LeasedJob, type Settlement } from '../../protocol/gen/tidemark/v1/queues.ts'
+import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
-import type { ClusterClient } from '../cluster-client.ts'
-import { askOffsets, LATEST } from '../consumer/positions.ts'
-import { StoredMessage } from '../consumer/messages.ts'
-import { headersOfReturn, originOf } from '../dead-letter-origin.ts'
-import { checkKnown, type KnownOptions } from '../known-options.ts'
-import { askLeader, refusalOf } from '../leader-calls.ts'
-import { Producer } from '../producer/producer.ts'
 import { pause } from '../../protocol/retry.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { StoredMessage } from '../consumer/messages.ts'
+import { checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Message } from '../types.ts'
 import type { QueueName } from './types.ts'
 
-/** A record that was given up, and where it comes from. */
+/** A record in a dead-letter topic. */
 export interface DeadLetter extends Message<Buffer, Buffer> {
+  /** The position of the original record. */
   readonly origin: { readonly topic: string; readonly partition: number; readonly offset: bigint }
-  /** How often it was tried, the last time. */
+  /** Delivery attempts before it was dead-lettered. */
   readonly attempts: number
   /** The last failure. */
   readonly reason: string
-  /** How often it was sent back to its topic before. */
+  /** How often the record was redriven before. */
   readonly redriven: number
 }
 
-/** Which dead letters. Without any of these, all of them. */
+/** Why a redrive or drop leaves a letter unresolved. docs/dead-letters.md explains each reason. */
+export type DeadLetterSkipReason = SkipReason
+
+/** A letter that matches the filter but stays unresolved. */
+export interface SkippedDeadLetter {
+  readonly origin: DeadLetter['origin']
+  readonly reason: DeadLetterSkipReason
+}
+
+/** Selects dead letters. Without a filter, all of them. */
 export interface DeadLetterOptions {
-  /** Only those whose reason has this text in it. */
+  /** Only letters whose failure reason contains this text. */
   readonly reason?: string
-  /** Only those with this key. */
+  /** Only letters with this key. */
   readonly key?: string | Buffer
-  /** Only those that were set aside at this time or later, in milliseconds since 1970. */
+  /** Only records that were dead-lettered at this time or later, in milliseconds since 1970. */
   readonly since?: number
-  /** At most so many. */
+  /** Maximum number of letters. */
   readonly max?: number
-  /** Changes nothing. */
+  /** Counts the letters and changes nothing. */
   readonly dryRun?: boolean
-  /** At most so many a second. */
+  /** Maximum number of letters to redrive or drop per second. */
   readonly rate?: number
-  /** Called for each of them. */
+  /** Called for each letter before it is redriven or dropped. If it throws, the letter stays. */
   readonly onLetter?: (letter: DeadLetter) => void | Promise<void>
+  /** Called for each letter that is skipped. */
+  readonly onSkip?: (letter: SkippedDeadLetter) => void
+  /** Called after each page with the totals so far. */
+  readonly onProgress?: (progress: DeadLetterResult) => void
   readonly signal?: AbortSignal
 }
 
-/** What became of the dead letters that were looked at. */
+/** The totals of a list, redrive or drop. */
 export interface DeadLetterResult {
-  /** Listed, sent back or dropped. */
+  /** Letters that were listed, redriven or dropped. */
   readonly count: number
-  /** Left alone, because they have come back too often. */
+  /** Letters that were skipped because they had been redriven three times. The same as `skipped.exhausted`. */
   readonly exhausted: number
+  /** The number of skipped letters for each reason. */
+  readonly skipped: Readonly<Record<DeadLetterSkipReason, number>>
 }
 
 const KNOWN: KnownOptions<DeadLetterOptions> = {
@@ -64,17 +72,24 @@ const KNOWN: KnownOptions<DeadLetterOptions> = {
   dryRun: true,
   rate: true,
   onLetter: true,
+  onSkip: true,
+  onProgress: true,
   signal: true,
 }
 
-/** A letter that has come back so often is left alone: somebody has to look at it. */
-const REDRIVEN_MAX = 3
-const AT_ONCE = 100
-const LEASE_MS = 5 * 60_000
-/** Looking at a letter is no attempt. */
-const ATTEMPTS_MAX = 1_000_000
+const PAGE_SIZE = 1000
 
-type Act = (letter: DeadLetter) => Promise<void>
+/** With a rate, a page holds the letters of this fraction of a second. */
+const PAGES_PER_SECOND = 10
+
+/** After a page without progress, as while a leader indexes the keys of a large compacted partition. */
+const STALLED_PAUSE_MS = 50
+
+/** A node retries a page through a failover before it responds. */
+const ATTEMPT_TIMEOUT_MS = 20_000
+
+type Call = 'listDeadLetters' | 'redriveDeadLetters' | 'dropDeadLetters'
+type Page = Pick<wire.RedriveDeadLettersResponse, 'letters' | 'count' | 'nextPageToken'> & Partial<wire.RedriveDeadLettersResponse>
 
 export class DeadLetterAdmin {
   readonly #client: ClusterClient
@@ -83,182 +98,123 @@ export class DeadLetterAdmin {
     this.#client = client
   }
 
-  /** Calls `onLetter` for each dead letter, and changes nothing. */
-  list(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
-    return this.#each(queue, { ...options, dryRun: true }, Number.POSITIVE_INFINITY, async () => {})
+  /** Counts the unresolved dead letters and calls `onLetter` for each. Changes nothing. */
+  async list(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
+    return new Pager(this.#client, 'listDeadLetters', queue, { ...options, dryRun: true }).run()
   }
 
-  /** Sends dead letters back to their topics. Those that have come back three times are left alone. */
+  /** Writes dead letters to their original partitions, each once. After an interruption, another call continues with the rest. */
   async redrive(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
-    await using producer = new Producer(this.#client)
-    return await this.#each(queue, options, REDRIVEN_MAX, async (letter) => {
-      const headers = headersOfReturn(StoredMessage.headersOf(letter))
-      await producer.send(letter.origin.topic, { key: letter.rawKey, value: letter.raw, headers })
-    })
+    return new Pager(this.#client, 'redriveDeadLetters', queue, options).run()
   }
 
-  /** Drops dead letters for good. */
-  drop(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
-    return this.#each(queue, options, Number.POSITIVE_INFINITY, async () => {})
-  }
-
-  /** Looks at every letter that is there now. */
-  async #each({ topic, group }: QueueName, options: DeadLetterOptions, redrivenMax: number, act: Act): Promise<DeadLetterResult> {
-    checkKnown(options, KNOWN, 'a call for dead letters')
-    const name = deadLetterTopic(topic, group)
-    const { max = Number.POSITIVE_INFINITY, dryRun = false, onLetter, signal } = options
-    const pace = new Pace(this.#client, options.rate, signal)
-    const result = { count: 0, exhausted: 0 }
-    for (const [partition, end] of (await this.#ends(name, signal)).entries()) {
-      const letters = new Letters(this.#client, { topic: name, group, partition, end }, signal)
-      try {
-        for (let job = await letters.next(); job !== undefined && result.count < max; job = await letters.next()) {
-          const letter = letterOf(name, partition, job)
-          if (letter === undefined || !isWanted(letter, options)) continue
-          if (letter.redriven >= redrivenMax) {
-            result.exhausted++
-            continue
-          }
-          result.count++
-          await onLetter?.(letter)
-          if (dryRun) continue
-          await pace.wait()
-          await act(letter)
-          letters.done(job)
-        }
-      } finally {
-        await letters.close()
-      }
-    }
-    return result
-  }
-
-  /** Where each partition of the topic ends. There is no such topic before the first letter. */
-  async #ends(topic: string, signal: AbortSignal | undefined): Promise<readonly number[]> {
-    try {
-      const { partitions } = await this.#client.refresh(topic)
-      const places = partitions.map((_, partition) => ({ topic, partition }))
-      return (await askOffsets(this.#client, places, LATEST, signal)).map((end = 0) => end)
-    } catch (error) {
-      if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return []
-      throw error
-    }
+  /** Resolves dead letters without redriving them. This cannot be undone. */
+  async drop(queue: QueueName, options: DeadLetterOptions = {}): Promise<DeadLetterResult> {
+    return new Pager(this.#client, 'dropDeadLetters', queue, options).run()
   }
 }
 
-interface PartitionPlace extends QueueName {
-  readonly partition: number
-  /** What is there now ends before this offset. */
-  readonly end: number
-}
-
-/** The letters of a partition, one after the other. What is not done goes back at the end, so that none comes twice. */
-class Letters {
+/** One list, redrive or drop, from the first page to the last. */
+class Pager {
   readonly #client: ClusterClient
-  readonly #place: PartitionPlace
-  readonly #signal: AbortSignal | undefined
-  readonly #worker: string
-  readonly #seen = new Set<number>()
-  readonly #held = new Map<number, Settlement>()
-  #done: Settlement[] = []
-  #waiting: LeasedJob[] = []
-
-  constructor(client: ClusterClient, place: PartitionPlace, signal: AbortSignal | undefined) {
-    this.#client = client
-    this.#place = place
-    this.#signal = signal
-    this.#worker = client.runtime.random.bytes(16).toString('base64url')
-  }
-
-  async next(): Promise<LeasedJob | undefined> {
-    while (this.#waiting.length === 0) {
-      const taken = await this.#work(this.#done.splice(0), AT_ONCE)
-      if (taken.length === 0) return undefined
-      for (const { offset, attempt } of taken)
-        this.#held.set(offset, { offset, attempt, outcome: JobOutcome.RETURN, afterMs: 0, reason: '' })
-      this.#waiting = taken.filter(({ offset }) => offset < this.#place.end && !this.#seen.has(offset))
-      for (const { offset } of taken) this.#seen.add(offset)
-      // Whatever is behind the end has come since.
-      if (taken.some(({ offset }) => offset >= this.#place.end) && this.#waiting.length === 0) return undefined
-    }
-    return this.#waiting.shift()
-  }
-
-  done({ offset, attempt }: LeasedJob): void {
-    this.#held.delete(offset)
-    this.#done.push({ offset, attempt, outcome: JobOutcome.DONE, afterMs: 0, reason: '' })
-  }
-
-  async close(): Promise<void> {
-    const left = [...this.#done, ...this.#held.values()]
-    while (left.length > 0) await this.#work(left.splice(0, 1000), 0)
-  }
-
-  async #work(settlements: Settlement[], maxJobs: number): Promise<readonly LeasedJob[]> {
-    const { topic, group, partition } = this.#place
-    const request = {
-      correlationId: 0,
-      group,
-      topic,
-      partition,
-      worker: this.#worker,
-      settlements,
-      maxJobs,
-      maxBytes: 0,
-      leaseMs: LEASE_MS,
-      attemptsMax: ATTEMPTS_MAX,
-      maxWaitMs: 0,
-      order: JobOrder.NONE,
-      fromEnd: false,
-      retryNow: false,
-    }
-    // What is settled has to get through, also after an interrupt.
-    const signal = maxJobs === 0 ? undefined : this.#signal
-    return askLeader(this.#client, { topic, partition }, { signal }, async (connection, options) => {
-      const { error, jobs } = await connection.call('work', request, options)
-      if (error !== undefined) throw refusalOf(error)
-      return jobs
-    })
-  }
-}
-
-/** Lets so many pass in a second. */
-class Pace {
-  readonly #client: ClusterClient
-  readonly #everyMs: number
-  readonly #signal: AbortSignal | undefined
+  readonly #call: Call
+  readonly #queue: QueueName
+  readonly #options: DeadLetterOptions
+  readonly #skipped = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<SkipReason, number>
+  #count = 0
+  /** When the rate allows the next page (monotonic). */
   #nextMs = 0
+  #lastReported: wire.DeadLetter | undefined
 
-  constructor(client: ClusterClient, rate: number | undefined, signal: AbortSignal | undefined) {
-    if (rate !== undefined && !(rate > 0)) throw new TidemarkError('USAGE', `rate is ${rate}, expected more than 0 a second`)
+  constructor(client: ClusterClient, call: Call, queue: QueueName, options: DeadLetterOptions) {
+    checkOptions(options)
     this.#client = client
-    this.#everyMs = rate === undefined ? 0 : 1000 / rate
-    this.#signal = signal
+    this.#call = call
+    this.#queue = queue
+    this.#options = options
   }
 
-  async wait(): Promise<void> {
+  async run(): Promise<DeadLetterResult> {
+    const { max = Number.POSITIVE_INFINITY, rate, dryRun, onSkip, onProgress, signal } = this.#options
+    const pageSize = rate === undefined || dryRun === true ? PAGE_SIZE : Math.min(PAGE_SIZE, Math.ceil(rate / PAGES_PER_SECOND))
+    for (let token = ''; this.#count < max; ) {
+      const { count, skipped = [], nextPageToken } = await this.#page(token, Math.min(pageSize, max - this.#count))
+      this.#count += count
+      for (const letter of skipped) {
+        const reason = letter.reason as SkipReason
+        this.#skipped[reason] = (this.#skipped[reason] ?? 0) + 1
+        onSkip?.({ origin: originOf(this.#queue, letter), reason })
+      }
+      onProgress?.(this.#result())
+      if (nextPageToken === '') break
+      if (nextPageToken === token) await pause(STALLED_PAUSE_MS, this.#client.runtime.timers, signal)
+      token = nextPageToken
+    }
+    return this.#result()
+  }
+
+  /** A dry run comes first where the caller has to see the letters beforehand, or where an empty page should not wait for the rate. */
+  async #page(token: string, pageSize: number): Promise<Page> {
+    const { dryRun = false, rate, onLetter, signal } = this.#options
+    if (!dryRun && rate === undefined && onLetter === undefined) return this.#request(token, pageSize, false)
+    const preview = await this.#request(token, pageSize, true)
+    for (const letter of preview.letters) await this.#report(letter)
+    if (dryRun || !preview.samePageToken) return preview
     const { clock, timers } = this.#client.runtime
-    const nowMs = clock.monotonic()
-    const waitMs = this.#nextMs - nowMs
-    this.#nextMs = Math.max(nowMs, this.#nextMs) + this.#everyMs
-    if (waitMs > 0) await pause(waitMs, timers, this.#signal)
+    const waitMs = this.#nextMs - clock.monotonic()
+    if (preview.count > 0 && waitMs > 0) await pause(waitMs, timers, signal)
+    const startedMs = clock.monotonic()
+    const page = await this.#request(preview.samePageToken, pageSize, false)
+    if (rate !== undefined) this.#nextMs = Math.max(this.#nextMs, startedMs) + (1000 * page.count) / rate
+    return page
+  }
+
+  /** A page can end earlier than its dry run did. The next dry run then returns some letters again. */
+  async #report(letter: wire.DeadLetter): Promise<void> {
+    const last = this.#lastReported
+    if (last?.topic === letter.topic && last.partition === letter.partition && last.offset >= letter.offset) return
+    this.#lastReported = letter
+    await this.#options.onLetter?.(letterOf(this.#queue, letter))
+  }
+
+  async #request(pageToken: string, pageSize: number, dryRun: boolean): Promise<Page> {
+    const { reason = '', key, since = 0, onLetter, signal } = this.#options
+    const { topic, group } = this.#queue
+    const includeLetters = dryRun && onLetter !== undefined
+    const filter = { reasonContains: reason, key: key === undefined ? undefined : Buffer.from(key), sinceMs: Math.max(0, Math.ceil(since)) }
+    const requestId = this.#client.runtime.random.bytes(12).toString('base64url')
+    const request = { topic, group, filter, pageToken, pageSize, dryRun, includeLetters, countOnly: !includeLetters, keysOnly: false, requestId }
+    try {
+      return await this.#client.call(this.#call, request, { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS })
+    } catch (error) {
+      if (!TidemarkError.is(error) || error.code !== 'UNSUPPORTED') throw error
+      const message = 'the cluster is too old to list, redrive or drop dead letters for this client; upgrade every node, or use a client of its version'
+      throw new TidemarkError('UPGRADE_REQUIRED', message, { cause: error, outcome: 'failed' })
+    }
+  }
+
+  #result(): DeadLetterResult {
+    return { count: this.#count, exhausted: this.#skipped.exhausted, skipped: { ...this.#skipped } }
   }
 }
 
-function letterOf(topic: string, partition: number, { offset, record }: LeasedJob): DeadLetter | undefined {
-  const view = { offset, ...fromRecordMessage(record) }
-  const origin = originOf(view.headers)
-  if (origin === undefined) return undefined
-  return Object.assign(new StoredMessage<Buffer, Buffer>(topic, partition, view, view.key, view.value), {
-    origin: { topic: origin.topic, partition: origin.partition, offset: BigInt(origin.offset) },
-    attempts: origin.attempts,
-    reason: origin.reason,
-    redriven: origin.count - 1,
-  })
+function checkOptions(options: DeadLetterOptions): void {
+  checkKnown(options, KNOWN, 'a call for dead letters')
+  const { rate, max, since } = options
+  if (rate !== undefined && !(rate > 0)) throw new TidemarkError('USAGE', `rate is ${rate}, expected more than 0 letters per second`)
+  if (max !== undefined && !(max >= 0 && Math.floor(max) === max))
+    throw new TidemarkError('USAGE', `max is ${max}, expected a whole number of 0 or more`)
+  if (since !== undefined && !(since <= Number.MAX_SAFE_INTEGER))
+    throw new TidemarkError('USAGE', `since is ${since}, expected milliseconds since 1970`)
 }
 
-function isWanted(letter: DeadLetter, { reason, key, since }: DeadLetterOptions): boolean {
-  if (reason !== undefined && !letter.reason.includes(reason)) return false
-  if (key !== undefined && letter.rawKey?.equals(Buffer.from(key)) !== true) return false
-  return since === undefined || letter.timestamp >= since
+function originOf({ topic }: QueueName, letter: Pick<wire.DeadLetter, 'originPartition' | 'originOffset'>): DeadLetter['origin'] {
+  return { topic, partition: letter.originPartition, offset: BigInt(letter.originOffset) }
+}
+
+function letterOf(queue: QueueName, letter: wire.DeadLetter): DeadLetter {
+  const { topic, partition, offset, attempts, reason, redriven } = letter
+  const record = { offset, ...fromRecordMessage(letter.record) }
+  const message = new StoredMessage<Buffer, Buffer>(topic, partition, record, record.key, record.value)
+  return Object.assign(message, { origin: originOf(queue, letter), attempts, reason, redriven })
 }

@@ -2,6 +2,7 @@
 import type { handleUnaryCall } from '@grpc/grpc-js'
 import type { AccessServer } from '../../protocol/gen/tidemark/v1/access.ts'
 import type { ClusterServer } from '../../protocol/gen/tidemark/v1/cluster.ts'
+import type { DeadLettersServer } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import type { GroupsServer } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { LogServer } from '../../protocol/gen/tidemark/v1/log.ts'
 import type { PushServer } from '../../protocol/gen/tidemark/v1/push.ts'
@@ -12,6 +13,7 @@ import type { SchedulesServer } from '../../protocol/gen/tidemark/v1/schedules.t
 interface Services {
   readonly Access: AccessServer
   readonly Cluster: ClusterServer
+  readonly DeadLetters: DeadLettersServer
   readonly Groups: GroupsServer
   readonly Log: LogServer
   readonly Push: PushServer

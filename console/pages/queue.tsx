@@ -1,17 +1,17 @@
-/** One queue: what waits in each partition, the next jobs, and what was given up. */
+/** One queue: its backlog per partition, its next jobs and its dead letters. */
 import { useState } from 'preact/hooks'
 import type { PeekedJob, QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { bytesFrom } from '../api/base64.ts'
 import { call, checked, type Json } from '../api/call.ts'
-import { type DeadLetter, deadLettersOf, sortOut } from '../api/dead-letters.ts'
 import { useRights } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
-import { count, numberOf, plural, span, time } from '../parts/format.ts'
+import { count, numberOf, plural, span } from '../parts/format.ts'
 import { LagCharts } from '../parts/lag.tsx'
 import { Figure, Head, Loading, type Mood, Problem, State, Tabs } from '../parts/notices.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
+import { DeadLetters } from './dead-letters.tsx'
 import { Pause } from './pause.tsx'
 import { queuePartitionsOf, sumOf } from './queues.tsx'
 
@@ -30,7 +30,7 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
   const tab = route.query.get('tab') ?? 'jobs'
   const tabs = [
     { name: 'jobs', title: 'Next jobs', href: hrefOf(['queues', topic, group]) },
-    { name: 'dead', title: 'Given up', href: hrefOf(['queues', topic, group], { tab: 'dead' }) },
+    { name: 'dead', title: 'Dead letters', href: hrefOf(['queues', topic, group], { tab: 'dead' }) },
     { name: 'partitions', title: 'Partitions', href: hrefOf(['queues', topic, group], { tab: 'partitions' }) },
   ]
   const purge = async (): Promise<void> => {
@@ -102,7 +102,7 @@ const STATES: Readonly<Record<string, readonly [Mood, string]>> = {
   ready: ['good', 'ready'],
   leased: ['good', 'at work'],
   delayed: ['warn', 'again later'],
-  dead: ['bad', 'given up'],
+  dead: ['bad', 'dead'],
 }
 
 const JOBS: readonly Column<Job>[] = [
@@ -166,88 +166,5 @@ function Jobs({ name, partitions }: JobsProps) {
         empty="All work is done."
       />
     </>
-  )
-}
-
-const LETTERS: readonly Column<DeadLetter>[] = [
-  { title: 'Reason', isWide: true, value: ({ reason }) => reason, cell: ({ reason }) => <span title={reason}>{reason || '–'}</span> },
-  { title: 'Key', value: ({ key }) => key, cell: ({ key }) => <code class="cut">{key || '–'}</code> },
-  { title: 'From', value: ({ originPartition, originOffset }) => `${originPartition}:${originOffset}` },
-  { title: 'Attempts', isNumber: true, value: ({ attempts }) => attempts },
-  { title: 'Sent back', isNumber: true, value: ({ returns }) => returns },
-  { title: 'Given up', value: ({ writtenMs }) => writtenMs, cell: ({ writtenMs }) => time(writtenMs) },
-]
-
-type Sort = { readonly reason: string | undefined; readonly count: number; readonly isReturn: boolean }
-
-function DeadLetters({ name, canChange }: { readonly name: QueueName; readonly canChange: boolean }) {
-  const { value, error, reload } = useLoaded((signal) => deadLettersOf(name.topic, name.group, signal), [name])
-  const [sort, setSort] = useState<Sort>()
-  if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
-  const reasons = [...Map.groupBy(value, ({ reason }) => reason)].sort(([, a], [, b]) => b.length - a.length)
-  const choices = [...(reasons.length > 1 ? [[undefined, value] as const] : []), ...reasons]
-  return (
-    <>
-      <Problem error={error} />
-      {canChange && value.length > 0 && (
-        <ul class="reasons" aria-label="Reasons">
-          {choices.map(([reason, letters]) => (
-            <li key={reason ?? ''}>
-              <b>{count(letters.length)}</b>
-              <span class="reason">{reason === undefined ? 'all of them' : reason || 'no reason'}</span>
-              <button type="button" class="small" onClick={() => setSort({ reason, count: letters.length, isReturn: true })}>
-                Send back …
-              </button>
-              <button type="button" class="small" onClick={() => setSort({ reason, count: letters.length, isReturn: false })}>
-                Drop …
-              </button>
-            </li>
-          ))}
-        </ul>
-      )}
-      <Table
-        label="Given up"
-        columns={LETTERS}
-        rows={value}
-        keyOf={({ topic, partition, offset }) => `${topic} ${partition} ${offset}`}
-        empty="Nothing was given up."
-      />
-      {sort !== undefined && <SortDialog name={name} sort={sort} onClose={() => setSort(undefined)} onDone={reload} />}
-    </>
-  )
-}
-
-interface SortProps {
-  readonly name: QueueName
-  readonly sort: Sort
-  readonly onClose: () => void
-  readonly onDone: () => void
-}
-
-function SortDialog({ name, sort, onClose, onDone }: SortProps) {
-  const { reason, isReturn } = sort
-  const [done, setDone] = useState<number>()
-  const run = async (): Promise<void> => {
-    await sortOut({ ...name, reason, isReturn }, setDone)
-    onDone()
-  }
-  return (
-    <Dialog
-      title={isReturn ? `Send back to ${name.topic}` : 'Drop what was given up'}
-      action={isReturn ? 'Send back' : 'Drop'}
-      onAction={run}
-      onClose={onClose}
-      isDangerous={!isReturn}
-      {...(!isReturn && { confirmName: name.topic })}
-    >
-      <p>
-        {plural(sort.count, 'record')}
-        {reason !== undefined && <> with the reason “{reason}”</>}{' '}
-        {isReturn
-          ? `will be written to ${name.topic} again, for the workers of ${name.group} and everybody else who reads it. Those that came back three times are left alone.`
-          : 'will be forgotten. There is no way back.'}
-      </p>
-      {done !== undefined && <p role="status">{count(done)} done</p>}
-    </Dialog>
   )
 }

@@ -23,6 +23,7 @@ const FEATURES = {
   'relayed-caller': { level: 2, title: 'caller identity in relayed HTTP requests' },
   'session-key': { level: 2, title: 'session tokens signed with a session key' },
   'schedule-owners': { level: 2, title: 'schedule owners' },
+  'dead-letter-pages': { level: 2, title: 'list, redrive and drop of dead letters' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -106,7 +106,7 @@ describe('queue', () => {
     expect(await cli(['queue', 'purge', topic, '-g', 'typo', '--yes'])).toMatchObject({ code: 3, stderr: problem })
   })
 
-  it('lists what was given up, sends it back by its reason, and drops the rest', async () => {
+  it('lists dead letters, redrives them by reason, and drops the rest', async () => {
     const topic = await filled('given-up', ['a', 'b', 'c'])
     const program = `${READ} process.exit(value === 'a' ? 4 : 65)`
     await cli(['queue', 'work', topic, '-g', 'g', '-n', '3', '--attempts', '1', ...PROGRAM, program])
@@ -124,8 +124,8 @@ describe('queue', () => {
       }),
     )
     const only = ['-g', 'g', '--reason', 'with 4']
-    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--dry-run'])).stderr).toBe('1 record would be sent back (--dry-run)\n')
-    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--rate', '10'])).stderr).toBe('1 record sent back\n')
+    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--dry-run'])).stderr).toBe('1 record would be redriven (--dry-run)\n')
+    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--rate', '10'])).stderr).toBe('1 record redriven\n')
     expect((await cli(['queue', 'work', topic, '-g', 'g', '-n', '1', ...PROGRAM, READ])).stdout).toBe('a k 1\n')
     expect((await cli(['queue', 'dead', 'drop', topic, '-g', 'g', '--yes'])).stderr).toBe('2 records dropped\n')
     expect(await dead()).toEqual([])

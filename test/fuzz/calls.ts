@@ -3,6 +3,8 @@ import type { MethodDefinition } from '@grpc/grpc-js'
 import { AccessService } from '../../protocol/gen/tidemark/v1/access.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
+import { DeadLettersService } from '../../protocol/gen/tidemark/v1/dead_letters.ts'
+import { RedriveService } from '../../protocol/gen/tidemark/v1/redrive.ts'
 import { GroupsService } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { QuotasService } from '../../protocol/gen/tidemark/v1/quotas.ts'
 import { QueueCoordinatorService } from '../../protocol/gen/tidemark/v1/queue_coordinator.ts'
@@ -27,7 +29,7 @@ export const ALL_CALLS = [...contract]
  */
 export const CLIENT_CALLS = ALL_CALLS.filter(
   ({ name, parent }) =>
-    /\.(Access|Cluster|Log|Groups|Queues|Quotas)$/.test(parent.typeName) && !['Authenticate', 'AlterPasswords'].includes(name),
+    /\.(Access|Cluster|DeadLetters|Log|Groups|Queues|Quotas)$/.test(parent.typeName) && !['Authenticate', 'AlterPasswords'].includes(name),
 )
 
 export type Call = (typeof ALL_CALLS)[number]
@@ -43,6 +45,8 @@ const CODECS = new Map(
     ClusterService,
     GroupsService,
     QueuesService,
+    DeadLettersService,
+    RedriveService,
     PushService,
     SchedulesService,
     QuotasService,

@@ -1,7 +1,7 @@
 /** What cannot be handled is set aside, and everything else goes on. */
 import { describe, expect, it } from 'vitest'
 import { json, topic } from '../../client/index.ts'
-import { originOf } from '../../client/dead-letter-origin.ts'
+import { originOf } from '../../protocol/dead-letters.ts'
 import { TOPOLOGIES } from './topologies.ts'
 
 const Orders = topic('orders', { key: 'string', value: json<{ n: number }>() })
@@ -35,7 +35,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const letters = await Array.fromAsync(tm.consumer('orders.billing.dead', { start: 'earliest', end: 'now' }))
     expect(letters.map(({ key, value }) => `${String(key)} ${String(value)}`)).toEqual(['k {"n":1}', 'k no json'])
     expect(letters.map((one) => originOf([...one.headers]))).toEqual([
-      { topic: 'orders', partition: 0, offset: 1, group: 'billing', attempts: 1, reason: 'no such customer', count: 1 },
+      { topic: 'orders', partition: 0, offset: 1, group: 'billing', attempts: 1, reason: 'no such customer', history: { first: '0-1', redriven: 0 } },
       {
         topic: 'orders',
         partition: 0,
@@ -43,7 +43,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
         group: 'billing',
         attempts: 1,
         reason: expect.stringMatching(/not JSON/) as unknown,
-        count: 1,
+        history: { first: '0-2', redriven: 0 },
       },
     ])
     expect(letters[0]?.toJSON?.().headers).toMatchObject({ trace: ['a', 'b'] })

@@ -17,7 +17,7 @@ import { statusOf, stillStarting } from './status.ts'
 
 const PREFIX = '/tidemark.v1.'
 
-const FOR_NODES = /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|Replica)\//
+const FOR_NODES = /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|Redrive|Replica)\//
 
 /** What a client asks in order to log in, or to learn how. */
 const FOR_STRANGERS = /^\/(?:grpc\.(?:health|reflection)\.|tidemark\.v1\.Access\/Authenticate$)/

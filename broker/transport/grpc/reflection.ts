@@ -14,6 +14,7 @@ const HIDDEN: ReadonlySet<string> = new Set([
   'tidemark.v1.Controller',
   'tidemark.v1.QueueCoordinator',
   'tidemark.v1.Quorum',
+  'tidemark.v1.Redrive',
   'tidemark.v1.Replica',
 ])
 

@@ -5,6 +5,8 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { logService } from '../../../protocol/log-codec.ts'
+import type { AppendRequest, Inspection, InspectRequest } from '../../dead-letters/originals.ts'
+import type { Page, PageRequest } from '../../dead-letters/page.ts'
 import type { CommittedOffsets, FetchOffsetsRequest } from '../../operations/groups.ts'
 import type { PeekedJob } from '../../operations/describe-queues.ts'
 import type { FetchRequest, FetchResult } from '../../operations/fetch.ts'
@@ -121,6 +123,27 @@ export class GrpcRemoteNode implements RemoteNode {
       import('./queue-codec.ts'),
     ])
     return decodePeekedJobs(await this.#call(QueuesService.peekJobs, request))
+  }
+
+  async deadLetterPage(request: PageRequest): Promise<Page> {
+    const [{ DeadLettersService }, { decodePage, encodePageRequest }] = await Promise.all([
+      import('../../../protocol/gen/tidemark/v1/dead_letters.ts'),
+      import('./dead-letters-codec.ts'),
+    ])
+    const { listDeadLetters, redriveDeadLetters, dropDeadLetters } = DeadLettersService
+    const message = encodePageRequest(request)
+    if (request.action === 'list') return decodePage(await this.#call(listDeadLetters, message))
+    return decodePage(await this.#call(request.action === 'redrive' ? redriveDeadLetters : dropDeadLetters, message))
+  }
+
+  async inspectOriginals(request: InspectRequest): Promise<Inspection> {
+    const { RedriveService } = await import('../../../protocol/gen/tidemark/v1/redrive.ts')
+    return (await this.#call(RedriveService.inspectOriginals, { ...request, claims: [...request.claims] })) as Inspection
+  }
+
+  async appendRedriven(request: AppendRequest): Promise<void> {
+    const { RedriveService } = await import('../../../protocol/gen/tidemark/v1/redrive.ts')
+    await this.#call(RedriveService.appendRedriven, { ...request, originOffsets: [...request.originOffsets] })
   }
 
   async fetch(request: FetchRequest): Promise<readonly FetchResult[]> {

@@ -14,6 +14,7 @@ const CARRY_DATA: ReadonlySet<string> = new Set([
   '/tidemark.v1.Log/Produce',
   '/tidemark.v1.Log/ProduceStream',
   '/tidemark.v1.Quorum/Send',
+  '/tidemark.v1.Redrive/AppendRedriven',
   '/tidemark.v1.Schedules/DelayRecords',
 ])
 

@@ -16,6 +16,7 @@ import { identifyCallers } from './identify-callers.ts'
 import { createHealthService } from './health-service.ts'
 import { createControllerService } from './controller-service.ts'
 import { ACCESS } from './lazy-access-service.ts'
+import { DEAD_LETTERS, REDRIVE } from './lazy-dead-letter-services.ts'
 import { GROUPS } from './lazy-groups-service.ts'
 import { PUSH } from './lazy-push-service.ts'
 import { QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
@@ -65,7 +66,7 @@ export function addServices(server: ServiceHost, broker: () => Broker | undefine
   add(ClusterService, createClusterService)
   add(replicaService, createReplicaService)
   add(HealthService, createHealthService)
-  for (const service of [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, SCHEDULES, PUSH]) addLazyService(server, broker, service)
+  for (const service of [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, DEAD_LETTERS, REDRIVE, SCHEDULES, PUSH]) addLazyService(server, broker, service)
   addReflection(server)
 }
 

@@ -1,13 +1,16 @@
 import { expect, it } from 'vitest'
 import { ACCESS } from '../../../broker/transport/grpc/lazy-access-service.ts'
+import { DEAD_LETTERS, REDRIVE } from '../../../broker/transport/grpc/lazy-dead-letter-services.ts'
 import { GROUPS } from '../../../broker/transport/grpc/lazy-groups-service.ts'
 import { QUEUE_COORDINATOR, QUEUES } from '../../../broker/transport/grpc/lazy-queue-services.ts'
 import { QUOTAS } from '../../../broker/transport/grpc/lazy-quotas-service.ts'
 import { AccessService } from '../../../protocol/gen/tidemark/v1/access.ts'
+import { DeadLettersService } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { GroupsService } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { QueueCoordinatorService } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
 import { QueuesService } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { QuotasService } from '../../../protocol/gen/tidemark/v1/quotas.ts'
+import { RedriveService } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 
 it.each([
   [GROUPS, GroupsService],
@@ -15,6 +18,8 @@ it.each([
   [ACCESS, AccessService],
   [QUEUES, QueuesService],
   [QUEUE_COORDINATOR, QueueCoordinatorService],
+  [DEAD_LETTERS, DeadLettersService],
+  [REDRIVE, RedriveService],
 ])('the calls of a service that are known before it is loaded are those of the contract', ({ name, calls, streams = [] }, service) => {
   const contract = Object.values<{ path: string }>(service).map(({ path }) => path)
   expect(new Set([...calls, ...streams].map((call) => `/${name}/${call}`))).toEqual(new Set(contract))

@@ -16,6 +16,7 @@ import {
   FindCoordinatorsResponse,
   HeartbeatResponse,
 } from '../../../protocol/gen/tidemark/v1/groups.ts'
+import { DescribeQueuesResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { batchOf, createWorld, type TestWorld } from '../../log/support.ts'
 import { type Call, callOf, CLIENT_CALLS, codecOf, FieldCount, sample, samples } from '../calls.ts'
 import type { Vocabulary } from '../messages.ts'
@@ -109,7 +110,10 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   produceStream: [send],
   fetchStream: [firstMessage],
   workStream: [handleJobs, takeJob],
-  work: [({ admin }) => admin.queues.deadLetters.redrive(QUEUE, { max: 3 })],
+  work: [({ admin }) => admin.queues.retryNow(QUEUE)],
+  listDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.list(QUEUE, { onLetter: () => {}, signal: patience(world) })],
+  redriveDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.redrive(QUEUE, { max: 3, signal: patience(world) })],
+  dropDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.drop(QUEUE, { rate: 10, signal: patience(world) })],
   describeQueues: [({ admin }) => admin.queues.describe()],
   peekJobs: [({ admin }) => admin.queues.peek(QUEUE, 0)],
   purgeQueues: [({ admin }) => admin.queues.purge(QUEUE)],
@@ -175,6 +179,7 @@ const SOUND: Readonly<Record<string, unknown>> = {
     rebalanceTimeoutMs: 30_000,
     assignment: [{ topic: TOPIC.name, topicId: TOPIC.topicId, assignedEpoch: 1, partitions: [0, 1] }],
   }),
+  describeQueues: DescribeQueuesResponse.fromPartial({ queues: [QUEUE] }),
   fetchOffsets: FetchOffsetsResponse.fromPartial({ partitions: PARTITIONS.map(({ partition }) => ({ partition, offset: 0 })) }),
   commitOffsets: CommitOffsetsResponse.fromPartial({ partitions: PARTITIONS.map(({ partition }) => ({ partition })) }),
 }

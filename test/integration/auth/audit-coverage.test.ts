@@ -8,6 +8,7 @@ import { APIS } from '../../../broker/transport/kafka/apis.ts'
 import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
 import { RawClient } from '../../../scripts/raw-kafka-client.ts'
 import type { TestNode } from '../cluster-support.ts'
+import { forgedLetter } from '../dead-letters/support.ts'
 import { Receiver } from '../push/push-support.ts'
 import { authority } from '../tls-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
@@ -20,7 +21,7 @@ const READ_ONLY = words(`
   Cluster/DescribeCluster, Cluster/DescribeConfigs, Cluster/ListReassignments, Cluster/DescribeQuorum, Log/Fetch, Log/FetchStream,
   Log/ListOffsets, Log/DescribeLogs, Groups/FindCoordinators, Groups/FetchOffsets, Groups/ListGroups, Groups/DescribeGroups,
   Quotas/DescribeQuotas, Access/DescribeUsers, Access/ListRules, Access/CheckAccess, Queues/DescribeQueues, Queues/PeekJobs,
-  Push/ListSubscriptions, Schedules/ListSchedules, Schedules/PreviewSchedule, GET /topics/{topic}/records,
+  DeadLetters/ListDeadLetters, Push/ListSubscriptions, Schedules/ListSchedules, Schedules/PreviewSchedule, GET /topics/{topic}/records,
   Fetch, ListOffsets, OffsetFetch, FindCoordinator, DescribeGroups, ListGroups, SaslHandshake, SaslAuthenticate, ApiVersions,
   OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas,
   DescribeUserScramCredentials, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets`)
@@ -72,6 +73,8 @@ function grpcSteps(receiver: string): Step[] {
     RESET,
     ['Groups/DeleteGroups', { groups: ['readers'] }, 'delete group readers', GROUP],
     ['Queues/PurgeQueues', { group: 'workers', topic: 'orders' }, 'purge group workers'],
+    ['DeadLetters/RedriveDeadLetters', { group: 'failing', topic: 'orders', pageSize: 1 }, 'redrive-dead-letters group failing'],
+    ['DeadLetters/DropDeadLetters', { group: 'failing', topic: 'orders', filter: { key: btoa(SECRET) } }, 'drop-dead-letters group failing'],
     ['Cluster/AlterConfigs', { resources: [pause] }, 'alter-configs group workers'],
     ['Push/CreateSubscription', { subscription }, 'create push hook'],
     ['Push/UpdateSubscription', { name: 'hook', url: `${secretUrl}2`, headers: { 'x-key': SECRET } }, 'alter push hook'],
@@ -201,6 +204,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     // The steps do not retry, so the coordinators have to be ready.
     await admin.groups.resetOffsets('readers', 'earliest', { topics: [{ topic: 'orders' }] })
     await expect.poll(() => admin.queues.purge({ topic: 'orders', group: 'workers' }), { interval: 20 }).toBe(0)
+    await admin.createTopic('orders.failing.dead', { partitions: 1 })
+    const letter = forgedLetter({ topic: 'orders', group: 'failing' }, { key: SECRET })
+    await cluster.admin.producer().send('orders.failing.dead', [letter, letter])
     await admin.schedules.create('setup', { cron: '@yearly', to: 'orders', value: 'x' })
     await Promise.all([admin.schedules.list(), admin.queues.describe()])
     await admin.createTopic('begin', { partitions: 1 })

@@ -2,6 +2,7 @@
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
 import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
@@ -25,6 +26,7 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...access,
   ...cluster,
   ...groups,
+  ...letters,
   ...log,
   ...push,
   ...queues,

@@ -6,6 +6,7 @@ import { GRPC_RIGHTS, KAFKA_RIGHTS, type Right } from '../../../broker/access/ca
 import { TidemarkError } from '../../../protocol/errors.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
+import * as letters from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import * as groups from '../../../protocol/gen/tidemark/v1/groups.ts'
 import * as log from '../../../protocol/gen/tidemark/v1/log.ts'
 import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
@@ -17,7 +18,7 @@ import { nodes, type TestNode } from '../cluster-support.ts'
 import { AS_ADMIN, guardedNodes, type Method, PlainClient, rule, showing, tokenOf } from './auth-support.ts'
 
 const PREFIX = 'tidemark.v1.'
-const FOR_NODES = ['Controller', 'Quorum', 'QueueCoordinator', 'Replica']
+const FOR_NODES = ['Controller', 'Quorum', 'QueueCoordinator', 'Redrive', 'Replica']
 
 it('S06 every call of the contract and every request of Kafka says which rights it needs', () => {
   const calls = new Contract().services
@@ -30,6 +31,7 @@ it('S06 every call of the contract and every request of Kafka says which rights 
 
 const SERVICES: Readonly<Record<string, object>> = {
   Cluster: cluster.ClusterService,
+  DeadLetters: letters.DeadLettersService,
   Groups: groups.GroupsService,
   Log: log.LogService,
   Schedules: schedules.SchedulesService,
@@ -95,6 +97,9 @@ const PLAYS: Readonly<Record<string, Play>> = {
   'Queues/DescribeQueues': { request: (topic, group) => ({ topic, group }) },
   'Queues/PeekJobs': { request: (topic, group) => ({ topic, group }) },
   'Queues/PurgeQueues': { request: (topic, group) => ({ topic, group }) },
+  'DeadLetters/ListDeadLetters': { request: (topic, group) => ({ topic, group }) },
+  'DeadLetters/RedriveDeadLetters': { request: (topic, group) => ({ topic, group }) },
+  'DeadLetters/DropDeadLetters': { request: (topic, group) => ({ topic, group }) },
   'Groups/DeleteOffsets': { request: (topic, group) => ({ group, topics: [{ topic }] }) },
   'Push/CreateSubscription': { request: (topic, group) => ({ subscription: subscription(topic, group) }) },
   'Push/UpdateSubscription': { request: (_, group) => ({ name: group, concurrency: 2 }) },
@@ -170,10 +175,12 @@ describe('S06 a call', () => {
       if (call.startsWith('Schedules/')) await asAdmin('Schedules/CreateSchedule', { schedule: yearly(topic) })
       if (call.startsWith('Push/')) await asAdmin('Push/CreateSubscription', { subscription: subscription(topic, group) })
       if (call.startsWith('Groups/')) await asAdmin('Groups/CommitOffsets', { group, partitions: [partition(topic)] })
+      const topicFor = (operation: string): string =>
+        call.startsWith('DeadLetters/') && operation === 'read' ? `${topic}.${group}.dead` : topic
       const named = ({ operation, type }: Right, name?: string) => ({
         operation,
         resourceType: type,
-        resourceName: type === 'cluster' ? CLUSTER_NAME : (name ?? (type === 'topic' ? topic : group)),
+        resourceName: type === 'cluster' ? CLUSTER_NAME : (name ?? (type === 'topic' ? topicFor(operation) : group)),
       })
       const ofOthers = rights.map((right) => (right.type === 'cluster' ? { ...right, operation: 'cluster-action' as const } : right))
       await client.alterAccess(ofOthers.map((right) => rule('wrong', named(right, 'another'))))
@@ -197,7 +204,7 @@ describe('S06 a call', () => {
 /** Fills in what a message leaves out. */
 function completed(call: string, partial: object): object {
   const name = `${call.split('/')[1]?.replace('Stream', '')}Request`
-  const type = { ...access, ...cluster, ...groups, ...log, ...push, ...queues, ...quotas, ...schedules }[name as 'FetchRequest']
+  const type = { ...access, ...cluster, ...groups, ...letters, ...log, ...push, ...queues, ...quotas, ...schedules }[name as 'FetchRequest']
   return type.fromPartial(partial)
 }
 

@@ -97,7 +97,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await tm.admin.groups.list()).toEqual([])
   })
 
-  it('sends back what workers have given up, by reason, and drops the rest', async (context) => {
+  it('redrives dead letters by reason, and drops the rest', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('emails', { partitions: 1 })
@@ -115,9 +115,9 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const page = await open(context, cluster, '#/queues/emails/mailers?tab=dead')
     const dialog = page.getByRole('dialog')
     const ofReason = (reason: string) => page.getByLabel('Reasons').getByRole('listitem').filter({ hasText: reason })
-    await ofReason('the mailer is down').getByRole('button', { name: 'Send back' }).click()
+    await ofReason('the mailer is down').getByRole('button', { name: 'Redrive' }).click()
     await dialog.getByText('1 record with the reason “the mailer is down” will be written to emails again').waitFor()
-    await dialog.getByRole('button', { name: 'Send back' }).click()
+    await dialog.getByRole('button', { name: 'Redrive' }).click()
     await dialog.waitFor({ state: 'detached' })
     for await (const { offset, value, rawKey, headers } of queue.receive({ max: 1 })) {
       expect([offset, value, rawKey, headers.get('trace')]).toEqual([2n, bytes, bytes, header])
@@ -126,7 +126,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await ofReason('no address').getByRole('button', { name: 'Drop' }).click()
     await dialog.getByRole('textbox').fill('emails')
     await dialog.getByRole('button', { name: 'Drop' }).click()
-    await page.getByText('Nothing was given up.').waitFor()
+    await page.getByText('No dead letters.').waitFor()
     expect(await dead()).toBe(0)
 
     await tm.producer().send('emails', { value: 'welcome' })

@@ -1,0 +1,88 @@
+/** Reads committed batches for the node's own use, whichever node leads the partition. One attempt per call; errors are for the caller to retry. */
+import { isChecksumRight } from '../../protocol/batch-header.ts'
+import { readRecords, type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
+import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
+import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import type { Broker } from '../broker.ts'
+import { fetchPartition } from '../operations/fetch.ts'
+import { askPositions } from '../operations/log-positions.ts'
+import type { Partition } from '../partition.ts'
+import { type Target, THIS_NODE } from './router.ts'
+
+const TIMEOUT_MS = 10_000
+
+/** Bytes per read. */
+export const READ_STEP_BYTES: number = 256 * 1024
+
+/** A dead letter is larger than its original by its headers. */
+const DECOMPRESSED_BYTES_MAX = DECOMPRESSED_BYTES_MAX_DEFAULT + 1024 * 1024
+
+const UNREADABLE: ReadonlySet<ErrorCode> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED'])
+
+export interface LogRange {
+  readonly logStartOffset: number
+  readonly highWatermark: number
+}
+
+export async function logRangeOf(broker: Broker, { topic, partition }: Target): Promise<LogRange> {
+  const [position] = await askPositions(broker, [{ topic, partition, target: { kind: 'latest' } }])
+  if (position === undefined || TidemarkError.is(position)) throw position
+  return position
+}
+
+/** The next batches from the one that holds `offset`, which must be committed. Empty if compaction has removed all from there on. */
+export function readBatches(broker: Broker, target: Target, offset: number): Promise<Buffer[]> {
+  const { topic, topicId, partition } = target
+  return broker.router.toLeader(THIS_NODE, target, {
+    kind: 'read',
+    timeoutMs: TIMEOUT_MS,
+    local: () => {
+      const led = ledPartition(broker, target)
+      if (offset >= led.highWatermark) throw notAvailable(target, offset)
+      return readLocalBatches(led, offset, READ_STEP_BYTES, led.highWatermark)
+    },
+    remote: async (node) => {
+      const entry = { ...fetchPartition(topic, partition, offset), topicId }
+      const [result] = await node.fetch({ maxWaitMs: 0, minBytes: 0, maxBytes: READ_STEP_BYTES, partitions: [entry] })
+      if (result?.error !== undefined && result.error.code !== 'OFFSET_OUT_OF_RANGE') throw result.error
+      if (result === undefined || result.error !== undefined || offset >= result.highWatermark) throw notAvailable(target, offset)
+      return result.batches.flatMap(splitBatches)
+    },
+  })
+}
+
+/** Throws unless this node leads the partition and knows its high watermark. */
+export function ledPartition(broker: Broker, { topic, topicId, partition }: Target): Partition {
+  const found = broker.partitions.find(topic, partition, topicId)
+  found.checkLeadership(undefined)
+  found.checkWatermarkKnown()
+  return found
+}
+
+/** Rejects with a retriable error if retention has just deleted the offset. */
+export async function readLocalBatches(partition: Partition, offset: number, maxBytes: number, endOffset: number): Promise<Buffer[]> {
+  try {
+    return (await partition.log.read(offset, maxBytes, endOffset)).flatMap(splitBatches)
+  } catch (error) {
+    throw TidemarkError.from(error).code === 'OFFSET_OUT_OF_RANGE' ? notAvailable(partition, offset) : error
+  }
+}
+
+/**
+ * The records of a batch, or none if its producer sent undecodable data: nodes do not look into compressed batches when they append them.
+ * Rejects if the batch was damaged afterwards.
+ */
+export async function decodableRecords(batch: Buffer): Promise<readonly RecordView[]> {
+  try {
+    return await readRecords(batch, { maxDecompressedBytes: DECOMPRESSED_BYTES_MAX })
+  } catch (error) {
+    if (UNREADABLE.has(TidemarkError.from(error).code) && isChecksumRight(batch)) return []
+    throw error
+  }
+}
+
+function notAvailable({ topic, partition }: Pick<Target, 'topic' | 'partition'>, offset: number): TidemarkError {
+  return new TidemarkError('OFFSET_NOT_AVAILABLE', `offset ${offset} of ${topic}-${partition} cannot be read at the moment`, {
+    outcome: 'failed',
+  })
+}

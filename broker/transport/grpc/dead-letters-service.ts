@@ -1,0 +1,34 @@
+/** The `DeadLetters` service for clients, and the `Redrive` service between nodes. */
+import type { DeadLettersServer } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
+import type { RedriveServer } from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import { audited } from '../../audit/audited.ts'
+import { DEAD_LETTER_CHANGE } from '../../audit/operation-changes.ts'
+import type { Broker } from '../../broker.ts'
+import { DeadLetterPages } from '../../dead-letters/pages.ts'
+import { deadLetterPage } from '../../operations/dead-letters.ts'
+import { GrpcContext, handlersFor, unary } from './calls.ts'
+import { decodeChangeRequest, decodeListRequest, encodePage } from './dead-letters-codec.ts'
+
+export function createDeadLettersService(broker: Broker): DeadLettersServer {
+  const handle = handlersFor(broker)
+  const change = audited(deadLetterPage, DEAD_LETTER_CHANGE)
+  return {
+    listDeadLetters: handle(decodeListRequest, deadLetterPage, encodePage),
+    redriveDeadLetters: handle((message) => decodeChangeRequest('redrive', message), change, encodePage),
+    dropDeadLetters: handle((message) => decodeChangeRequest('drop', message), change, encodePage),
+  }
+}
+
+export function createRedriveService(broker: Broker): RedriveServer {
+  const { originals } = DeadLetterPages.of(broker)
+  return {
+    inspectOriginals: unary(async (request) => {
+      const inspection = await originals.inspect(request)
+      return { ...inspection, originals: [...inspection.originals] }
+    }),
+    appendRedriven: unary(async (request, call) => {
+      await originals.append(new GrpcContext(call, broker), request)
+      return {}
+    }),
+  }
+}

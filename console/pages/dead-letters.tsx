@@ -1,0 +1,160 @@
+/** The dead letters of a queue, by failure reason, with dialogs to redrive and drop them. */
+import { useEffect, useState } from 'preact/hooks'
+import type { SkipReason } from '../../protocol/dead-letters.ts'
+import { bytesFrom } from '../api/base64.ts'
+import { type ChangeProgress, changeDeadLetters, type DeadLetter, type DeadLetterChange, listDeadLetters } from '../api/dead-letters.ts'
+import { useLoaded } from '../api/use-loaded.ts'
+import { Dialog } from '../parts/dialog.tsx'
+import { count, numberOf, plural, time } from '../parts/format.ts'
+import { Loading, Problem } from '../parts/notices.tsx'
+import { type Column, Table } from '../parts/table.tsx'
+
+/** Letters in the table at first, and added by each "Show more". */
+const SHOWN_STEP = 500
+
+/** Failure reasons that get their own buttons. */
+const REASONS_MAX = 20
+
+const SKIPPED: Readonly<Record<SkipReason, string>> = {
+  exhausted: 'already redriven three times',
+  superseded: 'the key has a newer value or was deleted',
+  unverifiable: 'the topic is compacted and the original record is no longer in it',
+  'no-key': 'the topic is compacted and the record has no key',
+  'too-large': 'larger than max.message.bytes, even compressed',
+  'no-partition': 'the original partition does not exist',
+  leased: 'leased by a worker or an older client',
+}
+
+const keyOf = ({ record }: DeadLetter): string => new TextDecoder().decode(bytesFrom(record?.key ?? ''))
+const timeOf = ({ record }: DeadLetter): number => numberOf(record?.timestampMs)
+
+const LETTERS: readonly Column<DeadLetter>[] = [
+  { title: 'Reason', isWide: true, value: ({ reason }) => reason, cell: ({ reason }) => <span title={reason}>{reason || '–'}</span> },
+  { title: 'Key', value: keyOf, cell: (letter) => <code class="cut">{keyOf(letter) || '–'}</code> },
+  { title: 'Origin', value: ({ originPartition, originOffset }) => `${originPartition}:${originOffset}` },
+  { title: 'Attempts', isNumber: true, value: ({ attempts }) => numberOf(attempts) },
+  { title: 'Redriven', isNumber: true, value: ({ redriven }) => numberOf(redriven) },
+  { title: 'Dead-lettered', value: timeOf, cell: (letter) => time(timeOf(letter)) },
+]
+
+interface Selection extends DeadLetterChange {
+  readonly count: number
+  /** There may be more letters than `count`. */
+  readonly isLowerBound: boolean
+}
+
+interface DeadLettersProps {
+  readonly name: { readonly topic: string; readonly group: string }
+  readonly canChange: boolean
+}
+
+export function DeadLetters({ name, canChange }: DeadLettersProps) {
+  const [shownMax, setShownMax] = useState(SHOWN_STEP)
+  const { value, error, reload } = useLoaded((signal) => listDeadLetters(name, shownMax, signal), [name, shownMax])
+  const [selection, setSelection] = useState<Selection>()
+  const [result, setResult] = useState<ChangeProgress>()
+  if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
+  const { letters, reasons, isComplete } = value
+  const choices = [...(reasons.length > 1 ? [[undefined, value.count] as const] : []), ...reasons.slice(0, REASONS_MAX)]
+  const close = (): void => {
+    setSelection(undefined)
+    reload()
+  }
+  return (
+    <>
+      <Problem error={error} />
+      {result !== undefined && <Skipped progress={result} />}
+      {canChange && value.count > 0 && (
+        <ul class="reasons" aria-label="Reasons">
+          {choices.map(([reason, total]) => {
+            const select = (action: Selection['action']) => () => setSelection({ ...name, action, reason, count: total, isLowerBound: !isComplete })
+            return (
+              <li key={JSON.stringify([reason])}>
+                <b>{`${count(total)}${isComplete ? '' : '+'}`}</b>
+                <span class="reason">{reason === undefined ? `all ${plural(reasons.length, 'reason')}` : reason || 'no reason'}</span>
+                <button type="button" class="small" onClick={select('redrive')}>
+                  Redrive …
+                </button>
+                <button type="button" class="small" onClick={select('drop')}>
+                  Drop …
+                </button>
+              </li>
+            )
+          })}
+        </ul>
+      )}
+      <Table
+        label="Dead letters"
+        columns={LETTERS}
+        rows={letters}
+        keyOf={({ topic, partition, offset }) => `${topic} ${partition} ${offset}`}
+        empty={isComplete ? 'No dead letters.' : 'No dead letters in the partitions that are available.'}
+      />
+      {letters.length < value.count && (
+        <p>
+          Showing {count(letters.length)} of {isComplete ? '' : 'at least '}
+          {plural(value.count, 'dead letter')}.{' '}
+          <button type="button" class="small" onClick={() => setShownMax(shownMax + SHOWN_STEP)}>
+            Show more
+          </button>
+        </p>
+      )}
+      {selection !== undefined && <ChangeDialog selection={selection} onClose={close} onDone={setResult} />}
+    </>
+  )
+}
+
+function Skipped({ progress }: { readonly progress: ChangeProgress }) {
+  return (
+    <>
+      {[...progress.skipped].map(([reason, total]) => (
+        <p key={reason} role="status">
+          {plural(total, 'record')} skipped: {SKIPPED[reason as SkipReason] ?? reason}.
+        </p>
+      ))}
+    </>
+  )
+}
+
+interface ChangeProps {
+  readonly selection: Selection
+  readonly onClose: () => void
+  readonly onDone: (result: ChangeProgress) => void
+}
+
+function ChangeDialog({ selection, onClose, onDone }: ChangeProps) {
+  const { topic, group, action, reason } = selection
+  const isRedrive = action === 'redrive'
+  const [progress, setProgress] = useState<ChangeProgress>()
+  const [closed] = useState(() => new AbortController())
+  useEffect(() => () => closed.abort(), [closed])
+  const run = async (): Promise<void> => onDone(await changeDeadLetters({ topic, group, action, reason }, closed.signal, setProgress))
+  return (
+    <Dialog
+      title={isRedrive ? `Redrive to ${topic}` : 'Drop dead letters'}
+      action={isRedrive ? 'Redrive' : 'Drop'}
+      onAction={run}
+      onClose={onClose}
+      isDangerous={!isRedrive}
+      {...(!isRedrive && { confirmName: topic })}
+    >
+      <p>
+        {selection.isLowerBound && 'At least '}
+        {plural(selection.count, 'record')}
+        {reason !== undefined && <> with the reason “{reason}”</>}{' '}
+        {isRedrive
+          ? `will be written to ${topic} again, for the workers of ${group} and for every other consumer. Records that were redriven three times are skipped.`
+          : 'will be dropped. This cannot be undone.'}
+      </p>
+      {progress !== undefined && (
+        <>
+          <p role="status">
+            {count(progress.count)} of {count(selection.count)} {isRedrive ? 'redriven' : 'dropped'}. Cancel stops; the remaining letters
+            stay.
+          </p>
+          <Skipped progress={progress} />
+        </>
+      )}
+    </Dialog>
+  )
+}
