@@ -3,6 +3,7 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 import type { Page, PageRequest } from '../dead-letters/page.ts'
 import type { PurgeResult } from '../operations/describe-queues.ts'
 import type { ResetOffsetsRequest } from '../operations/reset-offsets.ts'
+import type { QueueName, ResetQueueRequest } from '../operations/reset-queues.ts'
 import type { ScheduleChange } from '../schedules/recurring.ts'
 import { afterFailure, type Change, type ChangeDescriber } from './audited.ts'
 
@@ -38,6 +39,18 @@ export const DEAD_LETTER_CHANGE: ChangeDescriber<PageRequest, Page> = {
   requested: ({ action, group, topic, isDryRun }) =>
     isDryRun ? undefined : { action: `${action}-dead-letters`, type: 'group', name: group, details: `of ${topic}` },
   applied: (requested, { count }) => (count === 0 ? undefined : { ...requested, details: `${count} letters ${requested.details}` }),
+}
+
+export const QUEUE_RESET: ChangeDescriber<ResetQueueRequest, unknown> = {
+  requested({ group, topic, partitions, target, isDryRun }) {
+    const where = partitions.length === 0 ? '' : `, partitions ${partitions.join(', ')}`
+    const details = `of ${topic}${where} to ${Object.values(target).join(' ')}`
+    return isDryRun ? undefined : { action: 'reset-queue', type: 'group', name: group, details }
+  },
+}
+
+export const QUEUE_DELETION: ChangeDescriber<QueueName, void> = {
+  requested: ({ group, topic }) => ({ action: 'delete-queue', type: 'group', name: group, details: `of ${topic}` }),
 }
 
 export const OFFSET_RESET: ChangeDescriber<ResetOffsetsRequest, readonly TopicResult[]> = {

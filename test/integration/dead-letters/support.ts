@@ -9,7 +9,7 @@ export async function rejectAll(tm: Tidemark, queue: QueueName, reasonOf: (offse
   const options = { concurrency: 500, signal: stop.signal, onError: () => {} }
   const working = tm.queue(queue.topic, { group: queue.group }).work(({ offset }) => Promise.reject(new Reject(reasonOf(offset))), options)
   const finished = async (): Promise<bigint[]> => (await tm.admin.queues.describe(queue)).map(({ startOffset }) => startOffset)
-  await expect.poll(finished, { interval: 10 }).toEqual(ends.map(({ endOffset }) => endOffset))
+  await expect.poll(finished, { interval: 10 }).toEqual(ends.map(({ highWatermark }) => highWatermark))
   stop.abort()
   await working
 }
