@@ -1,6 +1,6 @@
 /** Runs pages on the coordinator of a dead-letter partition. Pages that change the same partition run one after the other. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import type { RequestContext } from '../operations/request-context.ts'
 import { queueKey } from '../queues/queue-records.ts'
@@ -121,7 +121,10 @@ export class DeadLetterPages {
       const offsets = [...dropped, ...queue.strayOffsets(scan, dropped)]
       if (offsets.length > 0) await queue.commit((journal) => ({ offsets, journal: withReceipt(journal, requestId, dropped.length) }))
     } catch (error) {
-      throw hasChanged ? withOutcome(TidemarkError.from(error), 'indeterminate') : error
+      if (!hasChanged) throw error
+      // Any other node would take a refusal to mean that nothing has changed. The retry reports the refusal itself.
+      const { message, retryAfterMs } = TidemarkError.from(error)
+      throw new TidemarkError('UNAVAILABLE', `the page was redriven only in part: ${message}`, { retryAfterMs, outcome: 'indeterminate' })
     }
   }
 }

@@ -1,4 +1,6 @@
 /** The `DeadLetters` service for clients, and the `Redrive` service between nodes. */
+import { toErrorDetail } from '../../../protocol/error-wire.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import type { DeadLettersServer } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import type { RedriveServer } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 import { audited } from '../../audit/audited.ts'
@@ -27,8 +29,8 @@ export function createRedriveService(broker: Broker): RedriveServer {
       return { ...inspection, originals: [...inspection.originals] }
     }),
     appendRedriven: unary(async (request, call) => {
-      await originals.append(new GrpcContext(call, broker), request)
-      return {}
+      const error = await originals.append(new GrpcContext(call, broker), request).then(() => undefined, TidemarkError.from)
+      return { error: error && toErrorDetail(error), notWritten: error?.outcome === 'failed' }
     }),
   }
 }

@@ -161,7 +161,8 @@ export class GrpcRemoteNode implements RemoteNode {
 
   async appendRedriven(request: AppendRequest): Promise<void> {
     const { RedriveService } = await import('../../../protocol/gen/tidemark/v1/redrive.ts')
-    await this.#call(RedriveService.appendRedriven, { ...request, originOffsets: [...request.originOffsets] })
+    const { error, notWritten } = await this.#call(RedriveService.appendRedriven, { ...request, originOffsets: [...request.originOffsets] })
+    if (error !== undefined) throw fromErrorDetail(error, notWritten ? 'failed' : 'indeterminate')
   }
 
   async fetch(request: FetchRequest): Promise<readonly FetchResult[]> {

@@ -4,6 +4,7 @@
 /* eslint-disable */
 import { BinaryReader, BinaryWriter } from "@bufbuild/protobuf/wire";
 import type { handleUnaryCall, UntypedServiceImplementation } from "@grpc/grpc-js";
+import { ErrorDetail } from "./errors.ts";
 
 export const protobufPackage = "tidemark.v1";
 
@@ -57,8 +58,13 @@ export interface AppendRedrivenRequest {
   originOffsets: number[];
 }
 
-/** The batch is committed. */
+/** Without an error, the batch is committed. */
 export interface AppendRedrivenResponse {
+  error:
+    | ErrorDetail
+    | undefined;
+  /** With an error: this request has certainly written nothing. */
+  notWritten: boolean;
 }
 
 /** Stored as the intent of the queue state of a dead-letter partition. */
@@ -525,11 +531,17 @@ export const AppendRedrivenRequest: MessageFns<AppendRedrivenRequest> = {
 };
 
 function createBaseAppendRedrivenResponse(): AppendRedrivenResponse {
-  return {};
+  return { error: undefined, notWritten: false };
 }
 
 export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
-  encode(_: AppendRedrivenResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+  encode(message: AppendRedrivenResponse, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.error !== undefined) {
+      ErrorDetail.encode(message.error, writer.uint32(10).fork()).join();
+    }
+    if (message.notWritten !== false) {
+      writer.uint32(16).bool(message.notWritten);
+    }
     return writer;
   },
 
@@ -546,6 +558,22 @@ export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
       while (reader.pos < end) {
         const tag = reader.uint32();
         switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 10) {
+              break;
+            }
+
+            message.error = ErrorDetail.decode(reader, reader.uint32());
+            continue;
+          }
+          case 2: {
+            if (tag !== 16) {
+              break;
+            }
+
+            message.notWritten = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -561,8 +589,12 @@ export const AppendRedrivenResponse: MessageFns<AppendRedrivenResponse> = {
   create<I extends Exact<DeepPartial<AppendRedrivenResponse>, I>>(base?: I): AppendRedrivenResponse {
     return AppendRedrivenResponse.fromPartial(base ?? ({} as any));
   },
-  fromPartial<I extends Exact<DeepPartial<AppendRedrivenResponse>, I>>(_: I): AppendRedrivenResponse {
+  fromPartial<I extends Exact<DeepPartial<AppendRedrivenResponse>, I>>(object: I): AppendRedrivenResponse {
     const message = createBaseAppendRedrivenResponse();
+    message.error = (object.error !== undefined && object.error !== null)
+      ? ErrorDetail.fromPartial(object.error)
+      : undefined;
+    message.notWritten = object.notWritten ?? false;
     return message;
   },
 };

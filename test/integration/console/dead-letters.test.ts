@@ -1,0 +1,35 @@
+/** The dead letters of a queue in the console, when they fill several pages. */
+import { expect, it } from 'vitest'
+import { forgedLetter, rejectAll, valuesOf } from '../dead-letters/support.ts'
+import { OPEN_NODE } from '../topologies.ts'
+import { deployConsole, open } from './console-support.ts'
+
+it('counts all letters, shows more on request, and reports progress and skipped letters', async (context) => {
+  const cluster = await deployConsole(OPEN_NODE)
+  const queue = { topic: 'emails', group: 'mailers' }
+  await cluster.createTopic('emails', { partitions: 1 })
+  await cluster.tm.producer().send('emails', { value: 'first' })
+  await rejectAll(cluster.tm, queue, () => 'timeout of 5 s')
+  const letters = Array.from({ length: 1200 }, (_, at) => forgedLetter(queue, { reason: 'timeout', partition: at === 0 ? '7' : '0' }))
+  await cluster.tm.producer().send('emails.mailers.dead', letters)
+
+  const page = await open(context, cluster, '#/queues/emails/mailers?tab=dead')
+  await page.getByText('Showing 500 of 1,201 dead letters.').waitFor()
+  await page.getByRole('button', { name: 'Show more' }).click()
+  await page.getByText('Showing 1,000 of 1,201 dead letters.').waitFor()
+
+  const lastPage = Promise.withResolvers<void>()
+  await page.route('**/RedriveDeadLetters', async (route) => {
+    if ((route.request().postDataJSON() as { pageToken: string }).pageToken !== '') await lastPage.promise
+    await route.continue()
+  })
+  const dialog = page.getByRole('dialog')
+  await page.getByLabel('Reasons').getByRole('listitem').filter({ hasText: '1,200' }).getByRole('button', { name: 'Redrive' }).click()
+  await dialog.getByRole('button', { name: 'Redrive' }).click()
+  await dialog.getByText('999 of 1,200 redriven').waitFor()
+  lastPage.resolve()
+  await dialog.waitFor({ state: 'detached' })
+  await page.getByText('1 record skipped: the original partition does not exist.').waitFor()
+  // The reason is matched exactly, so "timeout of 5 s" stays.
+  expect(await valuesOf(cluster.tm, 'emails')).toHaveLength(1 + 1199)
+})
