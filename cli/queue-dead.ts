@@ -48,8 +48,8 @@ export function addQueueDead(queue: Command): void {
   changing(dead.command('redrive <topic>').description('write dead letters back to their original partitions')).action(
     (topic: string, flags: DeadFlags, command: Command) => change('redrive', topic, flags, command.optsWithGlobals()),
   )
-  changing(dead.command('drop <topic>').description('discard dead letters permanently')).action((topic: string, flags: DeadFlags, command: Command) =>
-    change('drop', topic, flags, command.optsWithGlobals()),
+  changing(dead.command('drop <topic>').description('discard dead letters permanently')).action(
+    (topic: string, flags: DeadFlags, command: Command) => change('drop', topic, flags, command.optsWithGlobals()),
   )
 }
 
@@ -63,7 +63,9 @@ function selecting(command: Command): Command {
 }
 
 function changing(command: Command): Command {
-  return selecting(command).option('--rate <count>', 'maximum number of letters per second').option('--dry-run', 'count the letters and change nothing')
+  return selecting(command)
+    .option('--rate <count>', 'maximum number of letters per second')
+    .option('--dry-run', 'count the letters and change nothing')
 }
 
 function list(topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {

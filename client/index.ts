@@ -52,7 +52,14 @@ export type { CreatePushOptions, PushAdmin, PushAttempt, PushDescription, PushSe
 export type { ScheduleAdmin, ScheduleDescription, ScheduleOptions } from './schedule-admin.ts'
 export type { QuotaAdmin, QuotaDescription, QuotaLimits, QuotaSubject } from './quota-admin.ts'
 export type { Rule, RuleAdmin, RuleFilter, RuleOperation, RuleResource, Verdict } from './rule-admin.ts'
-export type { DeadLetter, DeadLetterAdmin, DeadLetterOptions, DeadLetterResult, DeadLetterSkipReason, SkippedDeadLetter } from './queue/dead-letter-admin.ts'
+export type {
+  DeadLetter,
+  DeadLetterAdmin,
+  DeadLetterOptions,
+  DeadLetterResult,
+  DeadLetterSkipReason,
+  SkippedDeadLetter,
+} from './queue/dead-letter-admin.ts'
 export type { Queue } from './queue/queue.ts'
 export type { PeekedJob, QueueAdmin, QueueDescription, QueueResetOptions, QueueResetTarget } from './queue/queue-admin.ts'
 export { Reject } from './queue/reject.ts'

@@ -92,7 +92,10 @@ export function deadLetterTopicOptions(source: SourceTopic): { partitions: numbe
   // A record may be larger than the compressed batch that it came in.
   const configs: Record<string, string> = { 'max.message.bytes': '64MiB' }
   if (minInsync !== undefined) configs['min.insync.replicas'] = String(Math.min(Number(minInsync), replicas))
-  if (retention !== undefined && Number(parseSetting('retention.ms', topicSetting('retention.ms'), retention)) > DEFAULT_TOPIC_CONFIG.retentionMs)
+  if (
+    retention !== undefined &&
+    Number(parseSetting('retention.ms', topicSetting('retention.ms'), retention)) > DEFAULT_TOPIC_CONFIG.retentionMs
+  )
     configs['retention.ms'] = retention
   return { partitions: Math.min(PARTITIONS_MAX, source.partitions.length), replicas, configs }
 }

@@ -108,7 +108,8 @@ export class LetterQueue {
           if (this.#canOwn(origin.topic)) own.add(record.offset)
           if (origin.topic !== this.name.topic || !isWanted({ record, origin })) continue
           letterBytes += bytes
-          if (letters.length >= maxLetters || (letters.length > 0 && letterBytes > maxBytes)) return { letters, own, from, upTo: record.offset }
+          if (letters.length >= maxLetters || (letters.length > 0 && letterBytes > maxBytes))
+            return { letters, own, from, upTo: record.offset }
           letters.push({ record, origin })
         }
         next = Math.min(endOffset, readLastOffset(batch) + 1)
@@ -135,9 +136,10 @@ export class LetterQueue {
   strayOffsets({ own, from, upTo }: Scan, resolved: readonly number[]): number[] {
     const state = this.#state
     const nextOffset = Math.max(state.progress?.nextOffset ?? 0, this.log.logStartOffset)
+    if (from > nextOffset) return []
     const isResolved = new Set(resolved)
     const strays: number[] = []
-    for (let offset = from; offset < upTo && from <= nextOffset; offset++) {
+    for (let offset = from; offset < upTo; offset++) {
       if (!state.isUnfinished(offset) || isResolved.has(offset)) continue
       if (!own.has(offset)) strays.push(offset)
       else if (offset >= nextOffset) break

@@ -99,5 +99,8 @@ export function matches({ reasonContains, reason, key, sinceMs }: LetterFilter, 
 
 /** The approximate size of a record in memory and in a response. */
 export function sizeOf({ key, value, headers }: RecordView): number {
-  return headers.reduce((sum, [name, bytes]) => sum + name.length + (bytes?.length ?? 0) + 8, 32 + (key?.length ?? 0) + (value?.length ?? 0))
+  return headers.reduce(
+    (sum, [name, bytes]) => sum + name.length + (bytes?.length ?? 0) + 8,
+    32 + (key?.length ?? 0) + (value?.length ?? 0),
+  )
 }

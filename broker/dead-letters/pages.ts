@@ -78,7 +78,10 @@ export class DeadLetterPages {
     const queue = await LetterQueue.open(this.broker, name)
     const endOffset = Math.min(cursor.endOffset ?? Number.POSITIVE_INFINITY, queue.log.highWatermark)
     if (!isDryRun && !(await new Redrive(this, queue).recover()))
-      throw new TidemarkError('BUSY', 'an interrupted redrive of these dead letters is being completed', { retryAfterMs: 10, outcome: 'failed' })
+      throw new TidemarkError('BUSY', 'an interrupted redrive of these dead letters is being completed', {
+        retryAfterMs: 10,
+        outcome: 'failed',
+      })
     const earlierCount = isDryRun ? 0 : resolvedBy(queue.journal, requestId)
     const limit = Math.max(0, Math.min(request.pageSize || PAGE_SIZE_MAX, PAGE_SIZE_MAX) - earlierCount)
     const scan = await queue.scan({
@@ -134,7 +137,11 @@ function required(source: TopicMetadata | undefined, name: string): TopicMetadat
   throw new TidemarkError('UNKNOWN_TOPIC', `cannot redrive dead letters: no topic named ${JSON.stringify(name)}`, { outcome: 'failed' })
 }
 
-function listed({ deadTopic, partition }: LetterQueueName, { record, origin, history }: AcceptedLetter, detail: 'keys' | 'full'): ListedLetter {
+function listed(
+  { deadTopic, partition }: LetterQueueName,
+  { record, origin, history }: AcceptedLetter,
+  detail: 'keys' | 'full',
+): ListedLetter {
   return {
     topic: deadTopic.name,
     partition,

@@ -89,7 +89,10 @@ export class Redrive {
   #resolve(pending: PendingRedrive, count: number): Promise<void> {
     return this.#queue.commit((journal) => {
       if (!isSameBatch(journal.pending, pending)) return { offsets: [], journal }
-      return { offsets: pending.offsets.slice(0, count), journal: withReceipt({ ...journal, pending: undefined }, pending.requestId, count) }
+      return {
+        offsets: pending.offsets.slice(0, count),
+        journal: withReceipt({ ...journal, pending: undefined }, pending.requestId, count),
+      }
     })
   }
 
@@ -139,7 +142,9 @@ export class Redrive {
         return undefined
       }
       const batches = await readBatches(broker, target, next)
-      const found = batches.find((batch) => readProducerId(batch) === pending.producerId && readBaseSequence(batch) === pending.baseSequence)
+      const found = batches.find(
+        (batch) => readProducerId(batch) === pending.producerId && readBaseSequence(batch) === pending.baseSequence,
+      )
       if (found !== undefined) return readLastOffsetDelta(found) + 1
       const last = batches.at(-1)
       next = last === undefined ? highWatermark : readLastOffset(last) + 1

@@ -72,7 +72,11 @@ function validate({ topic, group, requestId, isDryRun, detail }: PageRequest): v
 }
 
 /** The dead-letter topics of the queue that exist. The first page updates the metadata, because a topic may just have been created. */
-async function findDeadTopics({ view, catchUp }: Broker, { topic, group }: PageRequest, start: Cursor | undefined): Promise<TopicMetadata[]> {
+async function findDeadTopics(
+  { view, catchUp }: Broker,
+  { topic, group }: PageRequest,
+  start: Cursor | undefined,
+): Promise<TopicMetadata[]> {
   const find = (): TopicMetadata[] => deadLetterTopics(topic, group).flatMap((name) => view.image.topics.get(name) ?? [])
   const isKnown = find().some(({ topicId, partitions }) => topicId === start?.topicId && start.partition < partitions.length)
   if (isKnown || (await catchUp.present()) || (start === undefined && find().length > 0)) return find()

@@ -8,7 +8,13 @@ import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { patchProducer, readLeaderEpoch } from '../../protocol/batch-header.ts'
 import { readRecords, type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { compressToFit } from '../../protocol/batch-rewrite.ts'
-import { createDeadLetterTopic, deadHeaders, deadLetterTopicOptions, deadLetterTopics, verifiedHistory } from '../../protocol/dead-letters.ts'
+import {
+  createDeadLetterTopic,
+  deadHeaders,
+  deadLetterTopicOptions,
+  deadLetterTopics,
+  verifiedHistory,
+} from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import { fetchPartition } from '../operations/fetch.ts'

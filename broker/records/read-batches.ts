@@ -26,8 +26,8 @@ export interface LogRange {
 
 export async function logRangeOf(broker: Broker, { topic, partition }: Target): Promise<LogRange> {
   const [position] = await askPositions(broker, [{ topic, partition, target: { kind: 'latest' } }])
-  if (position === undefined || TidemarkError.is(position)) throw position
-  return position
+  if (TidemarkError.is(position)) throw position
+  return position as LogRange
 }
 
 /** The next batches from the one that holds `offset`, which must be committed. Empty if compaction has removed all from there on. */

@@ -2,7 +2,14 @@
  * Dead-letters records that a member of a consumer group cannot handle, so that the group continues after them. A record is done only when
  * its copy is durable. A crash in between leaves a second copy with the same origin.
  */
-import { claimedHistory, createDeadLetterTopic, deadHeaders, deadLetterTopicOptions, deadLetterTopics, type SourceTopic } from '../../protocol/dead-letters.ts'
+import {
+  claimedHistory,
+  createDeadLetterTopic,
+  deadHeaders,
+  deadLetterTopicOptions,
+  deadLetterTopics,
+  type SourceTopic,
+} from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'

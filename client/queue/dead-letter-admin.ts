@@ -183,12 +183,24 @@ class Pager {
     const includeLetters = dryRun && onLetter !== undefined
     const filter = { reasonContains: reason, key: key === undefined ? undefined : Buffer.from(key), sinceMs: Math.max(0, Math.ceil(since)) }
     const requestId = this.#client.runtime.random.bytes(12).toString('base64url')
-    const request = { topic, group, filter, pageToken, pageSize, dryRun, includeLetters, countOnly: !includeLetters, keysOnly: false, requestId }
+    const request = {
+      topic,
+      group,
+      filter,
+      pageToken,
+      pageSize,
+      dryRun,
+      includeLetters,
+      countOnly: !includeLetters,
+      keysOnly: false,
+      requestId,
+    }
     try {
       return await this.#client.call(this.#call, request, { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS })
     } catch (error) {
       if (!TidemarkError.is(error) || error.code !== 'UNSUPPORTED') throw error
-      const message = 'the cluster is too old to list, redrive or drop dead letters for this client; upgrade every node, or use a client of its version'
+      const message =
+        'the cluster is too old to list, redrive or drop dead letters for this client; upgrade every node, or use a client of its version'
       throw new TidemarkError('UPGRADE_REQUIRED', message, { cause: error, outcome: 'failed' })
     }
   }

@@ -67,7 +67,8 @@ export function DeadLetters({ name, canChange }: DeadLettersProps) {
       {canChange && value.count > 0 && (
         <ul class="reasons" aria-label="Reasons">
           {choices.map(([reason, total]) => {
-            const select = (action: Selection['action']) => () => setSelection({ ...name, action, reason, count: total, isLowerBound: !isComplete })
+            const select = (action: Selection['action']) => () =>
+              setSelection({ ...name, action, reason, count: total, isLowerBound: !isComplete })
             return (
               <li key={JSON.stringify([reason])}>
                 <b>{`${count(total)}${isComplete ? '' : '+'}`}</b>

@@ -42,7 +42,9 @@ async function fill(tm: Tidemark, topic: string): Promise<void> {
   await using producer = tm.producer()
   const [value] = valuesOf(RECORD_BYTES)
   for (let sent = 0; sent < LETTERS; sent += 1000)
-    await Promise.all(Array.from({ length: Math.min(1000, LETTERS - sent) }, (_, at) => producer.send(topic, { key: `k${sent + at}`, value })))
+    await Promise.all(
+      Array.from({ length: Math.min(1000, LETTERS - sent) }, (_, at) => producer.send(topic, { key: `k${sent + at}`, value })),
+    )
 }
 
 /** Resolves when every record is in the dead-letter topic. */

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { forgedLetter } from '../integration/dead-letters/support.ts'
 import { useNode } from './node.ts'
 import { finished, startCli, untilPrinted } from './support.ts'
 
@@ -104,6 +105,18 @@ describe('queue', () => {
     const problem = expect.stringContaining(`no worker of the group typo has taken a job of ${topic} yet`) as unknown
     expect(await cli(['queue', 'stats', topic, '-g', 'typo'])).toMatchObject({ code: 0, stderr: problem })
     expect(await cli(['queue', 'purge', topic, '-g', 'typo', '--yes'])).toMatchObject({ code: 3, stderr: problem })
+  })
+
+  it('prints binary dead letters in base64, reports skipped ones, and does not find a mistyped topic', async () => {
+    await createTopic('binary')
+    await createTopic('binary.g.dead')
+    const { headers } = forgedLetter({ topic: 'binary', group: 'g' }, { partition: '9' })
+    await (await node().connect()).producer().send('binary.g.dead', { value: Buffer.from([0xff]), headers })
+    expect(await json('queue', 'dead', 'list', 'binary', '-g', 'g')).toMatchObject([{ valueBase64: '/w==' }])
+    expect((await cli(['queue', 'dead', 'redrive', 'binary', '-g', 'g'])).stderr).toBe(
+      '0 records redriven\n1 record skipped: the original partition does not exist (partition:offset 9:0)\n',
+    )
+    expect(await cli(['queue', 'dead', 'list', 'binray', '-g', 'g'])).toMatchObject({ code: 3 })
   })
 
   it('lists dead letters, redrives them by reason, and drops the rest', async () => {

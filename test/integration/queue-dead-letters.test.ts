@@ -35,7 +35,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const letters = await Array.fromAsync(tm.consumer('orders.billing.dead', { start: 'earliest', end: 'now' }))
     expect(letters.map(({ key, value }) => `${String(key)} ${String(value)}`)).toEqual(['k {"n":1}', 'k no json'])
     expect(letters.map((one) => originOf([...one.headers]))).toEqual([
-      { topic: 'orders', partition: 0, offset: 1, group: 'billing', attempts: 1, reason: 'no such customer', history: { first: '0-1', redriven: 0 } },
+      {
+        topic: 'orders',
+        partition: 0,
+        offset: 1,
+        group: 'billing',
+        attempts: 1,
+        reason: 'no such customer',
+        history: { first: '0-1', redriven: 0 },
+      },
       {
         topic: 'orders',
         partition: 0,

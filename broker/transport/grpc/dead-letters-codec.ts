@@ -9,7 +9,14 @@ import type {
   RedriveDeadLettersResponse,
 } from '../../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
-import { EMPTY_PAGE, type LetterFilter, type ListedLetter, type Page, type PageRequest, type SkippedLetter } from '../../dead-letters/page.ts'
+import {
+  EMPTY_PAGE,
+  type LetterFilter,
+  type ListedLetter,
+  type Page,
+  type PageRequest,
+  type SkippedLetter,
+} from '../../dead-letters/page.ts'
 
 type ChangeRequest = RedriveDeadLettersRequest & DropDeadLettersRequest
 type ChangeResponse = RedriveDeadLettersResponse & DropDeadLettersResponse

@@ -66,7 +66,8 @@ export function addServices(server: ServiceHost, broker: () => Broker | undefine
   add(ClusterService, createClusterService)
   add(replicaService, createReplicaService)
   add(HealthService, createHealthService)
-  for (const service of [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, DEAD_LETTERS, REDRIVE, SCHEDULES, PUSH]) addLazyService(server, broker, service)
+  for (const service of [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, DEAD_LETTERS, REDRIVE, SCHEDULES, PUSH])
+    addLazyService(server, broker, service)
   addReflection(server)
 }
 

@@ -74,7 +74,11 @@ function grpcSteps(receiver: string): Step[] {
     ['Groups/DeleteGroups', { groups: ['readers'] }, 'delete group readers', GROUP],
     ['Queues/PurgeQueues', { group: 'workers', topic: 'orders' }, 'purge group workers'],
     ['DeadLetters/RedriveDeadLetters', { group: 'failing', topic: 'orders', pageSize: 1 }, 'redrive-dead-letters group failing'],
-    ['DeadLetters/DropDeadLetters', { group: 'failing', topic: 'orders', filter: { key: btoa(SECRET) } }, 'drop-dead-letters group failing'],
+    [
+      'DeadLetters/DropDeadLetters',
+      { group: 'failing', topic: 'orders', filter: { key: btoa(SECRET) } },
+      'drop-dead-letters group failing',
+    ],
     ['Cluster/AlterConfigs', { resources: [pause] }, 'alter-configs group workers'],
     ['Push/CreateSubscription', { subscription }, 'create push hook'],
     ['Push/UpdateSubscription', { name: 'hook', url: `${secretUrl}2`, headers: { 'x-key': SECRET } }, 'alter push hook'],

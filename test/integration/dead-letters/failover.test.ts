@@ -46,11 +46,16 @@ it('each letter is redriven once when the coordinator, and then the leader, stop
     const node = await stopped.promise
     if (role === 'leader') break
     await cluster.start(node)
-    const isInSync = async (): Promise<boolean> => (await isrOf(cluster.admin, 'orders')).concat(await isrOf(cluster.admin, QUEUE_STATE_TOPIC)).every((count) => count === 3)
+    const isInSync = async (): Promise<boolean> =>
+      (await isrOf(cluster.admin, 'orders')).concat(await isrOf(cluster.admin, QUEUE_STATE_TOPIC)).every((count) => count === 3)
     await expect.poll(isInSync).toBe(true)
   }
   expect(appends).toHaveBeenCalledTimes(2)
-  expect((await valuesOf(cluster.tm, 'orders')).slice(20).sort()).toEqual(numbered(20).map(({ value }) => value).sort())
+  expect((await valuesOf(cluster.tm, 'orders')).slice(20).sort()).toEqual(
+    numbered(20)
+      .map(({ value }) => value)
+      .sort(),
+  )
 })
 
 it('after a restart, a drop first completes the interrupted redrive, without relying on the producer state', async () => {

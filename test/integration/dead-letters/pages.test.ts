@@ -104,7 +104,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await tm.admin.growTopic('wide', 4)
     expect(await letters.redrive(queue)).toMatchObject({ count: 3 })
     const records = await Array.fromAsync((await cluster.connect()).consumer('wide', { start: 'earliest', end: 'now' }))
-    expect(records.map(({ partition, value }) => `${partition}:${String(value)}`).sort()).toEqual(['0:0', '0:0', '1:1', '1:1', '2:2', '2:2'])
+    expect(records.map(({ partition, value }) => `${partition}:${String(value)}`).sort()).toEqual([
+      '0:0',
+      '0:0',
+      '1:1',
+      '1:1',
+      '2:2',
+      '2:2',
+    ])
   })
 
   it('compresses an oversized record to fit, and skips one that still does not', async () => {
@@ -115,7 +122,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await tm.admin.alterConfigs('large', { set: { 'max.message.bytes': '2KiB' } })
     await cluster.untilInSync()
     const skipped: SkippedDeadLetter[] = []
-    expect(await letters.redrive(queue, { onSkip: (letter) => skipped.push(letter) })).toMatchObject({ count: 2, skipped: { 'too-large': 1 } })
+    expect(await letters.redrive(queue, { onSkip: (letter) => skipped.push(letter) })).toMatchObject({
+      count: 2,
+      skipped: { 'too-large': 1 },
+    })
     expect(skipped).toEqual([{ reason: 'too-large', origin: { topic: 'large', partition: 0, offset: 0n } }])
     expect((await valuesOf(tm, 'large')).slice(3).sort()).toEqual(['a'.repeat(5000), 'small'])
     expect(await letters.list(queue)).toMatchObject({ count: 1 })
@@ -234,7 +244,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   it.runIf(isSecured)('stops when the write permission is revoked midway, and leaves the remaining letters', async () => {
     const queue = await failed('guarded', 3)
     const write = { operation: 'write', topic: 'guarded' } as const
-    const { token } = await cluster.createUser('operator', [write, { operation: 'read', topic: 'guarded.g.dead' }, { operation: 'read', group: 'g' }])
+    const { token } = await cluster.createUser('operator', [
+      write,
+      { operation: 'read', topic: 'guarded.g.dead' },
+      { operation: 'read', group: 'g' },
+    ])
     const operator = (await cluster.connect({ auth: { token } })).admin.queues.deadLetters
     expect(await operator.redrive(queue, { max: 1 })).toMatchObject({ count: 1 })
     vi.spyOn(Originals.prototype, 'append').mockImplementationOnce(async function (this: Originals, ...request) {

@@ -83,7 +83,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const batch = batchOf(['x'], { timestampMs: Date.now(), producer: { id: NODE_PRODUCER_ID_MIN, epoch: 0, baseSequence: 0 } })
     const partitions = [{ topic: queue.topic, partition: 0, batch: batch.toString('base64') }]
     const { body } = await call(via(cluster, await cluster.leaderOf(queue.topic)), 'Log/Produce', { partitions })
-    expect(body).toMatchObject({ partitions: [{ error: { code: 'INVALID_RECORD', message: expect.stringContaining('reserved') as unknown } }] })
+    expect(body).toMatchObject({
+      partitions: [{ error: { code: 'INVALID_RECORD', message: expect.stringContaining('reserved') as unknown } }],
+    })
   })
 
   it('only a tombstone has the header tidemark-tombstone', async () => {
