@@ -116,6 +116,8 @@ const USES: Readonly<Record<string, readonly Use[]>> = {
   dropDeadLetters: [(tm, world) => tm.admin.queues.deadLetters.drop(QUEUE, { rate: 10, signal: patience(world) })],
   describeQueues: [({ admin }) => admin.queues.describe()],
   peekJobs: [({ admin }) => admin.queues.peek(QUEUE, 0)],
+  resetQueue: [({ admin }) => admin.queues.reset(QUEUE, 'earliest')],
+  deleteQueue: [({ admin }) => admin.queues.delete(QUEUE)],
   purgeQueues: [({ admin }) => admin.queues.purge(QUEUE)],
   fetch: [firstMessage],
 }
