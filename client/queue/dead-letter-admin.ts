@@ -83,7 +83,7 @@ const PAGE_SIZE = 1000
 const PAGES_PER_SECOND = 10
 
 /** After a page without progress, as while a leader indexes the keys of a large compacted partition. */
-const STALLED_PAUSE_MS = 50
+const STALLED_PAUSE_MS = 250
 
 /** A node retries a page through a failover before it responds. */
 const ATTEMPT_TIMEOUT_MS = 20_000

@@ -7,7 +7,9 @@ import { nodeRuntime } from '../../../runtime/node.ts'
 
 it('names the upgrade that is needed when the node has no DeadLetters service', async () => {
   const server = new Server()
-  const port = await new Promise((resolve) => server.bindAsync('127.0.0.1:0', ServerCredentials.createInsecure(), (_, bound) => resolve(bound)))
+  const port = await new Promise((resolve) =>
+    server.bindAsync('127.0.0.1:0', ServerCredentials.createInsecure(), (_, bound) => resolve(bound)),
+  )
   const runtime = nodeRuntime()
   const transport = createGrpcTransport(runtime.clock)
   const client = new ClusterClient({ runtime, transport, bootstrap: [`127.0.0.1:${Number(port)}`], requestTimeoutMs: 30_000 })

@@ -114,6 +114,23 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     ])
   })
 
+  it('continues on the next page when a page reaches its limit of scanned records, partitions or batches', async () => {
+    const queue = { topic: 'limits', group: 'g' }
+    await cluster.createTopic('limits', { partitions: 6, configs: { ...COMPACTED.configs, 'max.message.bytes': '1KiB' } })
+    await cluster.createTopic('limits.g.dead', { partitions: 1 })
+    const producer = tm.producer()
+    const records = numbered(30).map(({ key }, at) => ({ key, value: key.padEnd(600), partition: at < 20 ? 0 : at % 6 }))
+    const letterOf = async (record: (typeof records)[number]) => {
+      const { partition, offset } = await producer.send('limits', record)
+      return forgedLetter(queue, { ...record, partition: `${partition}`, offset: `${offset}` })
+    }
+    await producer.send('limits.g.dead', [...numbered(10_001), ...(await Promise.all(records.map(letterOf)))])
+    const progress: number[] = []
+    await letters.redrive(queue, { onProgress: ({ count }) => progress.push(count) })
+    expect(progress).toEqual([0, 16, 23, 27, 30])
+    expect(await valuesOf(tm, 'limits')).toHaveLength(60)
+  })
+
   it('compresses an oversized record to fit, and skips one that still does not', async () => {
     const queue = { topic: 'large', group: 'g' }
     await cluster.createTopic('large', { partitions: 1 })
