@@ -10,6 +10,8 @@ import type {
   ListDelayedRecordsRequest,
   ListDelayedRecordsResponse,
 } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import type { AppendRequest, Inspection, InspectRequest } from '../dead-letters/originals.ts'
+import type { Page, PageRequest } from '../dead-letters/page.ts'
 import type { PeekedJob } from '../operations/describe-queues.ts'
 import type { FetchRequest, FetchResult } from '../operations/fetch.ts'
 import type { CommittedOffsets, FetchOffsetsRequest } from '../operations/groups.ts'
@@ -54,6 +56,9 @@ export interface RemoteNode {
   fetch(request: FetchRequest): Promise<readonly FetchResult[]>
   listOffsets(partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]>
   fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets>
+  deadLetterPage(request: PageRequest): Promise<Page>
+  inspectOriginals(request: InspectRequest): Promise<Inspection>
+  appendRedriven(request: AppendRequest): Promise<void>
   /** Leases and settles jobs. */
   work(request: JobsRequest): Promise<JobAnswer>
   peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]>

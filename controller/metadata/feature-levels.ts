@@ -28,6 +28,7 @@ const FEATURES = {
   'session-key': { level: 2, title: 'session tokens signed with a session key' },
   'schedule-owners': { level: 2, title: 'schedule owners' },
   'delayed-admin': { level: 2, title: 'the administration of delayed records' },
+  'dead-letter-pages': { level: 2, title: 'list, redrive and drop of dead letters' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

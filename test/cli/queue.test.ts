@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { forgedLetter } from '../integration/dead-letters/support.ts'
 import { useNode } from './node.ts'
 import { finished, startCli, untilPrinted } from './support.ts'
 
@@ -120,7 +121,19 @@ describe('queue', () => {
     expect(await cli(['queue', 'purge', topic, '-g', 'typo', '--yes'])).toMatchObject({ code: 3, stderr: problem })
   })
 
-  it('lists what was given up, sends it back by its reason, and drops the rest', async () => {
+  it('prints binary dead letters in base64, reports skipped ones, and does not find a mistyped topic', async () => {
+    await createTopic('binary')
+    await createTopic('binary.g.dead')
+    const { headers } = forgedLetter({ topic: 'binary', group: 'g' }, { partition: '9' })
+    await (await node().connect()).producer().send('binary.g.dead', { value: Buffer.from([0xff]), headers })
+    expect(await json('queue', 'dead', 'list', 'binary', '-g', 'g')).toMatchObject([{ valueBase64: '/w==' }])
+    expect((await cli(['queue', 'dead', 'redrive', 'binary', '-g', 'g'])).stderr).toBe(
+      '0 records redriven\n1 record skipped: the original partition does not exist (partition:offset 9:0)\n',
+    )
+    expect(await cli(['queue', 'dead', 'list', 'binray', '-g', 'g'])).toMatchObject({ code: 3 })
+  })
+
+  it('lists dead letters, redrives them by reason, and drops the rest', async () => {
     const topic = await filled('given-up', ['a', 'b', 'c'])
     const program = `${READ} process.exit(value === 'a' ? 4 : 65)`
     await cli(['queue', 'work', topic, '-g', 'g', '-n', '3', '--attempts', '1', ...PROGRAM, program])
@@ -138,8 +151,8 @@ describe('queue', () => {
       }),
     )
     const only = ['-g', 'g', '--reason', 'with 4']
-    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--dry-run'])).stderr).toBe('1 record would be sent back (--dry-run)\n')
-    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--rate', '10'])).stderr).toBe('1 record sent back\n')
+    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--dry-run'])).stderr).toBe('1 record would be redriven (--dry-run)\n')
+    expect((await cli(['queue', 'dead', 'redrive', topic, ...only, '--rate', '10'])).stderr).toBe('1 record redriven\n')
     expect((await cli(['queue', 'work', topic, '-g', 'g', '-n', '1', ...PROGRAM, READ])).stdout).toBe('a k 1\n')
     expect((await cli(['queue', 'dead', 'drop', topic, '-g', 'g', '--yes'])).stderr).toBe('2 records dropped\n')
     expect(await dead()).toEqual([])
