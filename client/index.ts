@@ -49,7 +49,15 @@ export type {
 export { JsonNumber } from './lossless-json.ts'
 export type { Producer } from './producer/producer.ts'
 export type { CreatePushOptions, PushAdmin, PushAttempt, PushDescription, PushSettings, UpdatePushOptions } from './push-admin.ts'
-export type { DelayedAdmin, DelayedCancelOptions, DelayedCancelResult, DelayedCount, DelayedFilter, DelayedListOptions, DelayedRecord } from './delayed-admin.ts'
+export type {
+  DelayedAdmin,
+  DelayedCancelOptions,
+  DelayedCancelResult,
+  DelayedCount,
+  DelayedFilter,
+  DelayedListOptions,
+  DelayedRecord,
+} from './delayed-admin.ts'
 export type { ScheduleAdmin, ScheduleDescription, ScheduleOptions } from './schedule-admin.ts'
 export type { QuotaAdmin, QuotaDescription, QuotaLimits, QuotaSubject } from './quota-admin.ts'
 export type { Rule, RuleAdmin, RuleFilter, RuleOperation, RuleResource, Verdict } from './rule-admin.ts'

@@ -65,7 +65,7 @@ const CODE_OF_STATUS: Readonly<Record<number, ErrorCode>> = {
  * that of an internal fault.
  */
 const BROKEN_CONNECTION =
-  /triggered by internal client error: (?:(?:read|write|connect) E[A-Z]+|Session closed with error code \d+)$|^Bandwidth exhausted|^Received RST_STREAM with code 2 \(/
+  /triggered by internal client error: (?:(?:read|write|connect) E[A-Z]+|Session closed with error code \d+)$|^Bandwidth exhausted|^Received RST_STREAM with code [02] \(/
 
 export function errorOfStatus(status: number, details: string, cause?: unknown): TidemarkError {
   const code = BROKEN_CONNECTION.test(details) ? 'UNAVAILABLE' : (CODE_OF_STATUS[status] ?? 'INTERNAL')

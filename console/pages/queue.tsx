@@ -3,17 +3,18 @@ import { useState } from 'preact/hooks'
 import type { PeekedJob, QueueDescription } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { bytesFrom } from '../api/base64.ts'
 import { call, checked, type Json } from '../api/call.ts'
+import { queuePartitionsOf, sumOf } from '../api/queues.ts'
 import { useRights } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, span } from '../parts/format.ts'
 import { LagCharts } from '../parts/lag.tsx'
 import { Figure, Head, Loading, type Mood, Problem, State, Tabs } from '../parts/notices.tsx'
+import { QueueTotals } from '../parts/queue-totals.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { DeadLetters } from './dead-letters.tsx'
 import { Pause } from './pause.tsx'
-import { queuePartitionsOf, sumOf } from './queues.tsx'
 
 interface QueueName {
   readonly topic: string
@@ -52,10 +53,11 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
       <Problem error={error} />
       <dl class="figures">
         <Figure label="Ready">{count(sum.ready)}</Figure>
-        <Figure label="At work">{count(sum.leased)}</Figure>
-        <Figure label="Again later">{count(sum.delayed)}</Figure>
+        <Figure label="In flight">{count(sum.leased)}</Figure>
+        <Figure label="Delayed">{count(sum.delayed)}</Figure>
         <Figure label="Oldest">{span(sum.oldestAgeMs)}</Figure>
       </dl>
+      <QueueTotals queue={sum} />
       <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} look={value} label="Ready" />
       <Tabs tabs={tabs} current={tab} />
       {tab === 'jobs' && <Jobs name={name} partitions={value} />}
@@ -84,8 +86,8 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
 const PARTITIONS: readonly Column<Json<QueueDescription>>[] = [
   { title: 'Partition', isNumber: true, value: ({ partition }) => numberOf(partition) },
   { title: 'Ready', isNumber: true, value: ({ ready }) => numberOf(ready), cell: ({ ready }) => count(ready) },
-  { title: 'At work', isNumber: true, value: ({ leased }) => numberOf(leased), cell: ({ leased }) => count(leased) },
-  { title: 'Again later', isNumber: true, value: ({ delayed }) => numberOf(delayed), cell: ({ delayed }) => count(delayed) },
+  { title: 'In flight', isNumber: true, value: ({ leased }) => numberOf(leased), cell: ({ leased }) => count(leased) },
+  { title: 'Delayed', isNumber: true, value: ({ delayed }) => numberOf(delayed), cell: ({ delayed }) => count(delayed) },
   { title: 'Done below', isNumber: true, value: ({ startOffset }) => numberOf(startOffset), cell: ({ startOffset }) => count(startOffset) },
   { title: 'Oldest', isNumber: true, value: ({ oldestAgeMs }) => numberOf(oldestAgeMs), cell: ({ oldestAgeMs }) => span(oldestAgeMs) },
 ]
@@ -100,8 +102,8 @@ interface Job {
 
 const STATES: Readonly<Record<string, readonly [Mood, string]>> = {
   ready: ['good', 'ready'],
-  leased: ['good', 'at work'],
-  delayed: ['warn', 'again later'],
+  leased: ['good', 'in flight'],
+  delayed: ['warn', 'delayed'],
   dead: ['bad', 'dead'],
 }
 

@@ -10,8 +10,6 @@ import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { Schedules } from './schedules.tsx'
 
-export { queuePartitionsOf, sumOf } from '../api/queues.ts'
-
 function countColumn(title: string, value: (queue: Queue) => number): Column<Queue> {
   return { title, isNumber: true, value, cell: (queue) => count(value(queue)) }
 }

@@ -412,6 +412,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.LeasedJob.attempt": "Which time it is handed out: 1 for the first.",
  "tidemark.v1.LeasedJob.lease_ms": "How long the worker has it from now on.",
  "tidemark.v1.LeasedJob.suspect": "Its leases keep expiring, so it may be what crashes its workers. It is the only job in the response, and should be run alone.",
+ "tidemark.v1.LeasedJob.from_node": "A node wrote the record, so its dead-letter headers can be trusted.",
  "tidemark.v1.Record": "A record as its producer wrote it.",
  "tidemark.v1.Record.timestamp_ms": "Milliseconds since 1970.",
  "tidemark.v1.RecordHeader": "A header of a record.",

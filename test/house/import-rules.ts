@@ -23,7 +23,10 @@ export const ROOMS: Readonly<Record<string, Room>> = {
   console: { rooms: ['protocol'], packages: ['preact', 'uplot', '@grpc/grpc-js'] },
   testing: { rooms: ['broker', 'client', 'controller', 'protocol', 'runtime'], packages: [] },
   scripts: { rooms: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'testing'], packages: ['*'] },
-  test: { rooms: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'console', 'testing', 'scripts'], packages: ['*'] },
+  test: {
+    rooms: ['runtime', 'protocol', 'log', 'controller', 'broker', 'client', 'cli', 'console', 'testing', 'scripts'],
+    packages: ['*'],
+  },
 }
 
 /** Rules and states without I/O, by how their paths begin. Each begins the path of a file that exists: `test/house/tidy.test.ts`. */

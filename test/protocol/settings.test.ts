@@ -193,6 +193,7 @@ describe('errors', () => {
   it.each([
     'Received RST_STREAM with code 2 triggered by internal client error: read ECONNABORTED',
     'Received RST_STREAM with code 2 triggered by internal client error: Session closed with error code 2',
+    'Received RST_STREAM with code 0 (Call ended without gRPC status)',
     'Bandwidth exhausted or memory limit exceeded',
   ])('a connection that broke is UNAVAILABLE, whatever it is called: %s', (details) => {
     expect(errorOfStatus(13, details)).toMatchObject({ code: 'UNAVAILABLE', retriable: true })

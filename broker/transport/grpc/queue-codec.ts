@@ -45,7 +45,13 @@ export function decodeWorkRequest(message: WorkRequestMessage): WorkRequest {
 }
 
 /** What one node asks another. */
-export function encodeWorkRequest({ settlements, isOrdered, reportsStart = false, isLeaving = false, ...request }: WorkRequest): WorkRequestMessage {
+export function encodeWorkRequest({
+  settlements,
+  isOrdered,
+  reportsStart = false,
+  isLeaving = false,
+  ...request
+}: WorkRequest): WorkRequestMessage {
   const order = isOrdered ? JobOrder.KEY : JobOrder.NONE
   return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), order, reportsStart, leaving: isLeaving }
 }
@@ -55,11 +61,11 @@ export function decodeWorkAnswer({ settlements }: WorkRequest, { error, jobs, lo
   if (error !== undefined) throw fromErrorDetail(error)
   const isLost = ({ offset, attempt }: Settlement): boolean => lost.some((one) => one.offset === offset && one.attempt === attempt)
   return {
-    jobs: jobs.map(({ offset, attempt, leaseMs, record, suspect }) => ({
+    jobs: jobs.map(({ offset, attempt, leaseMs, record, suspect, fromNode }) => ({
       attempt,
       leaseMs,
       isSuspect: suspect,
-      record: { offset, ...fromRecordMessage(record) },
+      record: { offset, ...fromRecordMessage(record), isFromNode: fromNode },
     })),
     bytes: 0,
     lost: settlements.filter(isLost),
@@ -79,6 +85,7 @@ export function encodeWorkAnswer(correlationId: number, answer: JobAnswer | Tide
       attempt,
       leaseMs,
       suspect: isSuspect,
+      fromNode: record.isFromNode === true,
       record: toRecordMessage(record),
     })),
     lost: lost.map(({ offset, attempt }) => ({ offset, attempt })),

@@ -65,10 +65,7 @@ describe('a worker', () => {
     play({}, async (s) => {
       const { begun, work } = crewOf(s, HOUR_MS)
       const stop = new AbortController()
-      const stopped = s.cluster
-        .openClient('a')
-        .tm.queue(TOPIC, { group: 'crew' })
-        .work(forever, { lease: HOUR_MS, signal: stop.signal })
+      const stopped = s.cluster.openClient('a').tm.queue(TOPIC, { group: 'crew' }).work(forever, { lease: HOUR_MS, signal: stop.signal })
       await until(s, () => s.cluster.leaderOf('__queue_state') !== undefined)
       await s.advance(1000)
       const late = s.cluster.network.hold(({ to, path, isAnswer }) => to === 'a' && isAnswer && path === '/tidemark.v1.Queues/WorkStream')

@@ -130,6 +130,8 @@ export interface LeasedJob {
     | undefined;
   /** Its leases keep expiring, so it may be what crashes its workers. It is the only job in the response, and should be run alone. */
   suspect: boolean;
+  /** A node wrote the record, so its dead-letter headers can be trusted. */
+  fromNode: boolean;
 }
 
 /** A record as its producer wrote it. */
@@ -807,7 +809,7 @@ export const WorkResponse: MessageFns<WorkResponse> = {
 };
 
 function createBaseLeasedJob(): LeasedJob {
-  return { offset: 0, attempt: 0, leaseMs: 0, record: undefined, suspect: false };
+  return { offset: 0, attempt: 0, leaseMs: 0, record: undefined, suspect: false, fromNode: false };
 }
 
 export const LeasedJob: MessageFns<LeasedJob> = {
@@ -826,6 +828,9 @@ export const LeasedJob: MessageFns<LeasedJob> = {
     }
     if (message.suspect !== false) {
       writer.uint32(40).bool(message.suspect);
+    }
+    if (message.fromNode !== false) {
+      writer.uint32(48).bool(message.fromNode);
     }
     return writer;
   },
@@ -883,6 +888,14 @@ export const LeasedJob: MessageFns<LeasedJob> = {
             message.suspect = reader.bool();
             continue;
           }
+          case 6: {
+            if (tag !== 48) {
+              break;
+            }
+
+            message.fromNode = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -907,6 +920,7 @@ export const LeasedJob: MessageFns<LeasedJob> = {
       ? Record.fromPartial(object.record)
       : undefined;
     message.suspect = object.suspect ?? false;
+    message.fromNode = object.fromNode ?? false;
     return message;
   },
 };
