@@ -84,9 +84,12 @@ export class Draft {
 
   set(offset: number, job: Job | undefined): void {
     const number = blockOf(offset)
-    const block = this.#blocks.get(number) ?? [...this.#state.block(number)]
+    let block = this.#blocks.get(number)
+    if (block === undefined) {
+      block = this.#state.block(number).slice()
+      this.#blocks.set(number, block)
+    }
     const before = block[offset % BLOCK_OFFSETS]
-    this.#blocks.set(number, block)
     block[offset % BLOCK_OFFSETS] = job
     this.#trackedCount += Number(isUnfinished(job)) - Number(isUnfinished(before))
     if (before?.key !== job?.key) {

@@ -68,7 +68,8 @@ function keyShare(unfinishedMax: number): number {
 
 /** A job that is already there has lost its record in an unclean election: see `cut` of `Draft`. */
 function track(draft: Draft, offset: number, key: number): void {
-  draft.set(offset, { ...NEW_JOB, attempts: draft.job(offset)?.attempts ?? 0, key })
+  const attempts = draft.job(offset)?.attempts ?? 0
+  draft.set(offset, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key })
 }
 
 /** Where the leader has to scan the log again, because a key with a backlog is running out of tracked jobs. Undefined: nowhere. */

@@ -1,11 +1,18 @@
 /** The records of queues as keys and values of `__queue_state`. Pure. */
 import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { QueueBlockValue, QueueProgressValue, QueueRecordKey, QueueRecordState } from '../../protocol/gen/tidemark/v1/queue_records.ts'
+import {
+  type QueueBlockExtras,
+  QueueBlockValue,
+  QueueProgressValue,
+  QueueRecordKey,
+  QueueRecordState,
+} from '../../protocol/gen/tidemark/v1/queue_records.ts'
 import {
   type Block,
   BLOCK_OFFSETS,
   FINISHED_JOB,
+  isUnfinished,
   type Job,
   NO_TOTALS,
   type QueuePlace,
@@ -84,11 +91,7 @@ function progressOfValue({ nextOffset, scannedOffset = nextOffset, totals = NO_T
 function valueOfBlock(block: Block): QueueBlockValue {
   const value = QueueBlockValue.create()
   for (const [offset, job] of block.entries()) {
-    if (job === undefined) continue
-    if (job.state === 'finished') {
-      value.finished.push(offset)
-      continue
-    }
+    if (!isUnfinished(job)) continue
     if (job.worker !== '' && !value.workers.includes(job.worker)) value.workers.push(job.worker)
     if (job.reason !== '') value.reasons[value.offsets.length] = job.reason
     value.offsets.push(offset)
@@ -99,14 +102,24 @@ function valueOfBlock(block: Block): QueueBlockValue {
     value.workerPlaces.push(value.workers.indexOf(job.worker) + 1)
     value.attemptsMax.push(job.attemptsMax)
     value.leasesMs.push(job.leaseMs)
-    value.excusedCounts.push(job.excusedCount)
-    value.flags.push((job.isSuspect ? SUSPECT : 0) | ISOLATION_BITS[job.isolation])
   }
-  if (value.excusedCounts.every((count) => count === 0)) value.excusedCounts = []
-  if (value.flags.every((flags) => flags === 0)) value.flags = []
+  if (block.some(needsExtras)) value.extras = extrasOf(block)
   if (value.keys.every((key) => key === 0)) value.keys = []
   if (value.leasesMs.every((leaseMs) => leaseMs === 0)) value.leasesMs = []
   return value
+}
+
+function needsExtras(job: Job | undefined): boolean {
+  return job !== undefined && (job.state === 'finished' || job.excusedCount > 0 || job.isSuspect || job.isolation !== 'shared')
+}
+
+function extrasOf(block: Block): QueueBlockExtras {
+  const jobs = block.filter(isUnfinished)
+  return {
+    excusedCounts: jobs.map(({ excusedCount }) => excusedCount),
+    flags: jobs.map(({ isSuspect, isolation }) => (isSuspect ? SUSPECT : 0) | ISOLATION_BITS[isolation]),
+    finished: [...block.keys()].filter((offset) => block[offset]?.state === 'finished'),
+  }
 }
 
 function blockOfValue(value: QueueBlockValue): Block {
@@ -115,7 +128,7 @@ function blockOfValue(value: QueueBlockValue): Block {
     const state = NAMES.find((name) => STATES[name] === value.states[place])
     if (state === undefined || offset >= BLOCK_OFFSETS)
       throw new TidemarkError('CORRUPT_LOG', `record ${offset} of a queue's block is in a state this version does not know`)
-    const flags = value.flags[place] ?? 0
+    const flags = value.extras?.flags[place] ?? 0
     block[offset] = {
       state,
       attempts: value.attempts[place] ?? 0,
@@ -125,11 +138,11 @@ function blockOfValue(value: QueueBlockValue): Block {
       attemptsMax: value.attemptsMax[place] ?? 0,
       leaseMs: value.leasesMs[place] ?? 0,
       reason: value.reasons[place] ?? '',
-      excusedCount: value.excusedCounts[place] ?? 0,
+      excusedCount: value.extras?.excusedCounts[place] ?? 0,
       isSuspect: (flags & SUSPECT) !== 0,
       isolation: flags & ISOLATION_BITS.alone ? 'alone' : flags & ISOLATION_BITS.pending ? 'pending' : 'shared',
     }
   }
-  for (const offset of value.finished) if (offset < BLOCK_OFFSETS) block[offset] = FINISHED_JOB
+  for (const offset of value.extras?.finished ?? []) if (offset < BLOCK_OFFSETS) block[offset] = FINISHED_JOB
   return block
 }

@@ -288,7 +288,8 @@ export class QueueState {
     if (isEmpty) this.#blocks.delete(number)
     else this.#blocks.set(number, block)
     for (let place = 0; place < BLOCK_OFFSETS; place++) {
-      const [was, is] = [before[place], block[place]]
+      const was = before[place]
+      const is = block[place]
       if (was !== is) this.#changed(number * BLOCK_OFFSETS + place, was, is)
     }
   }
@@ -298,7 +299,8 @@ export class QueueState {
     if (is !== undefined) this.#count(is, 1)
     if (is?.state === 'dead') this.#dead.add(offset)
     else this.#dead.delete(offset)
-    const [oldKey, key] = [was?.key ?? 0, is?.key ?? 0]
+    const oldKey = was?.key ?? 0
+    const key = is?.key ?? 0
     if (oldKey !== key && oldKey !== 0) this.#removeFromKey(oldKey, offset)
     if (oldKey !== key && key !== 0) this.#addToKey(key, offset)
     if (is === undefined) return

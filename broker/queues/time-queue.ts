@@ -23,7 +23,7 @@ export class TimeQueue {
   /** The first that `isCurrent`; those before it are forgotten. */
   first(isCurrent: (offset: number, order: number) => boolean): Queued | undefined {
     for (;;) {
-      const [first] = this.#heap
+      const first = this.#heap[0]
       if (first === undefined || isCurrent(first.offset, first.order)) return first
       this.#removeFirst()
     }
@@ -32,7 +32,7 @@ export class TimeQueue {
   /** Shows the first to `look` as long as `goOn` says so. Those that it keeps are still there afterwards. */
   take(goOn: (order: number) => boolean, look: (offset: number, order: number) => 'keep' | 'forget'): void {
     const kept: Queued[] = []
-    for (let [first] = this.#heap; first !== undefined && goOn(first.order); [first] = this.#heap) {
+    for (let first = this.#heap[0]; first !== undefined && goOn(first.order); first = this.#heap[0]) {
       this.#removeFirst()
       // The same offset may have been added twice.
       const isRepeated = kept.at(-1)?.offset === first.offset && kept.at(-1)?.order === first.order
@@ -47,7 +47,8 @@ export class TimeQueue {
     if (last === undefined || heap.length === 0) return
     heap[0] = last
     for (let at = 0; ; ) {
-      const [left, right] = [2 * at + 1, 2 * at + 2]
+      const left = 2 * at + 1
+      const right = left + 1
       let least = at
       if (left < heap.length && (heap[left] as Queued).order < (heap[least] as Queued).order) least = left
       if (right < heap.length && (heap[right] as Queued).order < (heap[least] as Queued).order) least = right

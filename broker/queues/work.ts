@@ -249,16 +249,19 @@ function lease(state: QueueState, draft: Draft, calls: readonly WorkerCall[], { 
       const offset = offsets[at] as number
       const job = draft.job(offset) as Job
       if (leased.length > 0 && (job.isSuspect || leased[0]?.isSuspect === true)) break
-      const isolation = isolationOf(job, wanted)
+      // In the field order of `NEW_JOB`, and without a spread: this runs for every job.
       const held: Job = {
-        ...job,
         state: 'leased',
-        attempts: job.attempts + 1,
         timeMs: nowMs + leaseMs,
         worker,
         leaseMs,
+        reason: '',
+        isolation: isolationOf(job, wanted),
+        attempts: job.attempts + 1,
+        key: job.key,
         attemptsMax,
-        isolation,
+        excusedCount: job.excusedCount,
+        isSuspect: job.isSuspect,
       }
       draft.set(offset, held)
       leased.push(leaseOf(offset, held))

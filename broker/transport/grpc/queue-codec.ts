@@ -22,7 +22,7 @@ import type { Outcome, Settlement } from '../../queues/work.ts'
 
 /** Throws `INVALID_REQUEST` when something in it has no meaning. */
 export function decodeWorkRequest(message: WorkRequestMessage): WorkRequest {
-  const { group, topic, partition, worker, settlements, maxJobs, maxBytes, leaseMs, attemptsMax, maxWaitMs, order, ...options } = message
+  const { group, topic, partition, worker, settlements, maxJobs, maxBytes, leaseMs, attemptsMax, maxWaitMs, order } = message
   if (order !== JobOrder.NONE && order !== JobOrder.KEY)
     throw new TidemarkError('INVALID_REQUEST', `order is ${String(order)}, expected 0 (none) or 1 (key)`, { outcome: 'failed' })
   return {
@@ -37,10 +37,10 @@ export function decodeWorkRequest(message: WorkRequestMessage): WorkRequest {
     attemptsMax,
     maxWaitMs,
     isOrdered: order === JobOrder.KEY,
-    fromEnd: options.fromEnd,
-    retryNow: options.retryNow,
-    reportsStart: options.reportsStart,
-    isLeaving: options.leaving,
+    fromEnd: message.fromEnd,
+    retryNow: message.retryNow,
+    reportsStart: message.reportsStart,
+    isLeaving: message.leaving,
   }
 }
 

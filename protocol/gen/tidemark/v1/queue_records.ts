@@ -140,17 +140,23 @@ export interface QueueBlockValue {
   reasons: { [key: number]: string };
   /** For how long a worker has it. Empty: nobody has anything. */
   leasesMs: number[];
-  /** Leases that expired while the worker may have had other jobs. Empty: all are 0. */
-  excusedCounts: number[];
-  /** 1: the job is delivered alone. 2: its worker has not started it yet. 4: an expiry of the lease counts against it. Empty: all are 0. */
-  flags: number[];
-  /** Offsets, from the start of the block, of records that were finished before they were scanned. Independent of the other lists. */
-  finished: number[];
+  /** Absent in most blocks: it would have only zeros. */
+  extras: QueueBlockExtras | undefined;
 }
 
 export interface QueueBlockValue_ReasonsEntry {
   key: number;
   value: string;
+}
+
+/** The rarely used parts of a block. The first two lists have one entry for each of its `offsets`. */
+export interface QueueBlockExtras {
+  /** Leases that expired while the worker may have had other jobs. */
+  excusedCounts: number[];
+  /** 1: the job is delivered alone. 2: its worker has not started it yet. 4: an expiry of the lease counts against it. */
+  flags: number[];
+  /** Offsets, from the start of the block, of records that were finished before they were scanned. */
+  finished: number[];
 }
 
 function createBaseQueueRecordKey(): QueueRecordKey {
@@ -861,9 +867,7 @@ function createBaseQueueBlockValue(): QueueBlockValue {
     workers: [],
     reasons: {},
     leasesMs: [],
-    excusedCounts: [],
-    flags: [],
-    finished: [],
+    extras: undefined,
   };
 }
 
@@ -931,26 +935,8 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
       }
       writer.join();
     }
-    if (message.excusedCounts.length !== 0) {
-      writer.uint32(90).fork();
-      for (const v of message.excusedCounts) {
-        writer.uint32(v);
-      }
-      writer.join();
-    }
-    if (message.flags.length !== 0) {
-      writer.uint32(98).fork();
-      for (const v of message.flags) {
-        writer.uint32(v);
-      }
-      writer.join();
-    }
-    if (message.finished.length !== 0) {
-      writer.uint32(106).fork();
-      for (const v of message.finished) {
-        writer.uint32(v);
-      }
-      writer.join();
+    if (message.extras !== undefined) {
+      QueueBlockExtras.encode(message.extras, writer.uint32(90).fork()).join();
     }
     return writer;
   },
@@ -1132,58 +1118,12 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
             break;
           }
           case 11: {
-            if (tag === 88) {
-              message.excusedCounts.push(reader.uint32());
-
-              continue;
+            if (tag !== 90) {
+              break;
             }
 
-            if (tag === 90) {
-              const end2 = reader.uint32() + reader.pos;
-              while (reader.pos < end2) {
-                message.excusedCounts.push(reader.uint32());
-              }
-
-              continue;
-            }
-
-            break;
-          }
-          case 12: {
-            if (tag === 96) {
-              message.flags.push(reader.uint32());
-
-              continue;
-            }
-
-            if (tag === 98) {
-              const end2 = reader.uint32() + reader.pos;
-              while (reader.pos < end2) {
-                message.flags.push(reader.uint32());
-              }
-
-              continue;
-            }
-
-            break;
-          }
-          case 13: {
-            if (tag === 104) {
-              message.finished.push(reader.uint32());
-
-              continue;
-            }
-
-            if (tag === 106) {
-              const end2 = reader.uint32() + reader.pos;
-              while (reader.pos < end2) {
-                message.finished.push(reader.uint32());
-              }
-
-              continue;
-            }
-
-            break;
+            message.extras = QueueBlockExtras.decode(reader, reader.uint32());
+            continue;
           }
         }
         if ((tag & 7) === 4 || tag === 0) {
@@ -1220,9 +1160,9 @@ export const QueueBlockValue: MessageFns<QueueBlockValue> = {
       {},
     );
     message.leasesMs = object.leasesMs?.map((e) => e) || [];
-    message.excusedCounts = object.excusedCounts?.map((e) => e) || [];
-    message.flags = object.flags?.map((e) => e) || [];
-    message.finished = object.finished?.map((e) => e) || [];
+    message.extras = (object.extras !== undefined && object.extras !== null)
+      ? QueueBlockExtras.fromPartial(object.extras)
+      : undefined;
     return message;
   },
 };
@@ -1290,6 +1230,127 @@ export const QueueBlockValue_ReasonsEntry: MessageFns<QueueBlockValue_ReasonsEnt
     const message = createBaseQueueBlockValue_ReasonsEntry();
     message.key = object.key ?? 0;
     message.value = object.value ?? "";
+    return message;
+  },
+};
+
+function createBaseQueueBlockExtras(): QueueBlockExtras {
+  return { excusedCounts: [], flags: [], finished: [] };
+}
+
+export const QueueBlockExtras: MessageFns<QueueBlockExtras> = {
+  encode(message: QueueBlockExtras, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.excusedCounts.length !== 0) {
+      writer.uint32(10).fork();
+      for (const v of message.excusedCounts) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.flags.length !== 0) {
+      writer.uint32(18).fork();
+      for (const v of message.flags) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    if (message.finished.length !== 0) {
+      writer.uint32(26).fork();
+      for (const v of message.finished) {
+        writer.uint32(v);
+      }
+      writer.join();
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QueueBlockExtras {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQueueBlockExtras();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag === 8) {
+              message.excusedCounts.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 10) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.excusedCounts.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 2: {
+            if (tag === 16) {
+              message.flags.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 18) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.flags.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+          case 3: {
+            if (tag === 24) {
+              message.finished.push(reader.uint32());
+
+              continue;
+            }
+
+            if (tag === 26) {
+              const end2 = reader.uint32() + reader.pos;
+              while (reader.pos < end2) {
+                message.finished.push(reader.uint32());
+              }
+
+              continue;
+            }
+
+            break;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QueueBlockExtras>, I>>(base?: I): QueueBlockExtras {
+    return QueueBlockExtras.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QueueBlockExtras>, I>>(object: I): QueueBlockExtras {
+    const message = createBaseQueueBlockExtras();
+    message.excusedCounts = object.excusedCounts?.map((e) => e) || [];
+    message.flags = object.flags?.map((e) => e) || [];
+    message.finished = object.finished?.map((e) => e) || [];
     return message;
   },
 };
