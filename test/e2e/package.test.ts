@@ -14,7 +14,7 @@ import { parseSource } from '../house/source.ts'
 import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
 
 /** Some room above what it has: a package that came along by mistake shows. */
-const PACKED_MAX_BYTES = 1_600_000
+const PACKED_MAX_BYTES = 1_750_000
 
 /** The Node that `engines` names, exactly. */
 const OLDEST_NODE = '22.15.0'

@@ -42,9 +42,10 @@ describe.each(versions)('data of %s', { timeout: 300_000 }, (version) => {
     const tm = await client(voters.map(({ host, port }) => `${host}:${port}`))
     await expect.poll(() => outOfSync(tm), { timeout: 120_000 }).toEqual([])
     expectSame(await readContents(tm), stored.contents)
-    await expectKeysStay(tm, stored.contents)
-    // A replica that was given up and fetched anew would be whole, too, and is told.
+    // A replica that was discarded and fetched again would be whole too, but is logged. This is checked before any write: if leadership
+    // moves during one, a follower truncates it and rebuilds its state.
     expect(stored.complaints.filter((event) => /^(replica|partition|log)\./.test(event))).toEqual([])
+    await expectKeysStay(tm, stored.contents)
   })
 })
 

@@ -47,6 +47,8 @@ it('when the leader is killed, writes in flight are stored once or reported as i
   await postJson(client, path, { records: [{ value: 'expires' }, { value: 'held' }] })
   const [expired] = (await receive(client, 'orders', { wait: '20s', lease: '2s' })).body.jobs
   const [held] = (await receive(client, 'orders', { wait: '20s', lease: '5m' })).body.jobs
+  // If the killed node is also the queue's coordinator, its successor renews every lease that has not expired yet.
+  await expect.poll(() => tm.admin.queues.describe({ topic: 'orders' })).toMatchObject([{ ready: 1, leased: 1 }])
   const events = await Events.open(client, path)
   const pending = async (): Promise<number> =>
     metricIn(await (await clientOf(leader).fetch('/metrics')).text(), 'tidemark_produce_records_total')

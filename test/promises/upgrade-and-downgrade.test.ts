@@ -1,4 +1,4 @@
-/** Schedule owners during and after a rolling upgrade from the last version without them. The nodes are real processes. */
+/** The features of level 2 during a rolling upgrade from the last version without them, and after a downgrade. The nodes are real processes. */
 import { expect, it } from 'vitest'
 import { type AuthOptions, connect, type Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../../scripts/cluster-process.ts'
@@ -12,11 +12,31 @@ const place = usePlace()
 /** Enough names that each node keeps some of the schedules. */
 const NAMES = ['a', 'b', 'c', 'd', 'e', 'f', 'g', 'h']
 
-it('older schedules keep running without an owner, are adopted after the upgrade, and do not stop an older node', async (context) => {
+const QUEUE = { topic: 'jobs', group: 'workers' }
+const HOLD = { set: { 'retention.hold.unfinished': 'true' } }
+const BLOCKED_COUNT = 60
+
+/** Works in key order until `isDone`. Resolves with the values of the jobs that succeeded. */
+async function work(tm: Tidemark, failingKey: string, isDone: (values: Set<string>) => boolean): Promise<Set<string>> {
+  const stop = new AbortController()
+  const values = new Set<string>()
+  await tm.queue(QUEUE.topic, { group: QUEUE.group }).work(
+    ({ key, value }) => {
+      if (String(key) === failingKey) throw new Error('blocked')
+      if (isDone(values.add(String(value)))) stop.abort()
+    },
+    { ordering: 'key', concurrency: 2, retry: { backoff: '1h' }, signal: stop.signal },
+  )
+  return values
+}
+
+it('new features wait for the last node, older schedules are adopted, and a downgrade loses no schedule and no job', async (context) => {
   const directory = await place.directory()
   const previous = extractVersion(context, 'version-1-extended', directory)
   const { adminPasswordFile, clusterSecretFile } = await writeSecrets(directory)
   const cluster = await ClusterProcess.prepare(directory, ['127.0.0.1', '127.0.0.1', '127.0.0.1'], {
+    TIDEMARK_QUEUES_UNFINISHED: '20',
+    TIDEMARK_QUEUES_STATE_PARTITIONS: '1',
     TIDEMARK_AUTH_MODE: 'required',
     TIDEMARK_AUTH_ADMIN_PASSWORD_FILE: adminPasswordFile,
     TIDEMARK_AUTH_CLUSTER_SECRET_FILE: clusterSecretFile,
@@ -46,6 +66,7 @@ it('older schedules keep running without an owner, are adopted after the upgrade
   const owners = async (): Promise<unknown[]> => [...new Set((await admin.schedules.list()).map(({ owner }) => owner))]
   const options = { cron: '* * * * * *', to: 'ticks', value: 'x' }
   await admin.createTopic('ticks', { partitions: 1, replicas: 3 })
+  await admin.createTopic(QUEUE.topic, { partitions: 1, replicas: 3 })
   await admin.rules.add([{ user: 'outsider', operation: 'write', topic: 'other' }])
   const token = await admin.users.createToken('outsider', 'test')
   for (const name of NAMES) await admin.schedules.create(name, options)
@@ -61,6 +82,23 @@ it('older schedules keep running without an owner, are adopted after the upgrade
     expect(await atNewNode(`Bearer ${token}`, name, 'DELETE')).toContain('may not write the topic of schedule')
     expect(await atNewNode(`Basic ${btoa(`${ADMIN.user}:${ADMIN.password}`)}`, name, 'ADOPT')).toContain('UPGRADE_REQUIRED')
   }
+  const calls = {
+    'Queues/ResetQueue': { ...QUEUE, earliest: true },
+    'Queues/DeleteQueue': QUEUE,
+    'DeadLetters/ListDeadLetters': QUEUE,
+    'Schedules/CountDelayedRecords': {},
+  }
+  for (const [call, body] of Object.entries(calls)) {
+    const headers = { authorization: `Basic ${btoa(`${ADMIN.user}:${ADMIN.password}`)}`, 'content-type': 'application/json' }
+    const response = await fetch(`http://${cluster.addresses[0]}/tidemark.v1.${call}`, {
+      method: 'POST',
+      headers,
+      body: JSON.stringify(body),
+    })
+    expect(await response.text(), call).toContain('UPGRADE_REQUIRED')
+  }
+  // Which error it is depends on the version of the active controller.
+  await expect(admin.alterConfigs(QUEUE.topic, HOLD)).rejects.toThrow('retention.hold.unfinished')
   await restart(1, ROOT)
   await restart(2, ROOT)
   await expectAllRun()
@@ -70,6 +108,17 @@ it('older schedules keep running without an owner, are adopted after the upgrade
   await expectAllRun()
   expect(await owners()).toEqual([`User:${ADMIN.user}`])
 
+  await admin.alterConfigs(QUEUE.topic, HOLD)
+  const blocked = Array.from({ length: BLOCKED_COUNT }, (_, at) => ({ key: 'blocked', value: `${at}` }))
+  await root.producer().send(QUEUE.topic, [...blocked, { key: 'other', value: 'other' }])
+  expect(await work(root, 'blocked', () => true)).toEqual(new Set(['other']))
+
   await restart(2, previous)
   await expectAllRun()
+  await restart(1, previous)
+  await restart(0, previous)
+  await expect.poll(() => admin.queues.describe(QUEUE)).toHaveLength(1)
+  await admin.queues.retryNow(QUEUE)
+  const done = await work(root, '', (values) => values.has(`${BLOCKED_COUNT - 1}`))
+  expect(blocked.filter(({ value }) => !done.has(value))).toEqual([])
 })
