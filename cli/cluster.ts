@@ -62,11 +62,13 @@ function status(options: GlobalOptions): Promise<void> {
 async function health(wait: string | undefined, options: GlobalOptions): Promise<void> {
   const deadlineMs = performance.now() + (wait === undefined ? 0 : durationOf(wait, '--wait'))
   for (;;) {
-    const reasons = await look(options)
+    const warnings: string[] = []
+    const reasons = await look(options, warnings)
     if (reasons.length === 0 || performance.now() >= deadlineMs) {
       const status = reasons.length === 0 ? 'healthy' : 'unhealthy'
-      if (options.output !== 'table') await printOne({ status, reasons }, options.output)
+      if (options.output !== 'table') await printOne({ status, reasons, ...(warnings.length > 0 && { warnings }) }, options.output)
       else await printOne({ status, ...(reasons.length > 0 && { reasons: inShort(reasons) }) }, 'table')
+      if (options.output === 'table') for (const warning of warnings) note(`warning: ${warning}`)
       if (reasons.length > 0) process.exitCode = EXIT.unhealthy
       return
     }
@@ -79,8 +81,8 @@ function inShort(reasons: readonly string[]): string {
   return [...reasons.slice(0, REASONS_SHOWN), ...(left > 0 ? [`and ${left} more, which --output json has`] : [])].join('; ')
 }
 
-/** Returns what is wrong. Empty: the cluster is healthy. */
-async function look(options: GlobalOptions): Promise<string[]> {
+/** Returns what is wrong. Empty: the cluster is healthy. Adds the warnings of the nodes to `warnings`. */
+async function look(options: GlobalOptions, warnings: string[]): Promise<string[]> {
   const timeoutMs = Math.min(LOOK_MAX_MS, durationOf(options.timeout, '--timeout'))
   try {
     return await withClient({ ...options, timeout: `${timeoutMs}ms` }, async (tm: Tidemark) => {
@@ -90,7 +92,7 @@ async function look(options: GlobalOptions): Promise<string[]> {
       return [
         ...clusterReasons(cluster),
         ...topics.flatMap(unledReasons),
-        ...(await nodeReasons(cluster, options)),
+        ...(await nodeReasons(cluster, options, warnings)),
         ...topics.flatMap(replicaReasons),
       ]
     })
@@ -115,12 +117,13 @@ function replicaReasons({ name, partitions }: TopicDescription): string[] {
 }
 
 /** What each node says about itself. */
-async function nodeReasons(cluster: ClusterDescription, options: GlobalOptions): Promise<string[]> {
+async function nodeReasons(cluster: ClusterDescription, options: GlobalOptions, warnings: string[]): Promise<string[]> {
   const answers = await Promise.all(
     cluster.nodes.map(async ({ nodeId, host, port }) => {
       const address = formatAddress(host, port)
       try {
-        const { status, reasons } = await askHealth(address, options, LOOK_MAX_MS)
+        const { status, reasons, warnings: own = [] } = await askHealth(address, options, LOOK_MAX_MS)
+        warnings.push(...own.map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`))
         if (reasons === undefined)
           return status === 'healthy' ? [] : [`node ${nodeId} is not well, and says why to those who may describe the cluster`]
         // The partitions were named above already.

@@ -9,6 +9,7 @@ export interface NodeHealth {
   readonly status: string
   /** Undefined: the node says them only to those who may describe the cluster. */
   readonly reasons?: readonly { readonly code: string; readonly message: string }[]
+  readonly warnings?: readonly { readonly code: string; readonly message: string }[]
 }
 
 const THIS_MACHINE = /^(127\.|localhost$|\[?::1)/

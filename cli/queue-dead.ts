@@ -76,6 +76,8 @@ function list(topic: string, flags: DeadFlags, options: GlobalOptions): Promise<
     await admin.queues.deadLetters.list({ topic, group: flags.group }, { ...selection, onLetter, signal: interruptSignal() })
     const rows = letters.map((letter) => rowOf(letter, options.output))
     await printRows(rows, options.output)
+    if (letters.length === 0 && options.output === 'table')
+      note(`no unresolved dead letters of group ${flags.group} on topic ${topic} match`)
     if (letters.length === selection.max) note(`showing the first ${plural(letters.length, 'letter')}; there may be more: raise --num`)
   })
 }

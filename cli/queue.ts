@@ -123,6 +123,9 @@ function peek(topic: string, { group, num, partition }: PeekFlags, options: Glob
   const place = wholeNumber(partition, '--partition')
   return withClient(options, async ({ admin }) => {
     const jobs = await admin.queues.peek({ topic, group }, place, { max })
+    const others = (await admin.queues.describe({ topic, group })).filter((one) => one.partition !== place && one.oldestMs > 0)
+    if (others.length > 0)
+      note(`this is partition ${place}; for unfinished jobs in ${plural(others.length, 'other partition')}, use --partition`)
     if (options.output === 'jsonl') {
       const render = parseConsumeFormat('json')
       await write(Buffer.concat(jobs.map(render)))

@@ -375,7 +375,7 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the group has members',
-    help: 'Stop its consumers first.',
+    help: 'Stop its consumers or workers first.',
   },
   GROUP_MAX_SIZE_REACHED: {
     number: 81,

@@ -7,6 +7,7 @@ import { groupConfigOf } from '../group-config.ts'
 import type { KeptJob, QueueSummary } from '../queues/coordinator.ts'
 import { listQueues } from '../queues/list-queues.ts'
 import { RecordReader } from '../queues/record-reader.ts'
+import { type PartitionSummary, unstartedPartitions } from '../queues/unstarted.ts'
 import { askPositions } from './log-positions.ts'
 import type { RequestContext } from './request-context.ts'
 
@@ -33,6 +34,8 @@ export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warning
   readonly oldestAgeMs: number
   /** The workers of the group get no jobs for now. */
   readonly isPaused: boolean
+  /** False: no worker has requested jobs of this partition yet. */
+  readonly isStarted: boolean
 }
 
 /** Empty names: all that the caller may see. Rejects with a retriable error while a coordinator is down or loading. */
@@ -47,13 +50,15 @@ export async function describeQueues(
   const topicId = topic === '' ? undefined : broker.view.image.topics.get(topic)?.topicId
   if (topic !== '' && topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const found = await listQueues(broker, { group: group || undefined, topicId }, TIMEOUT_MS)
-  const allowed = found.filter((queue) => access.allows('describe', 'group', queue.group))
+  const allowed = [...found, ...unstartedPartitions(broker.view.image, found)].filter((queue) =>
+    access.allows('describe', 'group', queue.group),
+  )
   const isVisible = visibleTo(access)
   return (await describe(broker, allowed)).filter((queue) => isVisible(queue.topic))
 }
 
 /** With what the leaders of the partitions know. Queues of topics that are gone are left out. */
-export async function describe(broker: Broker, queues: readonly QueueSummary[]): Promise<QueueDescription[]> {
+export async function describe(broker: Broker, queues: readonly PartitionSummary[]): Promise<QueueDescription[]> {
   const { topicNamesById } = broker.view.image
   const named = queues.flatMap((queue) => {
     const topic = topicNamesById.get(queue.topicId)
@@ -65,15 +70,30 @@ export async function describe(broker: Broker, queues: readonly QueueSummary[]):
     named.map(({ topic, partition, startOffset }) => ({ topic, partition, target: { kind: 'offset', offset: startOffset } })),
   )
   const nowMs = broker.time.atMost()
-  return named.map(({ group, topic, partition, ready, delayed, leased, dead, startOffset, nextOffset, totals, warnings }, at) => {
-    const position = positions[at]
-    const { paused: isPaused } = groupConfigOf(broker.view.image, group)
-    const known = { group, topic, partition, delayed, leased, dead, startOffset, isPaused, totals, warnings }
-    if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
-    const newCount = Math.max(0, position.highWatermark - Math.max(nextOffset, position.logStartOffset))
-    const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
-    return { ...known, ready: ready + newCount, error: undefined, oldestAgeMs }
-  })
+  return named.map(
+    ({ group, topic, partition, ready, delayed, leased, dead, startOffset, nextOffset, totals, warnings, unstarted }, at) => {
+      const position = positions[at]
+      const { paused: isPaused } = groupConfigOf(broker.view.image, group)
+      const known = {
+        group,
+        topic,
+        partition,
+        delayed,
+        leased,
+        dead,
+        startOffset,
+        isPaused,
+        totals,
+        warnings,
+        isStarted: unstarted === undefined,
+      }
+      if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
+      const newCount = Math.max(0, position.highWatermark - Math.max(nextOffset, position.logStartOffset))
+      const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
+      const firstOffset = known.isStarted ? startOffset : position.logStartOffset
+      return { ...known, startOffset: firstOffset, ready: ready + newCount, error: undefined, oldestAgeMs }
+    },
+  )
 }
 
 export interface PeekedJob extends KeptJob {

@@ -66,11 +66,12 @@ export async function deleteQueue(context: RequestContext, broker: Broker, name:
   if (queues.length === 0)
     throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} has no queue on topic ${topic}`, { outcome: 'failed' })
   // A worker would create the queue again, and process the whole topic once more.
-  if (broker.view.image.pushes.get(group)?.topic === topic) throw inUse(name, 'belongs to a webhook; delete the webhook first')
+  if (broker.view.image.pushes.get(group)?.topic === topic)
+    throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${group}; delete the webhook first`, { outcome: 'failed' })
   checkIdle(name, queues)
   const places = queues.map(({ partition }) => ({ group, topicId, partition }))
   await inBatches(places, async (place) => {
-    if ((await refresh(broker, topic, place)) > 0) throw inUse(name, 'has workers that wait for jobs; stop them first')
+    if ((await refresh(broker, topic, place)) > 0) throw inUse(name, 'has workers that wait for jobs')
   })
   await changeEach(places, (place) => change(context, broker, topic, place, undefined))
 }

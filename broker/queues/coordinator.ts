@@ -89,7 +89,10 @@ export interface Decided {
 }
 
 /** How far a group has come with a partition. */
-export interface QueueSummary extends QueuePlace, QueueCounts, Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount'> {
+export interface QueueSummary
+  extends QueuePlace,
+    QueueCounts,
+    Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount' | 'fromEnd'> {
   readonly totals: QueueTotals
   readonly warnings: readonly QueueWarning[]
 }
@@ -108,8 +111,8 @@ export interface RetentionReport {
   readonly atRiskOffset: number
   /** For how long that holds unless it is reported again. */
   readonly validMs: number
-  /** The partition was added after the group began, and no worker has reached it yet: the queue is created at offset 0. */
-  readonly createsQueue: boolean
+  /** If no worker has reached the partition yet, its queue is created at this offset. Undefined: it is not created. */
+  readonly createAtOffset?: number | undefined
 }
 
 /** An unfinished job. */
@@ -220,10 +223,10 @@ export class QueueCoordinator {
         const { place, counts, progress } = queue.state
         const isWanted = (group ?? place.group) === place.group && (topicId ?? place.topicId) === place.topicId
         if (!isWanted || progress === undefined) return []
-        const { startOffset, nextOffset, initialPartitionCount, totals, backlogs } = progress
+        const { startOffset, nextOffset, initialPartitionCount, fromEnd, totals, backlogs } = progress
         const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
         const warnings = warningsOf(queue, view.image.topicNamesById.get(place.topicId) ?? '', settings, this.#nowMs(shard))
-        return [{ ...place, ...counts, ready, startOffset, nextOffset, initialPartitionCount, totals, warnings }]
+        return [{ ...place, ...counts, ready, startOffset, nextOffset, initialPartitionCount, fromEnd, totals, warnings }]
       }),
     )
     return { queues, loadedShards: shards.map(({ partition }) => partition) }
@@ -280,11 +283,11 @@ export class QueueCoordinator {
     })
   }
 
-  async reportRetention(place: QueuePlace, { logStartOffset, atRiskOffset, validMs, createsQueue }: RetentionReport): Promise<void> {
+  async reportRetention(place: QueuePlace, { logStartOffset, atRiskOffset, validMs, createAtOffset }: RetentionReport): Promise<void> {
     const key = queueKey(place)
     await this.#change(await this.#shards.shardOf(key), key, (queue, nowMs) => {
       queue.retentionRisk = { offset: atRiskOffset, untilMs: nowMs + validMs }
-      return { records: queue.isGone && !createsQueue ? [] : expireJobs(queue.state, logStartOffset, nowMs), answer: () => undefined }
+      return { records: expireJobs(queue.state, logStartOffset, createAtOffset, nowMs), answer: () => undefined }
     })
   }
 

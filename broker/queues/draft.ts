@@ -18,6 +18,7 @@ import {
 export interface QueueOrigin {
   readonly offset: number
   readonly partitionCount?: number | undefined
+  readonly fromEnd?: boolean | undefined
 }
 
 export class Draft {
@@ -29,6 +30,7 @@ export class Draft {
   readonly #keyChanges = new Map<number, number>()
   readonly #epoch: number | undefined
   readonly #initialPartitionCount: number | undefined
+  readonly #fromEnd: boolean | undefined
   #start: number
   #next: number
   #leaderEpoch: number | undefined
@@ -46,6 +48,7 @@ export class Draft {
     this.#state = state
     this.#epoch = epoch
     this.#initialPartitionCount = progress === undefined ? origin.partitionCount : progress.initialPartitionCount
+    this.#fromEnd = progress === undefined ? origin.fromEnd : progress.fromEnd
     this.#leaderEpoch = progress === undefined ? epoch : progress.leaderEpoch
     this.#start = progress?.startOffset ?? origin.offset
     this.#next = progress?.nextOffset ?? origin.offset
@@ -152,6 +155,7 @@ export class Draft {
       round: this.round,
       intent: this.intent,
       initialPartitionCount: this.#initialPartitionCount,
+      fromEnd: this.#fromEnd,
       totals: this.totals,
       backlogs,
     }

@@ -49,9 +49,15 @@ export function finishDead(state: QueueState, jobs: readonly BuriedJob[], nowMs:
   return draft.records()
 }
 
-/** Counts the jobs below the start of the log as expired. A queue that does not exist is created at offset 0. */
-export function expireJobs(state: QueueState, logStartOffset: number, nowMs: number): readonly QueueRecord[] {
-  const draft = new Draft(state)
+/** Counts the jobs below the start of the log as expired. A queue that does not exist is created at `createAtOffset`, if that is given. */
+export function expireJobs(
+  state: QueueState,
+  logStartOffset: number,
+  createAtOffset: number | undefined,
+  nowMs: number,
+): readonly QueueRecord[] {
+  if (state.isGone && createAtOffset === undefined) return []
+  const draft = new Draft(state, { offset: createAtOffset ?? 0 })
   expire(draft, logStartOffset, nowMs)
   return draft.records()
 }
@@ -89,6 +95,13 @@ export function forget(state: QueueState): readonly QueueRecord[] {
 export function restart(state: QueueState, offset: number, partitionCount: number): readonly QueueRecord[] {
   const { progress, place } = state
   const initialPartitionCount = progress === undefined ? partitionCount : progress.initialPartitionCount
-  const value = { startOffset: offset, nextOffset: offset, initialPartitionCount, totals: NO_TOTALS, backlogs: [] }
+  const value = {
+    startOffset: offset,
+    nextOffset: offset,
+    initialPartitionCount,
+    fromEnd: progress?.fromEnd,
+    totals: NO_TOTALS,
+    backlogs: [],
+  }
   return [...forget(state).slice(0, -1), { kind: 'progress', ...place, value }]
 }

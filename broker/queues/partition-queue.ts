@@ -342,6 +342,7 @@ export class PartitionQueue {
         calls: calls.map(({ request }) => ({ ...request, wanted: this.#withRest(request, calls, seen) })),
         seen,
         rescanned,
+        fromEnd: calls.some(({ request }) => request.fromEnd),
         hasMixedOrdering: this.#hasMixedOrdering,
         logStartOffset: partition.log.logStartOffset,
         leader,

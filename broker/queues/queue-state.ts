@@ -118,6 +118,8 @@ export interface QueueProgress {
   readonly round?: Round | undefined
   /** How many partitions the topic had when the queue was created. Undefined: unknown. */
   readonly initialPartitionCount?: number | undefined
+  /** Whether the worker that created the queue asked to start at the latest offset. Undefined: unknown. */
+  readonly fromEnd?: boolean | undefined
   /** A write that the caller of `finishJobs` has begun and must complete after a failover. Opaque to the queue. */
   readonly intent?: Buffer | undefined
   readonly totals: QueueTotals

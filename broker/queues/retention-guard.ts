@@ -6,9 +6,9 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import type { Partition } from '../partition.ts'
 import { THIS_NODE } from '../records/router.ts'
-import type { QueueSummary, RetentionReport } from './coordinator.ts'
+import type { RetentionReport } from './coordinator.ts'
 import { listQueues } from './list-queues.ts'
-import type { QueuePlace } from './queue-state.ts'
+import { type PartitionSummary, unstartedPartitions } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
 
 /** Jobs are at risk when retention would delete them if its limits were this share of what they are. */
@@ -22,14 +22,8 @@ const LOG_AGAIN_MS = 3_600_000
 
 const TIMEOUT_MS = 5000
 
-/** By topic id. Undefined: some coordinator did not respond. */
-type Listed = ReadonlyMap<string, readonly QueueSummary[]> | undefined
-
-interface QueueAt extends QueuePlace {
-  readonly startOffset: number
-  /** It has no state yet. */
-  readonly isAbsent: boolean
-}
+/** By `partitionKey`. Undefined: some coordinator did not respond. */
+type Listed = ReadonlyMap<string, readonly PartitionSummary[]> | undefined
 
 export class RetentionGuard {
   readonly #broker: Broker
@@ -61,39 +55,41 @@ export class RetentionGuard {
     const listed = await this.#listed
     // A follower takes the start of its log from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
-    const ofTopic = listed?.get(partition.topicId) ?? []
-    const queues = queuesAt(partition.partition, ofTopic)
+    const queues = listed?.get(partitionKey(partition)) ?? []
     if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
-    const limit = isHeld ? this.#holdOffset(partition, listed && ofTopic, atRiskOffset) : highWatermark
+    const limit = isHeld ? this.#holdOffset(partition, listed && queues, atRiskOffset) : highWatermark
+    const origins = { added: 0, earliest: log.logStartOffset, unknown: undefined }
     const deletedCount = await log.applyRetention(Math.min(highWatermark, limit))
     const { logStartOffset } = log
     const report = { logStartOffset, atRiskOffset: isHeld ? 0 : atRiskOffset, validMs: VALID_CHECKS * this.#broker.config.retentionCheckMs }
     const affected = queues.filter(({ startOffset }) => startOffset < Math.max(logStartOffset, report.atRiskOffset))
-    const reported = await Promise.all(affected.map((queue) => this.#report(queue, { ...report, createsQueue: queue.isAbsent })))
+    const reported = await Promise.all(
+      affected.map((queue) => this.#report(queue, { ...report, createAtOffset: queue.unstarted && origins[queue.unstarted] })),
+    )
     if (listed !== undefined && reported.every(Boolean)) this.#reportedStart.set(partition, logStartOffset)
     return deletedCount
   }
 
   async #list(): Promise<Listed> {
     try {
-      return Map.groupBy(await listQueues(this.#broker, {}, 0), ({ topicId }) => topicId)
+      const started = await listQueues(this.#broker, {}, 0)
+      return Map.groupBy([...started, ...unstartedPartitions(this.#broker.view.image, started)], partitionKey)
     } catch (error) {
       this.#broker.runtime.log.debug('retention.queues-unknown', { error: TidemarkError.from(error).message })
       return undefined
     }
   }
 
-  /** The oldest unfinished job. A group that has not begun with this partition has finished nothing, and neither has an absent one. */
-  #holdOffset({ topic, partition, name, log }: Partition, ofTopic: readonly QueueSummary[] | undefined, atRiskOffset: number): number {
-    const starts = new Map(ofTopic?.map(({ group }) => [group, log.logStartOffset]))
-    for (const queue of ofTopic ?? []) if (queue.partition === partition) starts.set(queue.group, queue.startOffset)
-    const [group, offset = log.logStartOffset] = [...starts].sort(([, a], [, b]) => a - b)[0] ?? []
-    if (ofTopic !== undefined && offset < atRiskOffset && this.#isNew(`held ${name} ${group}`))
+  /** The oldest unfinished job. Without a queue, or if the queues are unknown, nothing counts as finished. */
+  #holdOffset({ topic, partition, name, log }: Partition, queues: readonly PartitionSummary[] | undefined, atRiskOffset: number): number {
+    const { group, startOffset = 0 } = queues?.toSorted((a, b) => a.startOffset - b.startOffset)[0] ?? {}
+    const offset = Math.max(startOffset, log.logStartOffset)
+    if (queues !== undefined && offset < atRiskOffset && this.#isNew(`held ${name} ${group}`))
       this.#broker.runtime.log.info('retention.held', { topic, partition, group, offset })
     return offset
   }
 
-  #warn({ topic, partition, name, log }: Partition, { group, startOffset }: QueueAt): void {
+  #warn({ topic, partition, name, log }: Partition, { group, startOffset }: PartitionSummary): void {
     if (!this.#isNew(`risk ${name} ${group}`)) return
     const hint = retentionRiskMessage({ group, partition: name }, Math.max(startOffset, log.logStartOffset))
     this.#broker.runtime.log.warn('queue.retention-risk', { group, topic, partition, hint })
@@ -106,7 +102,7 @@ export class RetentionGuard {
   }
 
   /** False if it failed: the next check repeats it. */
-  async #report({ group, topicId, partition }: QueueAt, report: RetentionReport): Promise<boolean> {
+  async #report({ group, topicId, partition }: PartitionSummary, report: RetentionReport): Promise<boolean> {
     const { router, queues } = this.#broker
     const place = { group, topicId, partition }
     try {
@@ -123,17 +119,6 @@ export class RetentionGuard {
   }
 }
 
-/** The queues of a partition, including those of groups that began before it was added and have not reached it yet. */
-function queuesAt(partition: number, ofTopic: readonly QueueSummary[]): QueueAt[] {
-  const present = ofTopic.filter((queue) => queue.partition === partition)
-  const absent = ofTopic.filter(
-    (first) =>
-      first.partition === 0 &&
-      partition >= (first.initialPartitionCount ?? Number.POSITIVE_INFINITY) &&
-      !present.some(({ group }) => group === first.group),
-  )
-  return [
-    ...present.map((queue) => ({ ...queue, isAbsent: false })),
-    ...absent.map((first) => ({ ...first, partition, startOffset: 0, isAbsent: true })),
-  ]
+function partitionKey({ topicId, partition }: Pick<PartitionSummary, 'topicId' | 'partition'>): string {
+  return `${topicId} ${partition}`
 }

@@ -26,7 +26,7 @@ export function retentionRiskMessage({ group, partition }: QueueLabel, startOffs
 }
 
 export function mixedOrderingMessage({ group, partition }: QueueLabel): string {
-  return `the workers of group ${group} in ${partition} disagree on ordering, so jobs with the same key may run out of order; give all workers the same ordering option`
+  return `the workers of group ${group} in ${partition} disagree on ordering: new jobs are ordered by key for now, but earlier ones may run out of order; give all workers the same ordering option`
 }
 
 export function warningsOf(

@@ -68,6 +68,8 @@ export interface WorkRequest {
   readonly rescanned?: ScannedRange | undefined
   /** The workers of the queue disagree on whether jobs are ordered by key. */
   readonly hasMixedOrdering?: boolean
+  /** A worker asks to start at the latest offset. Stored if the request creates the queue. */
+  readonly fromEnd?: boolean | undefined
   /** Records below it are gone. */
   readonly logStartOffset: number
   /** Stands for the request: who asks again with the same id is told the same. Undefined: nobody will. */
@@ -111,7 +113,11 @@ export function work(state: QueueState, request: WorkRequest, context: WorkConte
   const { leader, round } = request
   const last = state.progress?.round
   if (last !== undefined && last.id === round) return { records: [], answers: tellAgain(state, request.calls, last) }
-  const draft = new Draft(state, { offset: request.seen.from, partitionCount: context.partitionCount }, leader?.epoch)
+  const draft = new Draft(
+    state,
+    { offset: request.seen.from, partitionCount: context.partitionCount, fromEnd: request.fromEnd },
+    leader?.epoch,
+  )
   const isHeir = leader === undefined || succeed(draft, leader)
   endWaits(state, draft, context.nowMs)
   const refusals = request.calls.map(({ worker, settlements }) =>

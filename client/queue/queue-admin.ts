@@ -121,7 +121,8 @@ export class QueueAdmin {
   /** Ends the pauses of jobs that wait to be tried again: what kept them from being done is mended. */
   async retryNow(name: QueueName, { signal }: { readonly signal?: AbortSignal } = {}): Promise<void> {
     const partitions = await this.describe({ ...name, ...(signal && { signal }) })
-    await Promise.all(partitions.map(({ partition }) => this.#retryNow(name, partition, signal)))
+    const waiting = partitions.filter(({ delayed }) => delayed > 0)
+    await Promise.all(waiting.map(({ partition }) => this.#retryNow(name, partition, signal)))
   }
 
   async #retryNow({ topic, group }: QueueName, partition: number, signal: AbortSignal | undefined): Promise<void> {

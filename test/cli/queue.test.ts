@@ -100,6 +100,17 @@ describe('queue', () => {
     expect(await json('queue', 'stats', topic, '-g', 'lookers')).toMatchObject([{ partition: 0, ready: 0, leased: 0 }])
   })
 
+  it('shows the warnings of a queue in its stats and in the health of the cluster', async () => {
+    const topic = await filled('warned', ['a', 'b'])
+    const tm = await node().connect()
+    await tm.admin.queues.reset({ topic, group: 'g' }, 'earliest')
+    await tm.admin.deleteRecords(topic, 0, 'all')
+    await tm.admin.queues.purge({ topic, group: 'g' })
+    const stderr = expect.stringContaining(`2 unfinished jobs of group g in ${topic}-0 were deleted`) as unknown
+    expect(await cli(['queue', 'stats', topic, '-g', 'g'])).toMatchObject({ code: 0, stderr })
+    expect(await cli(['cluster', 'health'])).toMatchObject({ code: 0, stderr })
+  })
+
   it('resets and deletes a queue, and asks first', async () => {
     const topic = await filled('reset', ['a', 'b', 'c'])
     const queue = [topic, '-g', 'g']

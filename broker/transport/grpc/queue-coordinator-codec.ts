@@ -41,6 +41,7 @@ export function encodeDecideRequest(topic: string, place: QueuePlace, request: W
     inheritedUpTo: leader?.inherited?.upTo ?? 0,
     round,
     hasMixedOrdering,
+    fromEnd: request.fromEnd,
     rescanned: rescanned && {
       from: rescanned.from,
       upTo: rescanned.upTo,
@@ -67,6 +68,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
       seen: decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys }),
       rescanned: rescanned && decodeRange(rescanned),
       hasMixedOrdering,
+      fromEnd: message.fromEnd,
       logStartOffset,
       leader: leaderEpoch === undefined ? undefined : { epoch: leaderEpoch, inherited },
       round,

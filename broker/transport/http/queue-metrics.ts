@@ -1,9 +1,16 @@
 /** The part of `/metrics` about queues: what an autoscaler needs. `limits.group_metrics` bounds how many are named. */
+import { atMost } from '../../../protocol/retry.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { describe, type QueueDescription } from '../../operations/describe-queues.ts'
+import { listQueues } from '../../queues/list-queues.ts'
+import { queueKey } from '../../queues/queue-records.ts'
 import type { QueueTotals } from '../../queues/queue-state.ts'
+import { type PartitionSummary, unstartedPartitions } from '../../queues/unstarted.ts'
 import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
+
+/** How long a scrape waits for the other coordinators. */
+const LIST_MS = 1000
 
 const FAMILIES: readonly Family<QueueDescription>[] = [
   { name: 'tidemark_queue_ready', help: 'Jobs of a group in a partition that can be taken now', read: ({ ready }) => ready },
@@ -36,7 +43,8 @@ function condition(name: string, code: string, help: string): Family<QueueDescri
 
 /** The queues whose state this node keeps. Those whose partition has no leader that answers are left out. */
 export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
-  const { queues } = broker.queues.coordinator.list(undefined, undefined)
+  const unstarted = await ownUnstarted(broker)
+  const queues = [...broker.queues.coordinator.list(undefined, undefined).queues, ...unstarted]
   const max = broker.config.limits.groupMetricsMax
   const named = (await describe(broker, queues.slice(0, max))).filter(({ error, topic }) => error === undefined && isShown(topic))
   const lines = [
@@ -49,4 +57,18 @@ export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): 
     ...familyLines(FAMILIES, named, groupLabels),
   ]
   return `${lines.join('\n')}\n`
+}
+
+/** The unstarted partitions that this node would coordinate. None while another coordinator does not respond. */
+async function ownUnstarted(broker: Broker): Promise<PartitionSummary[]> {
+  const { view, config, runtime, queues } = broker
+  const { topic } = queues.coordinator
+  if (topic.metadata === undefined) return []
+  let unstarted: PartitionSummary[] = []
+  const listed = listQueues(broker, {}, 0).then(
+    (started) => void (unstarted = unstartedPartitions(view.image, started)),
+    () => {},
+  )
+  await atMost(runtime.timers, LIST_MS, listed)
+  return unstarted.filter((queue) => topic.partitionOf(queueKey(queue))?.metadata.leader === config.nodeId)
 }

@@ -79,6 +79,20 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await texts('/metrics')).toContain('tidemark_queue_expired_total{group="expiring",topic="expiring",partition="0"} 4')
   })
 
+  it('shows and counts the jobs of partitions that no worker has reached', async () => {
+    const queue = { topic: 'unreached', group: 'unreached' }
+    await cluster.createTopic(queue.topic, { partitions: 2 })
+    await Promise.all([send(queue.topic, ['a', 'b'], 0), send(queue.topic, ['c'], 1)])
+    const worker = new StreamWorker(targetOf(cluster, await cluster.leaderOf(queue.topic, 1)), 'w')
+    expect((await worker.ask({ ...queue, partition: 1, maxJobs: 1, maxWaitMs: 30_000 })).jobs).toHaveLength(1)
+    worker.close()
+    expect(await cluster.tm.admin.queues.describe(queue)).toMatchObject([{ ready: 2 }, { leased: 1 }])
+    const series = async (): Promise<unknown> => (await texts('/metrics')).match(/^tidemark_queue_ready\{group="unreached".*/gm)?.sort()
+    await expect.poll(series, POLL).toEqual([expect.stringMatching(/"0"} 2$/), expect.stringMatching(/"1"} 0$/)])
+    await cluster.tm.admin.alterConfigs(queue.topic, { set: { 'retention.ms': '1ms' } })
+    await expect.poll(() => stats(queue), POLL).toMatchObject({ partition: 0, ready: 0, expired: 2 })
+  })
+
   it('retention.hold.unfinished keeps jobs until every queue of the topic has finished them', async () => {
     const hold = { 'retention.ms': '1ms', 'retention.hold.unfinished': 'true' }
     await cluster.createTopic('held', { partitions: 1, configs: hold })
@@ -106,11 +120,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await cluster.createTopic(queue.topic, { partitions: 2 })
     await Promise.all([send(queue.topic, ['old'], 0), send(queue.topic, ['old'], 1)])
     const first = take(queue, 1, {}, 'latest')
-    await expect.poll(() => cluster.tm.admin.queues.describe(queue), POLL).toHaveLength(2)
+    await expect.poll(() => cluster.tm.admin.queues.describe(queue), POLL).toMatchObject([{ ready: 0 }, { ready: 0 }])
     await send(queue.topic, ['first'], 1)
     expect(await first).toEqual(['first'])
     await cluster.tm.admin.growTopic(queue.topic, 3)
     await send(queue.topic, ['a', 'b'], 2)
+    expect((await cluster.tm.admin.queues.describe(queue))[2]).toMatchObject({ partition: 2, ready: 2 })
     expect(await take(queue, 2, {}, 'latest')).toEqual(['a', 'b'])
   })
 

@@ -93,7 +93,10 @@ export async function handleDescribeShareGroupOffsets(
 async function offsetsOf({ broker, context }: Call, { groupId, topics }: OffsetsRequest['groups'][number]): Promise<OffsetsOfGroup> {
   try {
     const queues = await describeQueues(context, broker, { group: groupId, topic: '' })
-    const known = Map.groupBy(queues, ({ topic }) => topic)
+    const known = Map.groupBy(
+      queues.filter(({ isStarted }) => isStarted),
+      ({ topic }) => topic,
+    )
     const wanted =
       topics ?? [...known].map(([topicName, ofTopic]) => ({ topicName, partitions: ofTopic.map(({ partition }) => partition) }))
     return {

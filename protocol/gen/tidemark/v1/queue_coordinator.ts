@@ -50,6 +50,8 @@ export interface DecideJobsRequest {
     | undefined;
   /** The workers disagree on whether jobs are ordered by key. */
   hasMixedOrdering: boolean;
+  /** Whether a worker asks to start at the latest offset. Stored if the request creates the queue. */
+  fromEnd?: boolean | undefined;
 }
 
 /** The records of a range that was scanned before, for the keys that have a backlog. */
@@ -149,7 +151,11 @@ export interface QueueSummary {
   totals: QueueTotals | undefined;
   warnings: QueueWarning[];
   /** How many partitions the topic had when the queue was created. Absent: unknown. */
-  initialPartitionCount?: number | undefined;
+  initialPartitionCount?:
+    | number
+    | undefined;
+  /** Whether the worker that created the queue asked to start at the latest offset. Absent: unknown. */
+  fromEnd?: boolean | undefined;
 }
 
 /** Whose jobs to show. */
@@ -221,8 +227,8 @@ export interface ReportRetentionRequest {
   atRiskOffset: number;
   /** For how long that holds unless it is reported again. */
   validMs: number;
-  /** The partition was added after the group began, and no worker has reached it yet: the queue is created at offset 0. */
-  createsQueue: boolean;
+  /** If no worker has reached the partition yet, its queue is created at this offset. Absent: it is not created. */
+  createAtOffset?: number | undefined;
 }
 
 /** Expired jobs are counted. */
@@ -261,6 +267,7 @@ function createBaseDecideJobsRequest(): DecideJobsRequest {
     round: undefined,
     rescanned: undefined,
     hasMixedOrdering: false,
+    fromEnd: undefined,
   };
 }
 
@@ -321,6 +328,9 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
     }
     if (message.hasMixedOrdering !== false) {
       writer.uint32(128).bool(message.hasMixedOrdering);
+    }
+    if (message.fromEnd !== undefined) {
+      writer.uint32(136).bool(message.fromEnd);
     }
     return writer;
   },
@@ -486,6 +496,14 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
             message.hasMixedOrdering = reader.bool();
             continue;
           }
+          case 17: {
+            if (tag !== 136) {
+              break;
+            }
+
+            message.fromEnd = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -521,6 +539,7 @@ export const DecideJobsRequest: MessageFns<DecideJobsRequest> = {
       ? RescannedRange.fromPartial(object.rescanned)
       : undefined;
     message.hasMixedOrdering = object.hasMixedOrdering ?? false;
+    message.fromEnd = object.fromEnd ?? undefined;
     return message;
   },
 };
@@ -1335,6 +1354,7 @@ function createBaseQueueSummary(): QueueSummary {
     totals: undefined,
     warnings: [],
     initialPartitionCount: undefined,
+    fromEnd: undefined,
   };
 }
 
@@ -1375,6 +1395,9 @@ export const QueueSummary: MessageFns<QueueSummary> = {
     }
     if (message.initialPartitionCount !== undefined) {
       writer.uint32(96).uint32(message.initialPartitionCount);
+    }
+    if (message.fromEnd !== undefined) {
+      writer.uint32(104).bool(message.fromEnd);
     }
     return writer;
   },
@@ -1488,6 +1511,14 @@ export const QueueSummary: MessageFns<QueueSummary> = {
             message.initialPartitionCount = reader.uint32();
             continue;
           }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.fromEnd = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1519,6 +1550,7 @@ export const QueueSummary: MessageFns<QueueSummary> = {
       : undefined;
     message.warnings = object.warnings?.map((e) => QueueWarning.fromPartial(e)) || [];
     message.initialPartitionCount = object.initialPartitionCount ?? undefined;
+    message.fromEnd = object.fromEnd ?? undefined;
     return message;
   },
 };
@@ -2113,7 +2145,15 @@ export const ResetQueueStateResponse: MessageFns<ResetQueueStateResponse> = {
 };
 
 function createBaseReportRetentionRequest(): ReportRetentionRequest {
-  return { group: "", topicId: "", partition: 0, logStartOffset: 0, atRiskOffset: 0, validMs: 0, createsQueue: false };
+  return {
+    group: "",
+    topicId: "",
+    partition: 0,
+    logStartOffset: 0,
+    atRiskOffset: 0,
+    validMs: 0,
+    createAtOffset: undefined,
+  };
 }
 
 export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
@@ -2136,8 +2176,8 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
     if (message.validMs !== 0) {
       writer.uint32(48).uint64(message.validMs);
     }
-    if (message.createsQueue !== false) {
-      writer.uint32(56).bool(message.createsQueue);
+    if (message.createAtOffset !== undefined) {
+      writer.uint32(56).uint64(message.createAtOffset);
     }
     return writer;
   },
@@ -2208,7 +2248,7 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
               break;
             }
 
-            message.createsQueue = reader.bool();
+            message.createAtOffset = longToNumber(reader.uint64());
             continue;
           }
         }
@@ -2234,7 +2274,7 @@ export const ReportRetentionRequest: MessageFns<ReportRetentionRequest> = {
     message.logStartOffset = object.logStartOffset ?? 0;
     message.atRiskOffset = object.atRiskOffset ?? 0;
     message.validMs = object.validMs ?? 0;
-    message.createsQueue = object.createsQueue ?? false;
+    message.createAtOffset = object.createAtOffset ?? undefined;
     return message;
   },
 };

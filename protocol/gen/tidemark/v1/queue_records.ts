@@ -73,7 +73,11 @@ export interface QueueProgressValue {
     | number
     | undefined;
   /** A redrive that was begun and has to be completed after a failover. */
-  intent?: Buffer | undefined;
+  intent?:
+    | Buffer
+    | undefined;
+  /** Whether the worker that created the queue asked to start at the latest offset. Absent: unknown. */
+  fromEnd?: boolean | undefined;
 }
 
 /** What has become of the jobs of a queue since its creation or its last reset. */
@@ -287,6 +291,7 @@ function createBaseQueueProgressValue(): QueueProgressValue {
     scannedOffset: undefined,
     initialPartitionCount: undefined,
     intent: undefined,
+    fromEnd: undefined,
   };
 }
 
@@ -318,6 +323,9 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     }
     if (message.intent !== undefined) {
       writer.uint32(74).bytes(message.intent);
+    }
+    if (message.fromEnd !== undefined) {
+      writer.uint32(80).bool(message.fromEnd);
     }
     return writer;
   },
@@ -407,6 +415,14 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
             message.intent = Buffer.from(reader.bytes());
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.fromEnd = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -437,6 +453,7 @@ export const QueueProgressValue: MessageFns<QueueProgressValue> = {
     message.scannedOffset = object.scannedOffset ?? undefined;
     message.initialPartitionCount = object.initialPartitionCount ?? undefined;
     message.intent = object.intent ?? undefined;
+    message.fromEnd = object.fromEnd ?? undefined;
     return message;
   },
 };
