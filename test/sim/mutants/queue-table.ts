@@ -112,7 +112,6 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     file: 'broker/queues/retention-guard.ts',
     find: 'Math.min(highWatermark, limit)',
     replace: 'Math.max(highWatermark, limit)',
-    tests: ['test/integration/queues/lifecycle.test.ts'],
   },
   {
     id: 'Q15',
@@ -120,7 +119,6 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     file: 'broker/queues/partition-queue.ts',
     find: '(await this.#parts.isAddedLater()) ? 0 : start',
     replace: '(await this.#parts.isAddedLater()) ? start : start',
-    tests: ['test/integration/queues/lifecycle.test.ts'],
   },
   {
     id: 'Q16',
