@@ -53,7 +53,7 @@ interface Lz4Js {
   compressBound(length: number): number
 }
 
-interface XxHash32 {
+export interface XxHash32 {
   hash(seed: number, bytes: Uint8Array, start: number, length: number): number
 }
 
@@ -65,7 +65,7 @@ export async function openLz4(): Promise<Codec> {
   const hashTable = new Uint32Array(HASH_ENTRIES)
   return {
     compress: (plain) => compressFrame(lz4, xxHash, hashTable, plain),
-    decompress: (packed, maxBytes) => decompressFrame(xxHash, packed, maxBytes),
+    decompress: (packed, maxBytes) => decompressLz4(xxHash, packed, maxBytes),
   }
 }
 
@@ -128,7 +128,7 @@ function readFrameHeader(xxHash: XxHash32, packed: Buffer): FrameHeader {
   }
 }
 
-function decompressFrame(xxHash: XxHash32, packed: Buffer, maxBytes: number): Buffer {
+export function decompressLz4(xxHash: XxHash32, packed: Buffer, maxBytes: number): Buffer {
   const frame = readFrameHeader(xxHash, packed)
   const { contentBytes } = frame
   if (contentBytes !== undefined && contentBytes > maxBytes) throw tooLarge('lz4', maxBytes)

@@ -29,9 +29,12 @@ export async function openSnappy(): Promise<Codec> {
   const { default: snappy } = (await import('snappyjs')) as { default: SnappyJs }
   return {
     compress: (plain) => compressFramed(snappy, plain),
-    decompress: (packed, maxBytes) =>
-      packed.subarray(0, FRAME_MAGIC.length).equals(FRAME_MAGIC) ? decompressFramed(packed, maxBytes) : decompressBlock(packed, maxBytes),
+    decompress: decompressSnappy,
   }
+}
+
+export function decompressSnappy(packed: Buffer, maxBytes: number): Buffer {
+  return packed.subarray(0, FRAME_MAGIC.length).equals(FRAME_MAGIC) ? decompressFramed(packed, maxBytes) : decompressBlock(packed, maxBytes)
 }
 
 function compressFramed(snappy: SnappyJs, plain: Buffer): Buffer {

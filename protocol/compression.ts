@@ -90,15 +90,14 @@ async function openCodec(name: CompressionName): Promise<Codec> {
       const { gzipSync, gunzipSync } = await import('node:zlib')
       return {
         compress: (plain) => gzipSync(plain, roomFor(plain.length)),
-        decompress: (packed, maxBytes) => gunzipSync(packed, { ...roomFor(packed.length * USUAL_RATIO), maxOutputLength: maxBytes }),
+        decompress: (packed, maxBytes) => gunzipSync(packed, zlibLimits(packed, maxBytes)),
       }
     }
     case 'zstd': {
       const { zstdCompressSync, zstdDecompressSync } = await import('node:zlib')
       return {
         compress: (plain) => zstdCompressSync(plain, roomFor(plain.length)),
-        decompress: (packed, maxBytes) =>
-          zstdDecompressSync(packed, { ...roomFor(packed.length * USUAL_RATIO), maxOutputLength: maxBytes }),
+        decompress: (packed, maxBytes) => zstdDecompressSync(packed, zlibLimits(packed, maxBytes)),
       }
     }
     case 'snappy': {
@@ -130,6 +129,11 @@ function roomFor(bytes: number): { readonly chunkSize: number } {
   return { chunkSize: Math.min(ROOM_BYTES_MAX, Math.max(ROOM_BYTES_MIN, bytes)) }
 }
 
+/** The options with which zlib decompresses `packed` to at most `maxBytes`. */
+export function zlibLimits(packed: Buffer, maxBytes: number): { readonly chunkSize: number; readonly maxOutputLength: number } {
+  return { ...roomFor(packed.length * USUAL_RATIO), maxOutputLength: maxBytes }
+}
+
 /** Turns whatever a library throws into a `TidemarkError`. */
 function guarded(name: CompressionName, codec: Codec): Codec {
   return {
@@ -144,7 +148,7 @@ function guarded(name: CompressionName, codec: Codec): Codec {
   }
 }
 
-function asCodecError(name: CompressionName, error: unknown, maxBytes: number): TidemarkError {
+export function asCodecError(name: CompressionName, error: unknown, maxBytes: number): TidemarkError {
   if (TidemarkError.is(error)) return error
   if (error instanceof Error && 'code' in error && error.code === 'ERR_BUFFER_TOO_LARGE') return tooLarge(name, maxBytes)
   return corruptStream(name, error instanceof Error ? error.message : String(error), error)
