@@ -139,7 +139,7 @@ export class NodeLifecycle {
 
   /** The node knows everything that was decided about it until a session ago, such as that others lead what it led. */
   get isUpToDate(): boolean {
-    return this.#registration?.isUpToDate(this.#config.sessionTimeoutMs) ?? false
+    return this.#registration?.isUpToDate ?? false
   }
 
   /** For how long after a failover the former leader may go on without knowing it, in milliseconds. */
@@ -216,7 +216,7 @@ export class NodeLifecycle {
     readonly wantFence: () => boolean
     readonly diskMissingBytes: () => number | undefined
   }): Promise<void> {
-    const { nodeId, rack, roles, join, heartbeatIntervalMs } = this.#config
+    const { nodeId, rack, roles, join, heartbeatIntervalMs, sessionTimeoutMs } = this.#config
     const address = this.#ownAddress(node.listening)
     this.#address = address
     const registration = new Registration({
@@ -224,6 +224,7 @@ export class NodeLifecycle {
       controller: this.controller,
       view: this.view,
       heartbeatIntervalMs,
+      sessionTimeoutMs,
       wantFence: node.wantFence,
       diskMissingBytes: node.diskMissingBytes,
       time: this.#options.time,

@@ -13,6 +13,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import type { ClusterTime } from './cluster-time.ts'
+import { MetadataLease } from './metadata-lease.ts'
 
 /** How often the node sends heartbeats while it waits to be unfenced, or to be let go. */
 const EAGER_INTERVAL_MS = 20
@@ -31,6 +32,7 @@ export interface RegistrationParts {
   readonly controller: ActiveController
   readonly view: MetadataView
   readonly heartbeatIntervalMs: number
+  readonly sessionTimeoutMs: number
   /** What the node says of itself. */
   readonly node: Omit<RegisterNodeRequest, 'clusterId'>
   /** The node's disk failed: it must not lead. */
@@ -44,13 +46,11 @@ export interface RegistrationParts {
 export class Registration {
   readonly #parts: RegistrationParts
   readonly #failed: Deferred<Error> = createDeferred<Error>()
+  readonly #lease: MetadataLease
   #nodeEpoch = 0
   #isFenced = true
   /** When a controller answered last (monotonic). */
   #heardAtMs = 0
-  /** The version of the metadata in the last answer, and when its heartbeat was sent (monotonic). */
-  #toldVersion = 0
-  #toldAtMs = 0
   #wantShutdown = false
   #isDuplicateSaid = false
   #timer: Timer | undefined
@@ -61,6 +61,7 @@ export class Registration {
 
   constructor(parts: RegistrationParts) {
     this.#parts = parts
+    this.#lease = new MetadataLease(parts.runtime.clock, parts.view, parts.sessionTimeoutMs)
   }
 
   /** 0 before the registration. */
@@ -72,13 +73,9 @@ export class Registration {
     return this.#isFenced
   }
 
-  /**
-   * The node knows everything that was decided about it until `maxMs` ago. That is counted from when it sent the heartbeat whose answer
-   * said how new its metadata has to be: a controller that fences the node for its silence has not heard of it for longer.
-   */
-  isUpToDate(maxMs: number): boolean {
-    const { runtime, view } = this.#parts
-    return !this.#isFenced && runtime.clock.monotonic() - this.#toldAtMs < maxMs && view.image.version >= this.#toldVersion
+  /** The node knows every decision about it that is older than a session. */
+  get isUpToDate(): boolean {
+    return this.#lease.isValid
   }
 
   /** How long no controller has answered, in milliseconds; 0 before the node is registered. */
@@ -197,8 +194,7 @@ export class Registration {
         clockMs: Math.max(0, runtime.clock.now()),
       })
       this.#heard(response)
-      this.#toldVersion = response.metadataVersion
-      this.#toldAtMs = sentAtMs
+      this.#lease.onHeartbeat(sentAtMs, response)
     } catch (error) {
       const known = TidemarkError.from(error)
       if (known.code === 'FENCED_NODE_EPOCH' && !this.#isClosed) this.#failed.resolve(known)
