@@ -3,6 +3,7 @@
  * node contradicts what another one has already told the client.
  */
 import type { ActiveController } from '../controller/active-controller.ts'
+import { topicById } from '../controller/metadata/lookup.ts'
 import type { MetadataView } from '../controller/metadata-view.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { createDeferred } from '../runtime/deferred.ts'
@@ -10,6 +11,13 @@ import type { Timers } from '../runtime/runtime.ts'
 
 /** How long a caller waits at most when the metadata lags. */
 const CATCH_UP_MS = 1000
+
+/** A partition as a request names it. The id of the topic, if there is one, takes precedence over its name. */
+interface RequestedPartition {
+  readonly topic: string
+  readonly topicId?: string | undefined
+  readonly partition: number
+}
 
 export class MetadataCatchUp {
   readonly #controller: Pick<ActiveController, 'ask'>
@@ -49,6 +57,24 @@ export class MetadataCatchUp {
   }
 
   /**
+   * Call this before reporting that one of these topics or partitions does not exist. Contacts the controller only if one is unknown here,
+   * and then rejects as `requirePresent` does.
+   */
+  async knowingAll(partitions: readonly RequestedPartition[]): Promise<void> {
+    const isKnown = ({ topic, topicId, partition }: RequestedPartition): boolean => {
+      const { image } = this.#view
+      const metadata = topicId === undefined ? image.topics.get(topic) : topicById(image, topicId)
+      return metadata !== undefined && partition < metadata.partitions.length
+    }
+    if (!partitions.every(isKnown) && !(await this.present()) && !partitions.every(isKnown)) throw mayBeStale()
+  }
+
+  /** Like `present`, but rejects with the retriable `UNAVAILABLE` if the metadata cannot be confirmed to be current. */
+  async requirePresent(): Promise<void> {
+    if (!(await this.present())) throw mayBeStale()
+  }
+
+  /**
    * Resolves with true when this node knows everything that was decided before the call, and with false when nobody can say. There is only
    * one request under way, however many callers wait.
    */
@@ -79,4 +105,9 @@ export class MetadataCatchUp {
       return false
     }
   }
+}
+
+function mayBeStale(): TidemarkError {
+  const message = 'this node cannot confirm with the controller which topics and partitions exist'
+  return new TidemarkError('UNAVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
 }

@@ -54,7 +54,7 @@ export interface CommitOffsetsRequest {
   /** Undefined: no member commits. */
   readonly memberId: string | undefined
   readonly instanceId: string | undefined
-  /** Of a Kafka consumer: the generation that it belongs to, or the member epoch that it knows. */
+  /** Of a Kafka consumer: the generation that it belongs to, or the member epoch that it knows. Negative: it has not joined. */
   readonly generation?: number | undefined
   readonly partitions: readonly PlacedCommit[]
   readonly mayGoBack: boolean
@@ -179,12 +179,21 @@ export async function commitOffsets(
   access.check('read', 'group', group)
   validateGroupId(group)
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
+  await catchUpOn(broker, access, 'read', partitions)
   return onlyAllowed(
     partitions,
     (commit) => topicRefusal(access, 'read', commit, broker.groups.topics),
     (allowed) => commitAllowed(broker, { ...request, partitions: allowed }),
     ({ topic, partition }, error) => ({ topic, partition, error, offset: 0 }),
   )
+}
+
+/**
+ * Updates stale metadata before a partition is reported as unknown. This precedes `topicRefusal`, which has to resolve topic ids. Names that
+ * the caller may not use are skipped, so that a failure does not reveal whether they exist.
+ */
+function catchUpOn({ catchUp }: Broker, access: Access, operation: AclOperation, partitions: readonly NamedPartition[]): Promise<void> {
+  return catchUp.knowingAll(partitions.filter(({ topic, topicId }) => topicId !== undefined || access.allows(operation, 'topic', topic)))
 }
 
 /** Authorizes the topic of a partition. Its id takes precedence over the name in the request. */
@@ -202,11 +211,14 @@ function topicRefusal(
 
 async function commitAllowed(
   broker: Broker,
-  { group, memberId = '', instanceId = '', generation, partitions: placed, mayGoBack }: CommitOffsetsRequest,
+  { group, partitions: placed, mayGoBack, ...sender }: CommitOffsetsRequest,
 ): Promise<readonly CommitResult[]> {
   const partitions = await withOffsets(broker, placed)
   const shard = await broker.groups.shardOf(group)
   return shard.change(group, ({ state, classic }) => {
+    // As in Kafka, a consumer that assigns its own partitions may commit to an empty group under any member id. librdkafka invents one.
+    const isStandalone = (sender.generation ?? 0) < 0 && state.members.size + classic.members.size === 0
+    const { memberId = '', instanceId = '', generation } = isStandalone ? {} : sender
     const isClassic = generation !== undefined && state.members.size === 0
     if (isClassic || memberId === '')
       classic.checkCommit(isClassic ? { memberId, instanceId, generation } : undefined, broker.runtime.clock.monotonic())
@@ -256,6 +268,7 @@ export async function fetchOffsets(
   access.check('describe', 'group', group)
   validateGroupId(group)
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
+  await catchUpOn(broker, access, 'describe', partitions)
   const shard = await broker.groups.shardOf(group)
   return shard.change(group, ({ state, classic, changedOffset }) => {
     const { topics } = broker.groups
@@ -330,6 +343,7 @@ async function deleteSelectedOffsets(
   broker.checkServing()
   access.check('delete', 'group', group)
   validateGroupId(group)
+  await broker.catchUp.requirePresent()
   const shard = broker.groups.presentShardOf(group)
   return shard.change(group, (live) => {
     live.checkUnchanged(asOfVersion)

@@ -81,6 +81,8 @@ export async function resetOffsets(context: RequestContext, broker: Broker, requ
   const { group, target } = request
   context.access.check('read', 'group', group)
   validateGroupId(group)
+  // With stale metadata, a reset of whole topics would skip their newest partitions.
+  await broker.catchUp.requirePresent()
   const shard = await broker.groups.shardOf(group)
   shard.checkActive()
   const selected = (await select(context, broker, request, shard.entities.get(group)?.state)).map((one) => {

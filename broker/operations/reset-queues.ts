@@ -39,10 +39,6 @@ export interface QueuePosition {
 /** Creates the queue if it does not exist. If some partitions fail, the outcome is indeterminate and the request can be repeated. */
 export async function resetQueue(context: RequestContext, broker: Broker, request: ResetQueueRequest): Promise<QueuePosition[]> {
   const { group, topic } = request
-  await broker.catchUp.knowingPartitions(
-    topic,
-    request.partitions.map((partition) => ({ partition })),
-  )
   const { topicId, partitionCount, queues } = await find(context, broker, request)
   const partitions =
     request.partitions.length === 0 ? Array.from({ length: partitionCount }, (_, at) => at) : [...new Set(request.partitions)]
@@ -93,7 +89,8 @@ async function find(
   validateGroupId(group)
   if (isInternalTopic(topic))
     throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal and has no queues`, { outcome: 'failed' })
-  await broker.catchUp.knowing([topic])
+  // With stale metadata, the newest partitions of the topic would be skipped.
+  await broker.catchUp.requirePresent()
   const metadata = broker.view.image.topics.get(topic)
   if (metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
   checkAllNodesSupport(broker.view.image, 'queue-reset')

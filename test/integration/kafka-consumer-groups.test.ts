@@ -106,6 +106,14 @@ describe('a member', () => {
     ])
   })
 
+  it('that assigns its own partitions commits under its own id, but only while the group is empty', async () => {
+    expect(await commit('standalone', -1)).toBe(0)
+    await beat(JOINS)
+    expect(await commit('standalone', -1)).toBe(25)
+    await beat({ memberEpoch: -1 })
+    expect(await commit('standalone', -1)).toBe(0)
+  })
+
   it('that is static comes back to its place, which is kept meanwhile', async () => {
     const instance = { instanceId: 'one' }
     const { memberEpoch } = await beat({ ...JOINS, ...instance })

@@ -183,6 +183,18 @@ describe('offsets', () => {
     expect(all.groups.map(({ topics }) => topics)).toEqual([[{ name: 't', partitions: [found] }], []])
   })
 
+  it('are accepted under any member id without a generation, but only while the group is empty', async () => {
+    const standalone = { memberId: 'invented-by-the-client', generation: -1 }
+    expect(await commit({ ...standalone, offset: 4 })).toBe(0)
+    expect(await commit({ ...standalone, generation: 0, offset: 5 })).toBe(25)
+    const { memberId } = await join({}, 3)
+    expect(await commit({ ...standalone, offset: 6 })).toBe(25)
+    expect(await committed()).toMatchObject([{ committedOffset: 4 }, { committedOffset: -1 }])
+    await client.ask(LEAVE_GROUP, 0, { groupId: 'g', memberId })
+    expect(await commit({ ...standalone, offset: 2 })).toBe(0)
+    expect(await committed()).toMatchObject([{ committedOffset: 2 }, { committedOffset: -1 }])
+  })
+
   it('are refused where they cannot be', async () => {
     expect(await commit({ metadata: 'x'.repeat(4097) })).toBe(12)
     expect(await commit({ partition: 7 })).toBe(3)

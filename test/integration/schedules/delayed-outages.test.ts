@@ -1,9 +1,9 @@
 /** Delayed records and schedules on three secured nodes, while a node is down, still loading, or behind with its metadata. */
 import { beforeAll, expect, it, vi } from 'vitest'
-import { MetadataCatchUp } from '../../../broker/metadata-catch-up.ts'
 import { parseId } from '../../../broker/schedules/delayed-id.ts'
 import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
 import { numbers, type TestNode } from '../cluster-support.ts'
+import { lagMetadata } from '../metadata-lag.ts'
 import { type Deployment, SECURED_CLUSTER } from '../topologies.ts'
 import { arrivals, deliveredValues, post, textsOf } from './schedule-support.ts'
 
@@ -21,20 +21,10 @@ async function afterGrowth(topic: string, call: string, request: object): Promis
   await cluster.untilInSync()
   const controller = nodeOf((await cluster.admin.admin.describeCluster()).controllerId)
   const lagging = cluster.nodes.find((node) => node !== controller) as TestNode
-  const released = Promise.withResolvers<void>()
-  const save = lagging.quorum.save.bind(lagging.quorum)
-  const { present } = MetadataCatchUp.prototype
-  using _held = vi.spyOn(lagging.quorum, 'save').mockImplementation((change) => released.promise.then(() => save(change)))
-  try {
-    await post(cluster, controller, 'Cluster/GrowTopics', { topics: [{ name: topic, partitions: 2 }] })
-    using _release = vi.spyOn(MetadataCatchUp.prototype, 'present').mockImplementation(function (this: MetadataCatchUp) {
-      released.resolve()
-      return present.call(this)
-    })
-    return await post(cluster, lagging, call, request)
-  } finally {
-    released.resolve()
-  }
+  using lag = lagMetadata(lagging)
+  await post(cluster, controller, 'Cluster/GrowTopics', { topics: [{ name: topic, partitions: 2 }] })
+  lag.endOnCatchUp()
+  return await post(cluster, lagging, call, request)
 }
 
 it('a delayed record for a partition that was just added is accepted', async () => {

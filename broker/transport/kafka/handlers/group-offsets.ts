@@ -28,7 +28,6 @@ export async function handleOffsetCommit(
       metadata: committedMetadata ?? '',
     })),
   )
-  const isMember = generationIdOrMemberEpoch >= 0 || memberId !== '' || groupInstanceId !== null
   const codes = (await commit()).values()
   return {
     topics: topics.map(({ name, partitions }) => ({
@@ -46,7 +45,7 @@ export async function handleOffsetCommit(
         group: groupId,
         memberId: memberId || undefined,
         instanceId: groupInstanceId ?? undefined,
-        generation: isMember ? generationIdOrMemberEpoch : undefined,
+        generation: generationIdOrMemberEpoch,
         partitions: wanted,
         mayGoBack: true,
       })
@@ -108,8 +107,10 @@ async function fetchGroup({ broker, context }: Call, { groupId, topics, memberId
   }
 }
 
-/** Of a partition that does not exist nothing was committed, which is no error. */
-function committedOf({ partition, committed }: FetchOffsetsResult): Fetched['topics'][number]['partitions'][number] {
+/** A partition that does not exist has no committed offset, which is not an error. */
+function committedOf({ partition, committed, error }: FetchOffsetsResult): Fetched['topics'][number]['partitions'][number] {
+  if (error !== undefined && error.code !== 'UNKNOWN_TOPIC' && error.code !== 'UNKNOWN_PARTITION')
+    return { ...NOTHING, partitionIndex: partition, errorCode: groupCodeOf(error) }
   if (committed === undefined) return { ...NOTHING, partitionIndex: partition }
   const { offset, leaderEpoch, metadata } = committed
   return { partitionIndex: partition, committedOffset: offset, committedLeaderEpoch: leaderEpoch, metadata, errorCode: KAFKA_CODE.none }

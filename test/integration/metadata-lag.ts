@@ -1,0 +1,31 @@
+/** Keeps a node of a running cluster behind on metadata, by delaying the writes to its copy of the metadata log. */
+import { vi } from 'vitest'
+import { MetadataCatchUp } from '../../broker/metadata-catch-up.ts'
+import type { TestNode } from './cluster-support.ts'
+
+export interface MetadataLag extends Disposable {
+  /** Ends the lag as soon as a node asks the controller for the current version. A request that does not ask sees stale metadata. */
+  endOnCatchUp(): void
+}
+
+/** `node` must not be the active controller. It applies no metadata change until the result is disposed. */
+export function lagMetadata(node: TestNode): MetadataLag {
+  const released = Promise.withResolvers<void>()
+  const save = node.quorum.save.bind(node.quorum)
+  const { present } = MetadataCatchUp.prototype
+  const saving = vi.spyOn(node.quorum, 'save').mockImplementation((change) => released.promise.then(() => save(change)))
+  const catchingUp = vi.spyOn(MetadataCatchUp.prototype, 'present')
+  return {
+    endOnCatchUp() {
+      catchingUp.mockImplementation(function (this: MetadataCatchUp) {
+        released.resolve()
+        return present.call(this)
+      })
+    },
+    [Symbol.dispose]() {
+      released.resolve()
+      saving.mockRestore()
+      catchingUp.mockRestore()
+    },
+  }
+}

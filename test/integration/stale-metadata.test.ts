@@ -1,0 +1,151 @@
+/** Groups and offset lookups on a node that is behind on metadata, in a cluster of three secured nodes. */
+import { once } from 'node:events'
+import tls from 'node:tls'
+import { beforeAll, describe, expect, it, vi } from 'vitest'
+import { defaultNodeConfig } from '../../broker/config.ts'
+import { MetadataLease } from '../../broker/metadata-lease.ts'
+import { OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH } from '../../broker/transport/kafka/schemas/groups.ts'
+import { FetchOffsetsRequest, GroupsService } from '../../protocol/gen/tidemark/v1/groups.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { sayAll } from './auth/kafka-support.ts'
+import type { TestNode } from './cluster-support.ts'
+import { callGrpc, targetOf } from './grpc-support.ts'
+import { lagMetadata, type MetadataLag } from './metadata-lag.ts'
+import { post } from './schedules/schedule-support.ts'
+import { authority } from './tls-support.ts'
+import { type Deployment, SECURED_CLUSTER } from './topologies.ts'
+
+const GROUP = 'billing'
+
+let cluster: Deployment
+let controller: TestNode
+/** Coordinates all groups, and is the node that lags. */
+let coordinator: TestNode
+let kafka: RawClient
+
+beforeAll(async () => {
+  const groups = { ...defaultNodeConfig().groups, offsetsPartitions: 1 }
+  // The long session keeps the lag from ending the coordinator's lease.
+  cluster = await SECURED_CLUSTER.deploy({ shared: true, failover: true, settings: { groups, sessionTimeoutMs: 60_000 } })
+  const { admin } = cluster.admin
+  await admin.createTopic('known')
+  await post(cluster, cluster.entry, 'Groups/FindCoordinators', { groups: [GROUP] })
+  const { controllerId } = await admin.describeCluster()
+  controller = cluster.nodes.find(({ nodeId }) => nodeId === controllerId) as TestNode
+  const others = cluster.nodes.filter((node) => node !== controller)
+  coordinator = others[0] as TestNode
+  await admin.cluster.reassign(
+    CONSUMER_OFFSETS_TOPIC,
+    0,
+    [...others, controller].map(({ nodeId }) => nodeId),
+  )
+  kafka = await kafkaClient(cluster.user?.token)
+  const takeOver = async (): Promise<void> => {
+    await admin.cluster.electLeaders([{ topic: CONSUMER_OFFSETS_TOPIC }])
+    expect(await commit('known', 0)).toBe(0)
+  }
+  await vi.waitFor(takeOver, { timeout: 50_000 })
+  return () => {
+    kafka.socket.destroy()
+    return cluster.close()
+  }
+})
+
+async function kafkaClient(token: string | undefined): Promise<RawClient> {
+  const socket = tls.connect({ host: '127.0.0.1', port: coordinator.port, ca: authority.cert })
+  await once(socket, 'secureConnect')
+  const client = new RawClient(socket)
+  expect(await sayAll(client, 'PLAIN', `\0token\0${token}`)).toMatchObject({ errorCode: 0 })
+  return client
+}
+
+async function commit(name: string, partitionIndex: number): Promise<number | undefined> {
+  const topics = [{ name, partitions: [{ partitionIndex, committedOffset: 7, committedMetadata: '' }] }]
+  const response = await kafka.ask(OFFSET_COMMIT, 9, { groupId: GROUP, generationIdOrMemberEpoch: -1, memberId: '', topics })
+  return response.topics[0]?.partitions[0]?.errorCode
+}
+
+async function fetchOffset(name: string, client = kafka): Promise<unknown> {
+  const { groups } = await client.ask(OFFSET_FETCH, 9, { groups: [{ groupId: GROUP, topics: [{ name, partitionIndexes: [0] }] }] })
+  return groups[0]?.topics[0]?.partitions[0] ?? groups[0]
+}
+
+/** Gives `name` two partitions, by creating it or by growing it, while the coordinator lags. */
+async function changeUnseen(change: 'created' | 'grown', name: string): Promise<MetadataLag> {
+  if (change === 'grown') await cluster.createTopic(name, { partitions: 1 })
+  await cluster.untilInSync()
+  const lag = lagMetadata(coordinator)
+  const call = change === 'grown' ? 'Cluster/GrowTopics' : 'Cluster/CreateTopics'
+  await post(cluster, controller, call, { topics: [{ name, partitions: 2 }] })
+  return lag
+}
+
+it('a coordinator keeps serving after a heartbeat has announced metadata that it has not applied', async () => {
+  using _lag = await changeUnseen('created', 'unrelated')
+  const { body } = await post(cluster, controller, 'Cluster/DescribeCluster', {})
+  const version = Number((body as { metadataVersion: string }).metadataVersion)
+  using heartbeats = vi.spyOn(MetadataLease.prototype, 'onHeartbeat')
+  const notified = (): Set<unknown> =>
+    new Set(heartbeats.mock.contexts.filter((_, call) => (heartbeats.mock.calls[call]?.[1].metadataVersion ?? 0) >= version))
+  await expect.poll(() => notified().size).toBe(3)
+  expect(await commit('known', 0)).toBe(0)
+  expect(await fetchOffset('known')).toMatchObject({ errorCode: 0, committedOffset: 7 })
+})
+
+describe.each(['created', 'grown'] as const)('a topic that was just %s', (change) => {
+  it('accepts a commit', async () => {
+    using lag = await changeUnseen(change, `commit-${change}`)
+    lag.endOnCatchUp()
+    expect(await commit(`commit-${change}`, 1)).toBe(0)
+  })
+
+  it('has no committed offset, and no error', async () => {
+    const topic = `fetch-${change}`
+    using lag = await changeUnseen(change, topic)
+    lag.endOnCatchUp()
+    const request = FetchOffsetsRequest.fromPartial({ group: GROUP, partitions: [{ topic, partition: 1 }] })
+    const { partitions } = await callGrpc(targetOf(cluster, coordinator), GroupsService.fetchOffsets, request)
+    expect(partitions.map(({ error }) => error)).toEqual([undefined])
+  })
+
+  it.each([
+    ['group', 'Groups/ResetOffsets', (topic: string) => ({ topics: [{ topic }], position: 'OFFSET_POSITION_EARLIEST' })],
+    ['queue', 'Queues/ResetQueue', (topic: string) => ({ topic, earliest: true })],
+  ])('is covered completely by the reset of a %s', async (kind, call, requestFor) => {
+    const topic = `reset-${kind}-${change}`
+    using lag = await changeUnseen(change, topic)
+    lag.endOnCatchUp()
+    const { body } = await post(cluster, coordinator, call, { group: GROUP, dryRun: true, ...requestFor(topic) })
+    expect(body).toMatchObject({ partitions: [{}, { partition: 1 }] })
+    expect(JSON.stringify(body)).not.toMatch(/UNKNOWN_/)
+  })
+})
+
+it('deleting offsets does not report a new topic as unknown', async () => {
+  using lag = await changeUnseen('created', 'delete')
+  lag.endOnCatchUp()
+  const topics = [{ name: 'delete', partitions: [{ partitionIndex: 1 }] }]
+  const response = await kafka.ask(OFFSET_DELETE, 0, { groupId: GROUP, topics })
+  expect(response).toMatchObject({ errorCode: 0, topics: [{ partitions: [{ errorCode: 0 }] }] })
+})
+
+it('a coordinator that cannot catch up returns a retriable error, and only for topics that it does not know', async () => {
+  using _lag = await changeUnseen('created', 'out-of-reach')
+  expect(await commit('out-of-reach', 1)).toBe(15)
+  expect(await commit('known', 0)).toBe(0)
+})
+
+it('a topic that does not exist is still reported as unknown', async () => {
+  await cluster.untilInSync()
+  expect([await commit('absent', 0), await commit('known', 1)]).toEqual([3, 3])
+  expect(await fetchOffset('absent')).toMatchObject({ errorCode: 0, committedOffset: -1 })
+})
+
+it('OffsetFetch denies a hidden topic in the same way whether or not it exists, even with stale metadata', async () => {
+  const client = await kafkaClient((await cluster.createUser('outsider', [{ operation: 'describe', group: GROUP }])).token)
+  using _lag = await changeUnseen('created', 'hidden')
+  for (const topic of ['known', 'hidden', 'absent'])
+    expect(await fetchOffset(topic, client)).toMatchObject({ errorCode: 29, committedOffset: -1 })
+  client.socket.destroy()
+})
