@@ -76,9 +76,6 @@ async function findOffsetsAtLeaders(
   partitions: readonly ListOffsetsPartition[],
 ): Promise<ListOffsetsResult[]> {
   const { router } = broker
-  const { topics } = broker.view.image
-  const missing = partitions.find(({ topic, partition }) => partition >= (topics.get(topic)?.partitions.length ?? Number.POSITIVE_INFINITY))
-  if (missing !== undefined) await broker.catchUp.knowingPartitions(missing.topic, [missing])
   const results = (await findOffsets(broker, partitions)).map((result) => withExactError(broker, result))
   const unresolved = (): (ListOffsetsPartition & { readonly index: number; readonly error: TidemarkError })[] =>
     partitions.flatMap((entry, index) => {

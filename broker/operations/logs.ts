@@ -90,10 +90,10 @@ export async function listOffsets(
 export async function findOffsets(broker: Broker, partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]> {
   broker.checkServing()
   checkCount('partitions', partitions.length, PARTITIONS_MAX)
-  await broker.catchUp.knowing(partitions.map(({ topic }) => topic))
   return Promise.all(
     partitions.map(async ({ topic, partition: number, leaderEpoch, target }): Promise<ListOffsetsResult> => {
       try {
+        await broker.catchUp.knowingAll([{ topic, partition: number }])
         const partition = broker.partitions.find(topic, number, undefined)
         partition.checkLeadership(leaderEpoch)
         const found = await findOffset(partition, target)
@@ -162,10 +162,10 @@ export interface EpochEnd {
 export async function epochEnds({ access }: RequestContext, broker: Broker, questions: readonly EpochQuestion[]): Promise<EpochEnd[]> {
   broker.checkServing()
   checkCount('partitions', questions.length, PARTITIONS_MAX)
-  await broker.catchUp.knowing(questions.map(({ topic }) => topic))
-  return questions.map(({ topic, partition: number, leaderEpoch, epoch }) => {
+  const ends = questions.map(async ({ topic, partition: number, leaderEpoch, epoch }): Promise<EpochEnd> => {
     try {
       access.check('describe', 'topic', topic)
+      await broker.catchUp.knowingAll([{ topic, partition: number }])
       const partition = broker.partitions.find(topic, number, undefined)
       partition.checkLeadership(leaderEpoch)
       const isKnown = epoch >= 0 && epoch <= partition.leaderEpoch
@@ -174,6 +174,7 @@ export async function epochEnds({ access }: RequestContext, broker: Broker, ques
       return { partition: number, error: TidemarkError.from(error), end: undefined }
     }
   })
+  return Promise.all(ends)
 }
 
 /** Moves log start offsets forward. One result per entry, in order. */
@@ -184,12 +185,12 @@ export async function deleteRecords(
 ): Promise<DeleteRecordsResult[]> {
   broker.checkServing()
   checkCount('partitions', partitions.length, PARTITIONS_MAX)
-  await broker.catchUp.knowing(partitions.map(({ topic }) => topic))
   return Promise.all(
     partitions.map(async ({ topic, topicId, partition: number, before }): Promise<DeleteRecordsResult> => {
       try {
         context.access.check('delete', 'topic', topic)
         if (isInternalTopic(topic)) throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal: only tidemark deletes from it`)
+        await broker.catchUp.knowingAll([{ topic, topicId, partition: number }])
         const partition = broker.partitions.find(topic, number, topicId)
         partition.checkLeadership(undefined)
         const logStartOffset = await partition.log.deleteRecordsBefore(newLogStart(partition, before))

@@ -4,6 +4,8 @@ import tls from 'node:tls'
 import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { defaultNodeConfig } from '../../broker/config.ts'
 import { MetadataLease } from '../../broker/metadata-lease.ts'
+import { DELETE_RECORDS } from '../../broker/transport/kafka/schemas/admin.ts'
+import { LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH } from '../../broker/transport/kafka/schemas/data.ts'
 import { OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH } from '../../broker/transport/kafka/schemas/groups.ts'
 import { FetchOffsetsRequest, GroupsService } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
@@ -122,6 +124,30 @@ describe.each(['created', 'grown'] as const)('a topic that was just %s', (change
   })
 })
 
+/** Requests about the log of a partition. They resolve with its error code. */
+const LOG_REQUESTS: Readonly<Record<string, (topic: string, partition: number) => Promise<number | undefined>>> = {
+  async ListOffsets(name, partitionIndex) {
+    const { topics } = await kafka.ask(LIST_OFFSETS, 7, { topics: [{ name, partitions: [{ partitionIndex, timestamp: -2 }] }] })
+    return topics[0]?.partitions[0]?.errorCode
+  },
+  async OffsetForLeaderEpoch(topic, partition) {
+    const { topics } = await kafka.ask(OFFSET_FOR_LEADER_EPOCH, 4, { topics: [{ topic, partitions: [{ partition, leaderEpoch: 0 }] }] })
+    return topics[0]?.partitions[0]?.errorCode
+  },
+  async DeleteRecords(name, partitionIndex) {
+    const request = { topics: [{ name, partitions: [{ partitionIndex, offset: 0 }] }], timeoutMs: 10_000 }
+    return (await kafka.ask(DELETE_RECORDS, 2, request)).topics[0]?.partitions[0]?.errorCode
+  },
+}
+
+it.each(Object.entries(LOG_REQUESTS))('%s reports a partition as unknown only if it does not exist', async (api, request) => {
+  using lag = await changeUnseen('grown', api)
+  lag.endOnCatchUp()
+  // Depending on where the partition was placed: success, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER or OFFSET_NOT_AVAILABLE.
+  expect(await request(api, 1)).toBeOneOf([0, 5, 6, 78])
+  expect(await request(api, 2)).toBe(3)
+})
+
 it('deleting offsets does not report a new topic as unknown', async () => {
   using lag = await changeUnseen('created', 'delete')
   lag.endOnCatchUp()
@@ -130,9 +156,10 @@ it('deleting offsets does not report a new topic as unknown', async () => {
   expect(response).toMatchObject({ errorCode: 0, topics: [{ partitions: [{ errorCode: 0 }] }] })
 })
 
-it('a coordinator that cannot catch up returns a retriable error, and only for topics that it does not know', async () => {
+it('a node that cannot catch up returns a retriable error, and only for topics that it does not know', async () => {
   using _lag = await changeUnseen('created', 'out-of-reach')
   expect(await commit('out-of-reach', 1)).toBe(15)
+  expect(await LOG_REQUESTS.ListOffsets?.('out-of-reach', 1)).toBe(6)
   expect(await commit('known', 0)).toBe(0)
 })
 
