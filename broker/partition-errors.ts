@@ -85,9 +85,8 @@ export function leadershipUnknown(where: string, nodeId: number): TidemarkError 
   )
 }
 
-export function tooFew(where: string, inSync: number, minIsr: number, replicas: number): TidemarkError {
-  const remedy = replicas < minIsr ? `, but it has only ${replicas} in all: move it to more nodes, or lower min.insync.replicas` : ''
-  return new TidemarkError('NOT_ENOUGH_REPLICAS', `${where} has ${inSync} replicas in sync and needs ${minIsr}${remedy}`, {
+export function tooFew(where: string, inSync: number, minIsr: number): TidemarkError {
+  return new TidemarkError('NOT_ENOUGH_REPLICAS', `${where} has ${inSync} replicas in sync and needs ${minIsr}`, {
     outcome: 'failed',
   })
 }

@@ -9,7 +9,6 @@ import { minInsyncOf } from '../controller/metadata/lookup.ts'
 import type { PartitionMetadata } from '../controller/metadata/image.ts'
 import type { Appended, LogListener, PartitionLog } from '../log/partition-log.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { isInternalTopic } from '../protocol/internal-topics.ts'
 import type { TopicConfig } from '../protocol/topic-config.ts'
 import type { Clock } from '../runtime/runtime.ts'
 import { Acknowledgements, type Awaited } from './acknowledgements.ts'
@@ -161,8 +160,8 @@ export class Partition implements LogListener, ParkingPlace {
 
   /** Throws when an append could not be committed on as many replicas as the topic asks for. */
   checkEnoughReplicas(): void {
-    const { isr, askedIsr } = this.#insync()
-    if (isr.length < askedIsr) throw errors.tooFew(this.name, isr.length, askedIsr, this.#metadata.replicas.length)
+    const { isr, minIsr } = this.#insync()
+    if (isr.length < minIsr) throw errors.tooFew(this.name, isr.length, minIsr)
   }
 
   /** Appends one batch; the buffer belongs to the log from here on. Throws `TidemarkError`, then nothing was appended. */
@@ -309,18 +308,13 @@ export class Partition implements LogListener, ParkingPlace {
 
   /** Tells whoever waits for a commit that too few replicas are in sync. Their records are in the log, and may yet be committed. */
   #reportTooFew(): void {
-    const { isr, askedIsr } = this.#insync()
-    if (isr.length < askedIsr) this.#acks.rejectCommitted(errors.tooFewAfterAppend(this.name, isr.length, askedIsr))
+    const { isr, minIsr } = this.#insync()
+    if (isr.length < minIsr) this.#acks.rejectCommitted(errors.tooFewAfterAppend(this.name, isr.length, minIsr))
   }
 
-  /**
-   * `minIsr` replicas commit a record; an acknowledgement asks for `askedIsr`. Nobody chose the settings of an internal topic, so it asks
-   * for no more than it has.
-   */
-  #insync(): { readonly isr: readonly number[]; readonly minIsr: number; readonly askedIsr: number } {
-    const minIsr = minInsyncOf(this.#config, this.#metadata.replicas.length)
-    const askedIsr = isInternalTopic(this.topic) ? minIsr : this.#config.minInsyncReplicas
-    return { isr: this.#leader?.isr ?? this.#metadata.isr, minIsr, askedIsr }
+  /** The ISR, and the size that it needs to commit a record. */
+  #insync(): { readonly isr: readonly number[]; readonly minIsr: number } {
+    return { isr: this.#leader?.isr ?? this.#metadata.isr, minIsr: minInsyncOf(this.#config, this.#metadata.replicas.length) }
   }
 
   #dismiss(reason: TidemarkError): void {

@@ -258,7 +258,7 @@ function decodeTopicResults({ topics }: WireResponseOf<'deleteTopics'>): TopicRe
 /** What an undefined name becomes where 0 has a meaning: a number without a name. */
 const UNKNOWN = -1 as number
 
-const SCOPES = { topic: ConfigScope.TOPIC, node: ConfigScope.NODE, group: ConfigScope.GROUP }
+const SCOPES = { topic: ConfigScope.TOPIC, node: ConfigScope.NODE, group: ConfigScope.GROUP, cluster: ConfigScope.CLUSTER }
 const ELECTION_TYPES = { preferred: ElectionType.PREFERRED, unclean: ElectionType.UNCLEAN }
 const NODE_ACTIONS = { drain: NodeAction.DRAIN, undrain: NodeAction.UNDRAIN, remove: NodeAction.REMOVE }
 const QUORUM_ACTIONS = { add: QuorumAction.ADD, remove: QuorumAction.REMOVE }

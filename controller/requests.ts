@@ -264,7 +264,7 @@ export interface TopicResult extends Outcome {
 /** A topic or a group by its name, or a node by its id in decimal. */
 export interface ConfigResource {
   /** Undefined: a scope that this version does not know. */
-  readonly scope: 'topic' | 'node' | 'group' | undefined
+  readonly scope: 'topic' | 'node' | 'group' | 'cluster' | undefined
   readonly name: string
 }
 

@@ -4,7 +4,7 @@ import type { HeaderEntry } from './batch-builder.ts'
 import type { RecordView } from './batch-reader.ts'
 import { TidemarkError } from './errors.ts'
 import { TOPIC_NAME_MAX_LENGTH } from './names.ts'
-import { DEFAULT_TOPIC_CONFIG, parseSetting, topicSetting } from './topic-config.ts'
+import { DEFAULT_TOPIC_CONFIG, parseTopicConfig } from './topic-config.ts'
 
 /** The headers of a dead letter. All values are text. */
 export const DEAD_HEADERS = {
@@ -87,17 +87,25 @@ export interface SourceTopic {
  * `retention.ms` above the default. Others, such as `retention.bytes` or `durability`, could make it lose or refuse letters.
  */
 export function deadLetterTopicOptions(source: SourceTopic): { partitions: number; replicas: number; configs: Record<string, string> } {
-  const { 'retention.ms': retention, 'min.insync.replicas': minInsync } = source.configs
+  const { 'min.insync.replicas': minInsync } = source.configs
   const replicas = source.partitions[0]?.replicas.length ?? 1
   // A record may be larger than the compressed batch that it came in.
-  const configs: Record<string, string> = { 'max.message.bytes': '64MiB' }
+  const configs: Record<string, string> = { 'max.message.bytes': '64MiB', ...longerRetention(source.configs) }
   if (minInsync !== undefined) configs['min.insync.replicas'] = String(Math.min(Number(minInsync), replicas))
-  if (
-    retention !== undefined &&
-    Number(parseSetting('retention.ms', topicSetting('retention.ms'), retention)) > DEFAULT_TOPIC_CONFIG.retentionMs
-  )
-    configs['retention.ms'] = retention
   return { partitions: Math.min(PARTITIONS_MAX, source.partitions.length), replicas, configs }
+}
+
+/** The cluster-wide defaults that apply to a dead-letter topic: the same settings that it inherits from its source. */
+export function deadLetterDefaults(defaults: Readonly<Record<string, string>>): Record<string, string> {
+  const { 'min.insync.replicas': minInsync } = defaults
+  return { ...longerRetention(defaults), ...(minInsync !== undefined && { 'min.insync.replicas': minInsync }) }
+}
+
+/** The `retention.ms` of `configs`, if it exceeds the built-in default. */
+function longerRetention({ 'retention.ms': text }: Readonly<Record<string, string>>): Record<string, string> {
+  if (text === undefined) return {}
+  const retention = { 'retention.ms': text }
+  return parseTopicConfig(retention).retentionMs > DEFAULT_TOPIC_CONFIG.retentionMs ? retention : {}
 }
 
 /** Creates the first of `names` that does not collide with another topic, unless it exists. Resolves with its name. */

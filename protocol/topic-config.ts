@@ -4,6 +4,8 @@
  * Values are sent and stored as the text that the user wrote. `TopicConfig` has all of them parsed and validated.
  */
 import { TidemarkError } from './errors.ts'
+import { parseJavaDouble, parseJavaLong, splitList } from './java-values.ts'
+import { checkKept, keptSetting } from './kept-settings.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from './units.ts'
 
 /**
@@ -14,14 +16,16 @@ export type Durability = 'fsync' | 'replicated' | 'none'
 /** The hash that picks the partition of a key. `murmur2` is the one of Apache Kafka's own clients. */
 export type PartitionerName = 'murmur3' | 'murmur2'
 export type TimestampType = 'create' | 'append'
-export type CleanupPolicy = 'delete' | 'compact' | 'delete,compact' | 'compact,delete'
+/** Empty: records are neither deleted nor compacted. */
+export type CleanupPolicy = '' | 'delete' | 'compact' | 'delete,compact' | 'compact,delete'
 
-/** All settings of a topic, parsed. Times in milliseconds, sizes in bytes; `Infinity` stands for "no limit". */
+/** The effective settings of a topic. Times in milliseconds, sizes in bytes; `Infinity` stands for "no limit". */
 export interface TopicConfig {
   readonly partitioner: PartitionerName
   readonly durability: Durability
   readonly minInsyncReplicas: number
   readonly maxMessageBytes: number
+  readonly maxDecompressedBytes: number
   readonly cleanupPolicy: CleanupPolicy
   readonly minCleanableDirtyRatio: number
   readonly deleteRetentionMs: number
@@ -34,6 +38,7 @@ export interface TopicConfig {
   readonly segmentMs: number
   readonly indexIntervalBytes: number
   readonly timestampType: TimestampType
+  readonly timestampBeforeMaxMs: number
   readonly timestampAfterMaxMs: number
   readonly fileDeleteDelayMs: number
 }
@@ -46,22 +51,41 @@ export type SettingType =
   | { readonly kind: 'choice'; readonly values: readonly string[] }
   | { readonly kind: 'boolean' }
 
-export interface TopicSetting {
+interface Range {
+  readonly min: number
+  readonly max: number
+}
+
+/** How the value of a setting is parsed. */
+export interface ValueRules {
+  /** Its range is that of the effective value. */
+  readonly type: SettingType
+  /** The wider range that Kafka accepts. A value outside the range of `type` is stored as given, and acts as the nearest limit. */
+  readonly accepted?: Range
+  /** The value is a comma-separated list, which may be empty. */
+  readonly list?: boolean
+  /** By choice, Kafka's name for it. Both are accepted. */
+  readonly kafkaValues?: Readonly<Record<string, string>>
+}
+
+export interface TopicSetting extends ValueRules {
   /** The field of `TopicConfig` that has the value. */
   readonly field: keyof TopicConfig
-  readonly type: SettingType
   /** In the form a user would write. */
   readonly defaultText: string
   /** May not change once the topic exists. */
   readonly fixed?: boolean
-  /** Several values may be named, with commas between them. */
-  readonly list?: boolean
+  /** A deprecated setting that applies where this one is not set. */
+  readonly formerKey?: string
   readonly text: string
 }
 
 const DAY_MS = 86_400_000
 const YEARS_MS = 1000 * 365 * DAY_MS
 const MIB = 1024 ** 2
+const INT_MAX = 2 ** 31 - 1
+
+const atLeast = (min: number): Range => ({ min, max: Number.POSITIVE_INFINITY })
 
 export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
   partitioner: {
@@ -79,22 +103,30 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
   },
   'min.insync.replicas': {
     field: 'minInsyncReplicas',
-    type: { kind: 'integer', min: 1, max: 100 },
+    type: { kind: 'integer', min: 1, max: INT_MAX },
     defaultText: '1',
-    text: 'With fewer replicas in sync than this, writes are refused. A topic with three replicas or more is made with 2.',
+    text: 'Writes are refused while fewer replicas are in sync. A partition with fewer replicas than this needs all of them. The default is 2 for a topic created with three replicas or more.',
   },
   'max.message.bytes': {
     field: 'maxMessageBytes',
-    type: { kind: 'size', min: 1024, max: 64 * MIB },
+    type: { kind: 'size', min: 0, max: 64 * MIB },
+    accepted: { min: 0, max: INT_MAX },
     defaultText: '1MiB',
-    text: 'The largest record batch accepted, as sent (after compression).',
+    text: 'The largest record batch accepted, as sent (after compression). The request that carries it must also fit into limits.request_bytes.',
+  },
+  'max.decompressed.message.bytes': {
+    field: 'maxDecompressedBytes',
+    type: { kind: 'size', min: 1, max: 64 * MIB },
+    accepted: { min: 1, max: INT_MAX },
+    defaultText: '64MiB',
+    text: 'The largest size of a compressed record batch after decompression.',
   },
   'cleanup.policy': {
     field: 'cleanupPolicy',
     type: { kind: 'choice', values: ['delete', 'compact', 'delete,compact', 'compact,delete'] },
     defaultText: 'delete',
     list: true,
-    text: 'What happens to old data. delete: whole segments go when they pass retention.ms or retention.bytes. compact: of each key the newest record stays, and every record needs a key. Both may be named.',
+    text: 'What happens to old data. delete: whole segments go when they pass retention.ms or retention.bytes. compact: of each key the newest record stays, and every record needs a key. Both may be named. Empty: all records are kept.',
   },
   'min.cleanable.dirty.ratio': {
     field: 'minCleanableDirtyRatio',
@@ -105,30 +137,35 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
   'delete.retention.ms': {
     field: 'deleteRetentionMs',
     type: { kind: 'duration', min: 0, max: YEARS_MS },
+    accepted: atLeast(0),
     defaultText: '1d',
     text: 'How long a record without a value, which deletes its key, stays in a compacted log. Whoever reads the log from its start within this time sees every deletion.',
   },
   'min.compaction.lag.ms': {
     field: 'minCompactionLagMs',
     type: { kind: 'duration', min: 0, max: YEARS_MS },
+    accepted: atLeast(0),
     defaultText: '0ms',
     text: 'Records younger than this are not compacted away.',
   },
   'max.compaction.lag.ms': {
     field: 'maxCompactionLagMs',
-    type: { kind: 'duration', min: 1000, max: YEARS_MS, unlimited: true },
+    type: { kind: 'duration', min: 100, max: YEARS_MS, unlimited: true },
+    accepted: atLeast(1),
     defaultText: 'unlimited',
     text: 'A log with uncompacted records older than this is compacted whatever its dirty ratio, and its active segment is closed by then.',
   },
   'retention.ms': {
     field: 'retentionMs',
-    type: { kind: 'duration', min: 1, max: YEARS_MS, unlimited: true },
+    type: { kind: 'duration', min: 0, max: YEARS_MS, unlimited: true },
+    accepted: atLeast(0),
     defaultText: '7d',
     text: 'Records older than this may be deleted. One that is old when it is written, such as copied history, is kept as long from then on. unlimited: never by age.',
   },
   'retention.bytes': {
     field: 'retentionBytes',
-    type: { kind: 'size', min: 1, max: Number.MAX_SAFE_INTEGER, unlimited: true },
+    type: { kind: 'size', min: 0, max: Number.MAX_SAFE_INTEGER, unlimited: true },
+    accepted: atLeast(Number.NEGATIVE_INFINITY),
     defaultText: 'unlimited',
     text: 'The size a partition may reach before its oldest segments are deleted. unlimited: never by size.',
   },
@@ -140,117 +177,99 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
   },
   'segment.bytes': {
     field: 'segmentBytes',
-    type: { kind: 'size', min: 64 * 1024, max: 2 ** 31 - 1 },
+    type: { kind: 'size', min: 64 * 1024, max: INT_MAX },
+    accepted: { min: 14, max: INT_MAX },
     defaultText: '256MiB',
     text: 'A log continues in a new segment file when the present one would grow beyond this. Retention works on whole segments.',
   },
   'segment.ms': {
     field: 'segmentMs',
-    type: { kind: 'duration', min: 1000, max: YEARS_MS },
+    type: { kind: 'duration', min: 100, max: YEARS_MS },
+    accepted: atLeast(1),
     defaultText: '7d',
     text: 'A log continues in a new segment file when the oldest record of the present one is older than this.',
   },
   'index.interval.bytes': {
     field: 'indexIntervalBytes',
     type: { kind: 'size', min: 512, max: MIB },
+    accepted: { min: 0, max: INT_MAX },
     defaultText: '4KiB',
     text: 'One index entry per this many bytes of log. Smaller: faster look-ups, larger indexes.',
   },
   'message.timestamp.type': {
     field: 'timestampType',
     type: { kind: 'choice', values: ['create', 'append'] },
+    kafkaValues: { create: 'CreateTime', append: 'LogAppendTime' },
     defaultText: 'create',
     text: "create: the producer's timestamp stays. append: the leader stamps its own clock on every batch.",
+  },
+  'message.timestamp.before.max.ms': {
+    field: 'timestampBeforeMaxMs',
+    type: { kind: 'duration', min: 0, max: YEARS_MS, unlimited: true },
+    accepted: atLeast(0),
+    formerKey: 'message.timestamp.difference.max.ms',
+    defaultText: 'unlimited',
+    text: "How far in the past a producer's timestamp may lie; earlier ones are refused.",
   },
   'message.timestamp.after.max.ms': {
     field: 'timestampAfterMaxMs',
     type: { kind: 'duration', min: 0, max: YEARS_MS, unlimited: true },
+    accepted: atLeast(0),
+    formerKey: 'message.timestamp.difference.max.ms',
     defaultText: '1h',
     text: "How far in the future a producer's timestamp may lie; later ones are refused, because they would keep data from expiring.",
   },
   'file.delete.delay.ms': {
     field: 'fileDeleteDelayMs',
     type: { kind: 'duration', min: 0, max: DAY_MS },
+    accepted: atLeast(0),
     defaultText: '1m',
     text: 'How long the files of deleted segments stay on disk under another name, so that reads under way can finish.',
   },
 }
 
-/** A setting of Apache Kafka that has no effect here. */
-export interface KeptSetting {
-  readonly kind: 'boolean' | 'integer' | 'long' | 'string' | 'list'
-  readonly defaultText: string
-  /** Why no value but the default is taken. Undefined: any is kept. */
-  readonly refusal?: string
-}
-
-const LONG_MAX = '9223372036854775807'
-
-/**
- * Settings of Apache Kafka that tidemark has no use for. Those that only tune are kept as they are given, because tools that compare what
- * they want with what there is would otherwise set them again and again. A value that promises something tidemark does not do is refused.
- */
-export const KEPT_SETTINGS: Readonly<Record<string, KeptSetting>> = {
-  'compression.gzip.level': { kind: 'integer', defaultText: '-1' },
-  'compression.lz4.level': { kind: 'integer', defaultText: '9' },
-  'compression.type': { kind: 'string', defaultText: 'producer', refusal: 'batches stay as their producer compressed them' },
-  'compression.zstd.level': { kind: 'integer', defaultText: '3' },
-  'errors.deadletterqueue.group.enable': { kind: 'boolean', defaultText: 'false', refusal: 'dead letters have topics of their own' },
-  'flush.messages': { kind: 'long', defaultText: LONG_MAX },
-  'flush.ms': { kind: 'long', defaultText: LONG_MAX },
-  'follower.replication.throttled.replicas': { kind: 'list', defaultText: '' },
-  'leader.replication.throttled.replicas': { kind: 'list', defaultText: '' },
-  'local.retention.bytes': { kind: 'long', defaultText: '-2' },
-  'local.retention.ms': { kind: 'long', defaultText: '-2' },
-  'max.decompressed.message.bytes': {
-    kind: 'integer',
-    defaultText: '2147483639',
-    refusal: 'batches are limited as they are sent, by max.message.bytes',
-  },
-  'message.timestamp.before.max.ms': { kind: 'long', defaultText: LONG_MAX, refusal: 'records may be as old as their producer says' },
-  preallocate: { kind: 'boolean', defaultText: 'false' },
-  'remote.copy.lag.bytes': { kind: 'long', defaultText: '-1' },
-  'remote.copy.lag.ms': { kind: 'long', defaultText: '0' },
-  'remote.log.copy.disable': { kind: 'boolean', defaultText: 'false' },
-  'remote.log.delete.on.disable': { kind: 'boolean', defaultText: 'false' },
-  'remote.storage.enable': { kind: 'boolean', defaultText: 'false', refusal: 'there is no remote storage' },
-  'segment.index.bytes': { kind: 'integer', defaultText: '10485760' },
-  'segment.jitter.ms': { kind: 'long', defaultText: '0' },
-  'unclean.leader.election.enable': {
-    kind: 'boolean',
-    defaultText: 'false',
-    refusal: 'acknowledged records are given up only when an operator asks for such an election',
-  },
-}
-
 /** Whether the log is compacted: the newest record of each key stays. */
 export function isCompacted({ cleanupPolicy }: Pick<TopicConfig, 'cleanupPolicy'>): boolean {
-  return cleanupPolicy !== 'delete'
+  return cleanupPolicy.includes('compact')
 }
 
 /** Whether old segments are removed by age and size. */
 export function isRetentionLimited({ cleanupPolicy }: Pick<TopicConfig, 'cleanupPolicy'>): boolean {
-  return cleanupPolicy !== 'compact'
+  return cleanupPolicy.includes('delete')
 }
 
 /** The word for "no limit". */
 export const UNLIMITED = 'unlimited'
 
+type Texts = Readonly<Record<string, string>>
+
 /**
- * The settings of a topic from the texts that differ from the default.
+ * The effective settings of a topic from its own settings and the defaults that it inherits.
  * Throws `INVALID_CONFIG` naming the key, the value and what is allowed.
  */
-export function parseTopicConfig(texts: Readonly<Record<string, string>>): TopicConfig {
+export function parseTopicConfig(texts: Texts, inherited: Texts = {}): TopicConfig {
+  for (const key of Object.keys(texts)) if (keptSetting(key) === undefined) topicSetting(key)
+  const fields = Object.entries(TOPIC_SETTINGS).map(([key, setting]) => {
+    const [name, text] = findText(texts, key, setting) ?? findText(inherited, key, setting) ?? [key, setting.defaultText]
+    return [setting.field, parseTopicSetting(name, setting, text)]
+  })
+  return Object.freeze(Object.fromEntries(fields) as unknown as TopicConfig)
+}
+
+function findText(texts: Texts, key: string, { formerKey = key }: TopicSetting): readonly [string, string] | undefined {
+  const name = texts[key] === undefined ? formerKey : key
+  const text = texts[name]
+  return text === undefined ? undefined : [name, text]
+}
+
+/** Validates new values of topic settings. Throws `INVALID_CONFIG`. */
+export function checkTopicConfig(texts: Texts): void {
   for (const [key, text] of Object.entries(texts)) {
     const kept = keptSetting(key)
-    if (kept === undefined) topicSetting(key)
-    else checkKept(key, kept, text)
+    if (kept !== undefined) checkKept(key, kept, text)
+    // One at a time, so that a deprecated setting is validated even where its successors are set.
+    parseTopicConfig({ [key]: text })
   }
-  const fields = Object.entries(TOPIC_SETTINGS).map(([key, setting]) => [
-    setting.field,
-    parseSetting(key, setting, texts[key] ?? setting.defaultText),
-  ])
-  return Object.freeze(Object.fromEntries(fields) as unknown as TopicConfig)
 }
 
 export const DEFAULT_TOPIC_CONFIG: TopicConfig = parseTopicConfig({})
@@ -266,21 +285,33 @@ export function topicSetting(key: string): TopicSetting {
   )
 }
 
-/** The entry of `KEPT_SETTINGS` for `key`, if there is one. */
-export function keptSetting(key: string): KeptSetting | undefined {
-  return Object.hasOwn(KEPT_SETTINGS, key) ? KEPT_SETTINGS[key] : undefined
+/** The effective value of a text in tidemark's or Kafka's syntax. Throws `INVALID_CONFIG` naming the key, the value and what is allowed. */
+export function parseTopicSetting(key: string, rules: ValueRules, given: string): string | number | boolean {
+  const { type, accepted, list, kafkaValues = {} } = rules
+  const text = given.trim()
+  switch (type.kind) {
+    case 'boolean':
+      return parseSetting(key, rules, text.toLowerCase())
+    case 'choice':
+      if (list) return text === '' ? '' : parseSetting(key, rules, [...new Set(splitList(text))].join(','))
+      return type.values.find((value) => kafkaValues[value] === text) ?? parseSetting(key, rules, text)
+    case 'ratio':
+      return inRange(key, parseJavaDouble(text) ?? Number(parseSetting(key, rules, text)), type, String)
+    case 'integer':
+      return parseSetting(key, rules, String(parseJavaLong(text) ?? text))
+    case 'duration':
+    case 'size': {
+      const long = parseJavaLong(text)
+      if (type.unlimited && isUnlimited(String(long ?? text))) return Number.POSITIVE_INFINITY
+      const [parse, format] = type.kind === 'size' ? [parseSize, formatSize] : [parseDuration, formatDuration]
+      const value = inRange(key, long === undefined ? parse(text, key) : Number(long), accepted ?? type, format)
+      if (type.unlimited && (value < 0 || value > Number.MAX_SAFE_INTEGER)) return Number.POSITIVE_INFINITY
+      return Math.min(Math.max(value, type.min), type.max)
+    }
+  }
 }
 
-function checkKept(key: string, { kind, defaultText, refusal }: KeptSetting, text: string): void {
-  if (refusal !== undefined && text !== defaultText)
-    throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, and can only be ${defaultText}: ${refusal}`)
-  if (kind === 'boolean' && text !== 'true' && text !== 'false')
-    throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected true or false`)
-  if ((kind === 'integer' || kind === 'long') && !/^-?\d{1,19}$/.test(text))
-    throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a whole number`)
-}
-
-/** Throws `INVALID_CONFIG` naming the key, the value and what is allowed. */
+/** Parses a text in tidemark's syntax only. Throws `INVALID_CONFIG` naming the key, the value and what is allowed. */
 export function parseSetting(key: string, { type }: { readonly type: SettingType }, text: string): string | number | boolean {
   switch (type.kind) {
     case 'boolean':
@@ -312,16 +343,10 @@ function isUnlimited(text: string): boolean {
   return text === UNLIMITED || text === '-1'
 }
 
-function inRange(
-  key: string,
-  value: number,
-  range: { readonly min: number; readonly max: number },
-  format: (value: number) => string,
-): number {
-  if (value < range.min || value > range.max) {
-    throw new TidemarkError('INVALID_CONFIG', `${key} is ${format(value)}, allowed is ${format(range.min)} to ${format(range.max)}`)
-  }
-  return value
+function inRange(key: string, value: number, { min, max }: Range, format: (value: number) => string): number {
+  if (value >= min && value <= max) return value
+  const allowed = max === Number.POSITIVE_INFINITY ? `${format(min)} or more` : `${format(min)} to ${format(max)}`
+  throw new TidemarkError('INVALID_CONFIG', `${key} is ${format(value)}, allowed is ${allowed}`)
 }
 
 /** A longer name is not a mistyped setting. Comparing takes time in proportion to the length, so it is not tried. */

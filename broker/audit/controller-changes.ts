@@ -4,9 +4,11 @@ import type { ActiveController, AskOptions } from '../../controller/active-contr
 import type { AccessRecord, Acl } from '../../controller/metadata/access.ts'
 import type { StoredSubscription } from '../../controller/metadata/push.ts'
 import type { AlterPushRequest, ControllerCall, RequestOf, ResponseOf } from '../../controller/requests.ts'
+import { clusterSetting } from '../../protocol/cluster-config.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { GROUP_SETTINGS } from '../../protocol/group-config.ts'
-import { keptSetting, TOPIC_SETTINGS } from '../../protocol/topic-config.ts'
+import { keptSetting } from '../../protocol/kept-settings.ts'
+import { TOPIC_SETTINGS } from '../../protocol/topic-config.ts'
 import type { Audit, AuditedCaller } from './audit.ts'
 import { afterFailure, type Change } from './audited.ts'
 
@@ -26,7 +28,8 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
       ? []
       : resources.map(({ resource, set, reset }) => {
           const details = [settings(set), ...reset.map((key) => `${key} by default`)].filter(Boolean).join(', ')
-          return { action: 'alter-configs', type: resource?.scope ?? 'cluster', name: resource?.name ?? '', details }
+          const { scope = 'cluster', name = '' } = resource ?? {}
+          return { action: 'alter-configs', type: scope === 'cluster' && name !== '' ? 'node' : scope, name, details }
         }),
   reassign: ({ partitions }) =>
     partitions.map(({ topic, partition, replicas }) => {
@@ -103,10 +106,10 @@ function errorsOf(answer: ResponseOf<ControllerCall>): readonly (TidemarkError |
   return entries?.map(({ error }) => error) ?? ('error' in answer ? [answer.error] : [])
 }
 
-/** No topic or group setting is secret. Any other key can be, such as Kafka's `ssl.key.password`, so its value is left out. */
+/** No topic, group or cluster setting is secret. Any other key can be, such as Kafka's `ssl.key.password`, so its value is left out. */
 function settings(configs: Readonly<Record<string, string>>): string {
   const isKnown = (key: string): boolean =>
-    Object.hasOwn(TOPIC_SETTINGS, key) || Object.hasOwn(GROUP_SETTINGS, key) || keptSetting(key) !== undefined
+    Object.hasOwn(TOPIC_SETTINGS, key) || Object.hasOwn(GROUP_SETTINGS, key) || (keptSetting(key) ?? clusterSetting(key)) !== undefined
   return Object.entries(configs)
     .map(([key, value]) => (isKnown(key) ? `${key}=${value}` : key))
     .join(', ')

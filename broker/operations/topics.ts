@@ -1,7 +1,7 @@
 /** Topics and settings: what goes through the controller, and what is read from its image. */
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import { stayingBrokers } from '../../controller/metadata/lookup.ts'
-import { REPLICAS_USUAL } from '../../controller/metadata/topics.ts'
+import { REPLICAS_USUAL } from '../../controller/metadata/topic-defaults.ts'
 import type {
   CreateTopicResult,
   CreateTopicsRequest,
@@ -177,7 +177,7 @@ function creationRefusal(access: Access, name: string): TidemarkError | undefine
   return access.allows('create', 'cluster', CLUSTER_NAME) ? undefined : access.refusal('create', 'topic', name)
 }
 
-/** Replicas of a topic whose creator does not say. */
+/** The replication factor of a new topic if neither its creator nor `default.replication.factor` gives one. */
 export function defaultReplicas({ config, view }: Broker): number {
   if (config.defaultReplicas > 0) return config.defaultReplicas
   return stayingBrokers(view.image).length >= REPLICAS_USUAL ? REPLICAS_USUAL : 1

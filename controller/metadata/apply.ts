@@ -4,13 +4,15 @@
  * A record that this version does not know, or that contradicts the image, stops the node. If it went on, it would disagree with the
  * others.
  *
- * The cost of a batch depends on the topics that it names, not on how many there are.
+ * The cost of a batch depends on the topics that it names, not on how many there are. A change of a topic default affects all topics.
  */
+import { isTopicDefault } from '../../protocol/cluster-config.ts'
 import type {
   AccessRecord,
   GroupConfigRecord,
   MetadataBatch,
   MetadataRecord,
+  NodeConfigRecord,
   NodeStateRecord,
   PartitionRecord,
   ProducerIdBlockRecord,
@@ -65,16 +67,21 @@ class ImageDraft {
   readonly #removedVersions = new Map<string, number>()
   /** Changed entries of who may do what, by their key; undefined: the entry is gone. */
   readonly #access = new Map<string, AccessEntry | undefined>()
-  /** Changed settings of groups, by their name. */
   /** Undefined: those of the base. */
   #pushes: Map<string, StoredSubscription> | undefined
+  /** Changed settings of groups, by their name. */
   readonly #groupConfigs = new Map<string, Readonly<Record<string, string>>>()
+  #clusterConfigs: MetadataImage['clusterConfigs']
+  #nodeConfigs: MetadataImage['nodeConfigs']
+  #hasNewDefaults = false
 
   constructor(base: MetadataImage) {
     this.#base = base
     this.#clusterId = base.clusterId
     this.#featureLevel = base.featureLevel
     this.#nextProducerId = base.nextProducerId
+    this.#clusterConfigs = base.clusterConfigs
+    this.#nodeConfigs = base.nodeConfigs
   }
 
   /** `version`: of the image after the record's batch. */
@@ -110,6 +117,8 @@ class ImageDraft {
         return this.#setAccess(record.value)
       case 'groupConfig':
         return this.#setGroupConfig(record.value)
+      case 'nodeConfig':
+        return this.#setNodeConfig(record.value)
       case 'push':
         return this.#setPush(record.value)
       default:
@@ -118,7 +127,12 @@ class ImageDraft {
   }
 
   finish(version: number): Applied {
-    const changed = [...this.#topics.values()].map((draft) => ({ draft, topic: draft.finish() }))
+    if (this.#hasNewDefaults)
+      for (const { name, topicId } of this.#base.topics.values()) if (!this.#removed.has(name)) this.#topicOfId(topicId)
+    const changed = [...this.#topics.values()].map((draft) => {
+      const isNew = !this.#base.topicNamesById.has(draft.topicId)
+      return { draft, topic: draft.finish(this.#clusterConfigs, this.#hasNewDefaults || isNew) }
+    })
     const changedTopics = changed.map(({ topic }) => topic)
     const createdTopics = changedTopics.filter(({ topicId }) => !this.#base.topicNamesById.has(topicId))
     const removedTopics = [...this.#removed.values()]
@@ -143,6 +157,8 @@ class ImageDraft {
       nextProducerId: this.#nextProducerId,
       access: this.#accessNow(),
       groupConfigs: this.#groupConfigsNow(),
+      clusterConfigs: this.#clusterConfigs,
+      nodeConfigs: this.#nodeConfigs,
       pushes: this.#pushes ?? this.#base.pushes,
     }
     const changedPartitions = changed.flatMap(({ draft, topic }) => [...draft.changedPartitions].map((partition) => ({ topic, partition })))
@@ -182,20 +198,29 @@ class ImageDraft {
   #registerNode(record: RegisterNodeRecord, version: number): void {
     const before = this.#nodesNow().get(record.nodeId)
     invariant(record.nodeEpoch > (before?.nodeEpoch ?? 0), `node ${record.nodeId} comes with a larger node epoch than it had`)
-    const draining = before?.draining ?? false
-    this.#setNode({ ...record, fenced: true, shuttingDown: false, draining, diskMissingBytes: undefined, changedVersion: version })
+    const kept = { draining: before?.draining ?? false, moveThrottle: before?.moveThrottle }
+    this.#setNode({ ...record, fenced: true, shuttingDown: false, ...kept, diskMissingBytes: undefined, changedVersion: version })
   }
 
   #setNodeState({ nodeId, nodeEpoch, changedVersion = 0, ...state }: NodeStateRecord, version: number): void {
     const before = this.#nodesNow().get(nodeId)
     invariant(before?.nodeEpoch === nodeEpoch, `node ${nodeId} is registered with the node epoch ${nodeEpoch}`)
-    const { fenced, shuttingDown, draining, diskMissingBytes } = state
-    this.#setNode({ ...before, fenced, shuttingDown, draining, diskMissingBytes, changedVersion: Math.max(changedVersion, version) })
+    const { fenced, shuttingDown, draining, diskMissingBytes, moveThrottle } = state
+    this.#setNode({
+      ...before,
+      fenced,
+      shuttingDown,
+      draining,
+      diskMissingBytes,
+      moveThrottle,
+      changedVersion: Math.max(changedVersion, version),
+    })
   }
 
   #removeNode(nodeId: number): void {
     this.#nodes = new Map(this.#nodesNow())
     invariant(this.#nodes.delete(nodeId), `a node that is removed, node ${nodeId}, was there`)
+    this.#replaceNodeConfigs(nodeId, {})
     this.#changedNodes.add(nodeId)
   }
 
@@ -218,9 +243,12 @@ class ImageDraft {
     this.#topics.set(name, TopicDraft.create({ ...record, changedVersion: Math.max(record.changedVersion, version) }))
   }
 
-  #setConfig({ topicId, key, value, keptKey, keptValue, addedKey, addedValue }: TopicConfigRecord, version: number): void {
+  #setConfig(record: TopicConfigRecord, version: number): void {
+    const { topicId, key, value, keptKey, keptValue, addedKey, addedValue, exactKey, exactValue, implicit } = record
     const topic = this.#topicOfId(topicId)
-    if (addedKey !== undefined) topic.setConfig(addedKey, addedValue, version)
+    if (implicit) topic.setImplicitMinIsr(version)
+    else if (exactKey !== undefined) topic.setConfig(exactKey, exactValue, version)
+    else if (addedKey !== undefined) topic.setConfig(addedKey, addedValue, version)
     else if (keptKey !== undefined) topic.setConfig(keptKey, keptValue, version)
     else topic.setConfig(key, value, version)
   }
@@ -256,8 +284,21 @@ class ImageDraft {
   }
 
   #setGroupConfig({ group, key, value }: GroupConfigRecord): void {
-    const { [key]: _, ...others } = this.#groupConfigs.get(group) ?? this.#base.groupConfigs.get(group) ?? {}
-    this.#groupConfigs.set(group, value === undefined ? others : { ...others, [key]: value })
+    this.#groupConfigs.set(group, withValue(this.#groupConfigs.get(group) ?? this.#base.groupConfigs.get(group), key, value))
+  }
+
+  #setNodeConfig({ nodeId, key, value }: NodeConfigRecord): void {
+    if (nodeId === undefined) {
+      this.#clusterConfigs = withValue(this.#clusterConfigs, key, value)
+      this.#hasNewDefaults ||= isTopicDefault(key)
+    } else this.#replaceNodeConfigs(nodeId, withValue(this.#nodeConfigs.get(nodeId), key, value))
+  }
+
+  #replaceNodeConfigs(nodeId: number, configs: Readonly<Record<string, string>>): void {
+    const all = new Map(this.#nodeConfigs)
+    if (Object.keys(configs).length === 0) all.delete(nodeId)
+    else all.set(nodeId, configs)
+    this.#nodeConfigs = all
   }
 
   #setPush({ name, subscription }: PushRecord): void {
@@ -277,6 +318,11 @@ class ImageDraft {
     this.#topics.set(name, draft)
     return draft
   }
+}
+
+function withValue(configs: Readonly<Record<string, string>> | undefined, key: string, value: string | undefined): Record<string, string> {
+  const { [key]: _, ...others } = configs ?? {}
+  return value === undefined ? others : { ...others, [key]: value }
 }
 
 function partitionsOf(topics: readonly TopicMetadata[]): number {

@@ -1,106 +1,107 @@
-/** Settings of topics and groups: checking and changing them. Pure. */
+/** Validates and changes the settings of topics, groups and the cluster. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { parseGroupConfig } from '../../protocol/group-config.ts'
+import { keptSetting } from '../../protocol/kept-settings.ts'
 import { validateGroupId } from '../../protocol/names.ts'
-import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { keptSetting, parseTopicConfig, type TopicConfig, topicSetting } from '../../protocol/topic-config.ts'
+import { checkTopicConfig, topicSetting } from '../../protocol/topic-config.ts'
 import type { AlterConfig, AlterConfigResult, AlterConfigsRequest, AlterConfigsResponse } from '../requests.ts'
+import { applyBatch } from './apply.ts'
+import { checkSettingsSupported, configRecord, implicitMinIsrRecord, isConsumerSetting, withRequiredLevel } from './config-records.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
-import { checkAllNodesSupport, type Feature } from './feature-levels.ts'
+import { checkAllNodesSupport } from './feature-levels.ts'
 import type { MetadataImage, TopicMetadata } from './image.ts'
-import { checkMinInsync, existingTopic, targetReplicas } from './lookup.ts'
+import { existingTopic, targetReplicas } from './lookup.ts'
+import { alterNodeConfig } from './node-configs.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
+import { MIN_ISR_KEY, needsImplicitMinIsr, USUAL_MIN_ISR } from './topic-defaults.ts'
 
-/** Characters of one value. No value that means anything has a tenth of that, and what is stored has to be bounded. */
+type Texts = Readonly<Record<string, string>>
+
+/** Maximum characters of a value. It bounds the size of the metadata. */
 export const CONFIG_TEXT_MAX_LENGTH = 256
 
-/** Topic settings that older nodes do not know. */
-const ADDED_SETTINGS: ReadonlyMap<string, Feature> = new Map([['retention.hold.unfinished', 'retention-hold']])
+/** Maximum characters of a list of throttled replicas: the longest string that Kafka's protocol can carry. */
+export const REPLICA_LIST_MAX_LENGTH = 32_767
 
 export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest): Decision<AlterConfigsResponse> {
   const records: MetadataRecord[] = []
-  const refuseRepeated = {
-    topic: repeatChecker('topic', namesOf(request, 'topic')),
-    group: repeatChecker('group', namesOf(request, 'group')),
+  const checkerOf = (scope: string, noun: string): ((name: string) => void) =>
+    repeatChecker(
+      noun,
+      request.resources.flatMap(({ resource }) => (resource?.scope === scope ? [resource.name] : [])),
+    )
+  const refuseRepeated = { topic: checkerOf('topic', 'topic'), group: checkerOf('group', 'group'), cluster: checkerOf('cluster', 'node') }
+  const alter = (wanted: AlterConfig): MetadataRecord[] => {
+    if (wanted.resource === undefined) throw new TidemarkError('INVALID_REQUEST', 'the change does not say whose settings to change')
+    const { scope, name } = wanted.resource
+    if (scope === undefined || scope === 'node')
+      throw new TidemarkError(
+        'INVALID_REQUEST',
+        'only settings of topics, groups and the cluster can be changed at run time; those of a node are in its configuration file, environment or flags',
+      )
+    refuseRepeated[scope](name)
+    const both = wanted.reset.find((key) => Object.hasOwn(wanted.set, key))
+    if (both !== undefined) throw new TidemarkError('INVALID_REQUEST', `${both} is both set and reset`)
+    if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), wanted)
+    checkLengths(wanted.set)
+    return scope === 'group' ? alterGroupConfig(image, wanted) : alterNodeConfig(image, name, wanted)
   }
   const resources = request.resources.map((wanted) =>
     decideEntry<AlterConfigResult>(
       () => {
-        refuseRepeated[wanted.resource?.scope === 'group' ? 'group' : 'topic'](wanted.resource?.name ?? '')
-        if (wanted.resource?.scope === 'group') records.push(...alterGroupConfig(image, wanted))
-        else records.push(...alterTopicConfig(image, wanted, request.asOfVersion))
+        records.push(...alter(wanted))
         return { resource: wanted.resource, error: undefined }
       },
       (error) => ({ resource: wanted.resource, error }),
     ),
   )
-  return { records: request.validateOnly ? [] : records, response: { resources } }
+  return { records: request.validateOnly ? [] : withRequiredLevel(image, withMinIsrEffects(image, records)), response: { resources } }
 }
 
-function namesOf({ resources }: AlterConfigsRequest, scope: 'topic' | 'group'): string[] {
-  return resources.flatMap(({ resource }) => (resource?.scope === scope ? [resource.name] : []))
-}
-
-/** Parses settings. Throws `INVALID_CONFIG`. */
-export function readTopicConfig(texts: Readonly<Record<string, string>>): TopicConfig {
+/** Validates new values of topic settings. Throws `INVALID_CONFIG`, or `UPGRADE_REQUIRED` if a node would not enforce one. */
+export function checkNewSettings(image: MetadataImage, texts: Texts): void {
   checkLengths(texts)
-  return parseTopicConfig(texts)
+  checkTopicConfig(texts)
+  checkSettingsSupported(image, texts)
 }
 
-/** Throws `UPGRADE_REQUIRED` if a node of the cluster would ignore one of the settings. */
-export function checkSettingsSupported(image: MetadataImage, texts: Readonly<Record<string, string>>): void {
-  for (const [key, feature] of ADDED_SETTINGS) if (Object.hasOwn(texts, key)) checkAllNodesSupport(image, feature)
+/** Older nodes refuse all writes to a partition with fewer replicas than `min.insync.replicas`. Throws `UPGRADE_REQUIRED` if there is one. */
+export function checkMinIsrSupported(image: MetadataImage, texts: Texts, replicas: number): void {
+  if (Number(texts[MIN_ISR_KEY]) > replicas) checkAllNodesSupport(image, 'capped-min-isr')
 }
 
-function checkLengths(texts: Readonly<Record<string, string>>): void {
+function checkLengths(texts: Texts): void {
   for (const [key, text] of Object.entries(texts)) {
-    if (text.length > CONFIG_TEXT_MAX_LENGTH) {
+    const max = keptSetting(key)?.kind === 'list' ? REPLICA_LIST_MAX_LENGTH : CONFIG_TEXT_MAX_LENGTH
+    if (text.length > max)
       throw new TidemarkError(
         'INVALID_CONFIG',
-        `${JSON.stringify(key.slice(0, 80))} has a value of ${text.length} characters, at most ${CONFIG_TEXT_MAX_LENGTH} are allowed`,
+        `${JSON.stringify(key.slice(0, 80))} has a value of ${text.length} characters, at most ${max} are allowed`,
       )
-    }
   }
-}
-
-export function configRecord(topicId: string, key: string, value: string | undefined): MetadataRecord {
-  const record = (fields: Omit<TopicConfigRecord, 'topicId'>): MetadataRecord => ({
-    record: { $case: 'topicConfig', value: { topicId, ...fields } },
-  })
-  if (ADDED_SETTINGS.has(key)) return record({ key: '', value: undefined, addedKey: key, addedValue: value })
-  return record(keptSetting(key) === undefined ? { key, value } : { key: '', value: undefined, keptKey: key, keptValue: value })
 }
 
 /** Sets how many replicas must be in sync. Internal topics are allowed. */
 export function setMinIsr(image: MetadataImage, topic: TopicMetadata, minIsr: number): MetadataRecord[] {
-  const [key, value] = ['min.insync.replicas', String(minIsr)]
-  const configs = { ...topic.configs, [key]: value }
-  return [configRecord(topic.topicId, key, value), ...followMinIsr(image, topic, { ...topic, configs, config: parseTopicConfig(configs) })]
+  const after = { ...topic, config: { ...topic.config, minInsyncReplicas: minIsr } }
+  return [configRecord(topic.topicId, MIN_ISR_KEY, String(minIsr)), ...followMinIsr(image, topic, after)]
 }
 
-function alterTopicConfig(image: MetadataImage, wanted: AlterConfig, asOfVersion: number | undefined): MetadataRecord[] {
-  if (wanted.resource === undefined) throw new TidemarkError('INVALID_REQUEST', 'the change does not say whose settings to change')
-  if (wanted.resource.scope !== 'topic') {
-    throw new TidemarkError(
-      'INVALID_REQUEST',
-      'only settings of topics and groups can be changed while running; those of a node are in its configuration file, environment or flags',
-    )
-  }
-  const topic = existingTopic(image, wanted.resource.name, asOfVersion)
-  for (const key of [...Object.keys(wanted.set), ...wanted.reset]) {
+function alterTopicConfig(image: MetadataImage, topic: TopicMetadata, { set, reset }: AlterConfig): MetadataRecord[] {
+  for (const key of [...Object.keys(set), ...reset]) {
     if (keptSetting(key) === undefined && topicSetting(key).fixed)
       throw new TidemarkError('INVALID_CONFIG', `${key} is fixed when a topic is created`)
   }
-  const configs = changed(topic.configs, wanted)
-  const config = readTopicConfig(configs)
-  checkSettingsSupported(image, wanted.set)
-  // A topic may have been stored with a minimum that is too high. Its other settings can be changed all the same.
-  if (config.minInsyncReplicas !== topic.config.minInsyncReplicas) checkReplicas(topic, config)
+  checkNewSettings(image, set)
+  checkMinIsrSupported(image, set, Math.min(...topic.partitions.map((state) => targetReplicas(state).length)))
+  const { topicId } = topic
+  const resetRecord = (key: string): MetadataRecord =>
+    key === MIN_ISR_KEY && needsImplicitMinIsr(topic) ? implicitMinIsrRecord(topicId) : configRecord(topicId, key, undefined)
   return [
     // Also recorded for settings that were not set: an earlier request to set one comes too late from here on.
-    ...[...new Set(wanted.reset)].map((key) => configRecord(topic.topicId, key, undefined)),
-    ...Object.entries(wanted.set).map(([key, value]) => configRecord(topic.topicId, key, value)),
-    ...followMinIsr(image, topic, { ...topic, configs, config }),
+    ...[...new Set(reset)].map(resetRecord),
+    ...Object.entries(set).map(([key, value]) => configRecord(topicId, key, value)),
   ]
 }
 
@@ -108,14 +109,15 @@ function alterTopicConfig(image: MetadataImage, wanted: AlterConfig, asOfVersion
 const GROUPS_MAX = 100_000
 
 /** A group need not exist: its settings count from its first member on. */
-function alterGroupConfig({ groupConfigs }: MetadataImage, wanted: AlterConfig): MetadataRecord[] {
+function alterGroupConfig(image: MetadataImage, wanted: AlterConfig): MetadataRecord[] {
+  const { groupConfigs } = image
   const group = wanted.resource?.name ?? ''
   validateGroupId(group)
   const before = groupConfigs.get(group)
   if (before === undefined && groupConfigs.size >= GROUPS_MAX)
     throw new TidemarkError('LIMIT_EXCEEDED', `${GROUPS_MAX} groups have settings of their own, no more are allowed`)
-  checkLengths(wanted.set)
   parseGroupConfig(changed(before ?? {}, wanted))
+  if (Object.keys(wanted.set).some(isConsumerSetting)) checkAllNodesSupport(image, 'consumer-group-settings')
   const record = (key: string, value: string | undefined): MetadataRecord => ({
     record: { $case: 'groupConfig', value: { group, key, value } },
   })
@@ -126,18 +128,31 @@ function alterGroupConfig({ groupConfigs }: MetadataImage, wanted: AlterConfig):
 }
 
 /** Settings as they are after the change. */
-function changed(before: Readonly<Record<string, string>>, { set, reset }: AlterConfig): Record<string, string> {
-  const both = reset.find((key) => Object.hasOwn(set, key))
-  if (both !== undefined) throw new TidemarkError('INVALID_REQUEST', `${both} is both set and reset`)
+function changed(before: Texts, { set, reset }: AlterConfig): Record<string, string> {
   return { ...Object.fromEntries(Object.entries(before).filter(([key]) => !reset.includes(key))), ...set }
 }
 
-/** Replicas that a move is still making count, so that an operator can raise replicas and minimum one after the other without waiting. */
-function checkReplicas({ name, partitions }: TopicMetadata, config: TopicConfig): void {
-  for (const [partition, state] of partitions.entries()) {
-    const remedy = `first move it to ${config.minInsyncReplicas} nodes or more (tidemark cluster reassign move ${name} ${partition} <nodes>)`
-    checkMinInsync(`${name}-${partition} has`, config, targetReplicas(state).length, { code: 'INVALID_CONFIG', remedy })
-  }
+/** Adds the partition changes for every topic whose effective `min.insync.replicas` the records change, directly or through the default. */
+function withMinIsrEffects(image: MetadataImage, records: MetadataRecord[]): MetadataRecord[] {
+  const changesMinIsr = (kind: 'topicConfig' | 'nodeConfig'): boolean =>
+    records.some(({ record }) => record?.$case === kind && record.value.key === MIN_ISR_KEY)
+  if (!changesMinIsr('topicConfig') && !changesMinIsr('nodeConfig')) return records
+  const all = changesMinIsr('nodeConfig') ? [...restateUsualMinIsr(image), ...records] : records
+  const { changedTopics } = applyBatch(image, image.version, { records: all }).delta
+  return [...all, ...changedTopics.flatMap((after) => followMinIsr(image, image.topics.get(after.name) ?? after, after))]
+}
+
+/**
+ * A snapshot from an older node turns an implicit minimum into the topic's own, so after a rolling upgrade nodes can disagree about which
+ * it is. That matters once a cluster-wide default exists. These records make every node adopt the controller's view.
+ */
+function restateUsualMinIsr({ topics, clusterConfigs }: MetadataImage): MetadataRecord[] {
+  if (Object.hasOwn(clusterConfigs, MIN_ISR_KEY)) return []
+  const usual = String(USUAL_MIN_ISR)
+  return [...topics.values()].flatMap(({ topicId, internal, configs, hasImplicitMinIsr }) => {
+    if (hasImplicitMinIsr) return [implicitMinIsrRecord(topicId)]
+    return !internal && configs[MIN_ISR_KEY] === usual ? [configRecord(topicId, MIN_ISR_KEY, usual)] : []
+  })
 }
 
 /** Changes what depends on the minimum: which replicas are eligible to lead, and whether a move can end. */

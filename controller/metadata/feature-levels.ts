@@ -29,6 +29,12 @@ const FEATURES = {
   'schedule-owners': { level: 2, title: 'schedule owners' },
   'delayed-admin': { level: 2, title: 'the administration of delayed records' },
   'dead-letter-pages': { level: 2, title: 'list, redrive and drop of dead letters' },
+  'move-throttle': { level: 3, title: 'a throttle on a reassignment' },
+  'consumer-group-settings': { level: 3, title: 'the consumer.* settings of a group' },
+  'cluster-settings': { level: 3, title: 'cluster-wide topic defaults and replication throttles' },
+  'empty-cleanup-policy': { level: 3, title: 'an empty cleanup.policy' },
+  'produce-limits': { level: 3, title: 'limits on the age or the decompressed size of records' },
+  'capped-min-isr': { level: 3, title: 'a min.insync.replicas above the replication factor' },
 } as const satisfies Record<string, FeatureRow>
 
 export type Feature = keyof typeof FEATURES

@@ -37,6 +37,8 @@ export interface NodeMetadata {
    * is room.
    */
   readonly diskMissingBytes: number | undefined
+  /** Limits the reassignments that drain or fill the node, in bytes per second. Undefined: no limit. */
+  readonly moveThrottle?: number | undefined
   /** The version in which the node changed last. */
   readonly changedVersion: number
 }
@@ -59,6 +61,8 @@ export interface PartitionMetadata {
    */
   readonly addingReplicas: readonly number[]
   readonly removingReplicas: readonly number[]
+  /** Limits the copying of `addingReplicas`, in bytes per second. Undefined: no limit, or no reassignment in progress. */
+  readonly moveThrottle?: number | undefined
   /** The last leader, while there is none; -1: not known. */
   readonly lastKnownLeader: number
   /** The version in which the partition changed last. */
@@ -71,9 +75,11 @@ export interface TopicMetadata {
   readonly internal: boolean
   /** The version in which a setting or the number of partitions changed last. */
   readonly changedVersion: number
-  /** Settings that differ from their default, as written. */
+  /** The topic's own settings, as written. */
   readonly configs: Readonly<Record<string, string>>
-  /** All settings, parsed. */
+  /** The controller chose `USUAL_MIN_ISR` as the topic's default `min.insync.replicas`. False if the topic has its own. */
+  readonly hasImplicitMinIsr?: boolean
+  /** The effective settings, including defaults. */
   readonly config: TopicConfig
   /** By number, without gaps. */
   readonly partitions: readonly PartitionMetadata[]
@@ -102,6 +108,10 @@ export interface MetadataImage {
   readonly access: SharedMap<AccessEntry>
   /** By the name of the group, the settings that differ from their default, as written. */
   readonly groupConfigs: SharedMap<Readonly<Record<string, string>>>
+  /** The cluster-wide values of the settings in `protocol/cluster-config.ts`, as written. */
+  readonly clusterConfigs: Readonly<Record<string, string>>
+  /** By node id, the values that override `clusterConfigs`. */
+  readonly nodeConfigs: ReadonlyMap<number, Readonly<Record<string, string>>>
   /** Push subscriptions by their names. */
   readonly pushes: ReadonlyMap<string, StoredSubscription>
 }
@@ -147,6 +157,8 @@ export const EMPTY_IMAGE: MetadataImage = Object.freeze({
   nextProducerId: 0,
   access: SharedMap.empty<AccessEntry>(),
   groupConfigs: SharedMap.empty<Readonly<Record<string, string>>>(),
+  clusterConfigs: {},
+  nodeConfigs: new Map(),
   pushes: new Map(),
 })
 

@@ -82,24 +82,7 @@ export function hasRoom({ diskMissingBytes }: Pick<NodeMetadata, 'diskMissingByt
   return diskMissingBytes === undefined
 }
 
-/**
- * Replicas that must be in sync for a partition to take writes: as many as its topic asks for, or all where it has fewer, so that what it
- * has stays readable. Acknowledgements are stricter: they always stand for as many copies as the topic asks for.
- */
+/** The effective `min.insync.replicas` of a partition. As in Kafka 4, it is at most the number of replicas. */
 export function minInsyncOf({ minInsyncReplicas }: TopicConfig, replicas: number): number {
   return Math.min(minInsyncReplicas, replicas)
-}
-
-/** Throws `code` when `what` would have fewer replicas than must be in sync, and could not be written. `remedy` says what to do instead. */
-export function checkMinInsync(
-  what: string,
-  { minInsyncReplicas }: TopicConfig,
-  replicas: number,
-  { code, remedy }: { readonly code: 'INVALID_CONFIG' | 'INVALID_REPLICA_ASSIGNMENT'; readonly remedy: string },
-): void {
-  if (replicas >= minInsyncReplicas) return
-  throw new TidemarkError(
-    code,
-    `min.insync.replicas is ${minInsyncReplicas}, and ${what} ${replicas} ${replicas === 1 ? 'replica' : 'replicas'}; ${remedy}`,
-  )
 }

@@ -11,7 +11,7 @@ import type { MetadataImage } from './image.ts'
 import { brokersOf, isMoving, targetReplicas } from './lookup.ts'
 import { nodeStates } from './partition-change.ts'
 import { ReplicaLoads } from './replica-loads.ts'
-import { REPLICAS_USUAL, USUAL_MIN_ISR } from './topics.ts'
+import { REPLICAS_USUAL, USUAL_MIN_ISR } from './topic-defaults.ts'
 
 /** The place of the node that is looked for. */
 const NOBODY = -1

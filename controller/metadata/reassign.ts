@@ -16,7 +16,7 @@ import { applyBatch } from './apply.ts'
 import { setMinIsr } from './configs.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, PartitionMetadata, TopicMetadata } from './image.ts'
-import { anyTopic, checkMinInsync, checkUnchanged, existingPartition, isMoving } from './lookup.ts'
+import { anyTopic, checkUnchanged, existingPartition, isMoving, minInsyncOf, targetReplicas } from './lookup.ts'
 import { changePartition, nodeStates, type WantedChange } from './partition-change.ts'
 
 export function reassign(image: MetadataImage, request: ReassignRequest): Decision<ReassignResponse> {
@@ -96,16 +96,19 @@ function originalReplicas({ replicas, addingReplicas }: PartitionMetadata): numb
 }
 
 /**
- * Throws `INVALID_REPLICA_ASSIGNMENT` when fewer replicas would be left than must be in sync. For an internal topic, whose settings an
+ * Throws `INVALID_REPLICA_ASSIGNMENT` when the move would lower the effective `min.insync.replicas`. For an internal topic, whose settings an
  * operator cannot change, returns the records that lower the minimum instead.
  */
 function lowerMinIsr(image: MetadataImage, topic: TopicMetadata, partition: number, target: readonly number[]): MetadataRecord[] {
   if (topic.internal) return target.length < topic.config.minInsyncReplicas ? setMinIsr(image, topic, target.length) : []
-  checkMinInsync(`on ${target.join(', ')} ${topic.name}-${partition} would have`, topic.config, target.length, {
-    code: 'INVALID_REPLICA_ASSIGNMENT',
-    remedy: `name more nodes, or first lower the minimum (tidemark topic alter ${topic.name} -c min.insync.replicas=${target.length})`,
-  })
-  return []
+  const state = existingPartition(topic, partition)
+  if (target.length >= minInsyncOf(topic.config, Math.max(originalReplicas(state).length, targetReplicas(state).length))) return []
+  const result = `on ${target.join(', ')} ${topic.name}-${partition} would have ${target.length} ${target.length === 1 ? 'replica' : 'replicas'}`
+  const remedy = `name more nodes, or first lower the minimum (tidemark topic alter ${topic.name} -c min.insync.replicas=${target.length})`
+  throw new TidemarkError(
+    'INVALID_REPLICA_ASSIGNMENT',
+    `min.insync.replicas is ${topic.config.minInsyncReplicas}, and ${result}; ${remedy}`,
+  )
 }
 
 /** Throws `INVALID_REPLICA_ASSIGNMENT` when one of the nodes cannot have a replica. */

@@ -2,8 +2,9 @@
 import type { MetadataRecord, MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { compareAccess } from './access.ts'
 import { applyBatch } from './apply.ts'
-import { configRecord } from './configs.ts'
+import { configRecord, implicitMinIsrRecord } from './config-records.ts'
 import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage, type NodeMetadata, partitionRecord, type TopicMetadata } from './image.ts'
+import { nodeConfigRecords } from './node-configs.ts'
 import { pushRecords } from './push.ts'
 
 export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
@@ -19,7 +20,7 @@ export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
   for (const [group, configs] of [...image.groupConfigs].sort(([a], [b]) => (a < b ? -1 : 1)))
     for (const [key, value] of Object.entries(configs).sort(([a], [b]) => (a < b ? -1 : 1)))
       records.push({ record: { $case: 'groupConfig', value: { group, key, value } } })
-  records.push(...pushRecords(image.pushes))
+  records.push(...pushRecords(image.pushes), ...nodeConfigRecords(image))
   const { forgottenVersion, versions } = image.removedTopics
   const topics = [...versions].map(([name, removed]) => ({ name, version: removed }))
   return { version, records, removedTopics: { forgottenVersion, topics } }
@@ -56,6 +57,7 @@ function nodeRecords({
   shuttingDown,
   draining,
   diskMissingBytes,
+  moveThrottle,
   changedVersion,
   ...registration
 }: NodeMetadata): MetadataRecord[] {
@@ -67,16 +69,30 @@ function nodeRecords({
         value: { ...registration, roles: [...registration.roles], alternatives: [...registration.alternatives] },
       },
     },
-    { record: { $case: 'nodeState', value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, changedVersion } } },
+    {
+      record: {
+        $case: 'nodeState',
+        value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, moveThrottle, changedVersion },
+      },
+    },
   ]
 }
 
-function topicRecords({ name, topicId, internal, changedVersion, configs, partitions }: TopicMetadata): MetadataRecord[] {
+function topicRecords({
+  name,
+  topicId,
+  internal,
+  changedVersion,
+  configs,
+  hasImplicitMinIsr,
+  partitions,
+}: TopicMetadata): MetadataRecord[] {
   return [
     { record: { $case: 'topic', value: { name, topicId, internal, changedVersion } } },
     ...Object.entries(configs)
       .sort(([a], [b]) => (a < b ? -1 : 1))
       .map(([key, value]) => configRecord(topicId, key, value)),
+    ...(hasImplicitMinIsr ? [implicitMinIsrRecord(topicId)] : []),
     ...partitions.map(
       (state, partition): MetadataRecord => ({ record: { $case: 'partition', value: partitionRecord(topicId, partition, state) } }),
     ),

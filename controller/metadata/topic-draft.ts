@@ -1,19 +1,22 @@
 /** A topic while records are applied to it. Copies its partitions once and parses its settings once, however many records there are. */
 import type { PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { DEFAULT_TOPIC_CONFIG, parseTopicConfig } from '../../protocol/topic-config.ts'
+import { DEFAULT_TOPIC_CONFIG } from '../../protocol/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { PartitionMetadata, TopicMetadata } from './image.ts'
+import { effectiveConfig, MIN_ISR_KEY } from './topic-defaults.ts'
 
 export class TopicDraft {
   readonly #base: TopicMetadata
   #changedVersion: number
   #partitions: PartitionMetadata[] | undefined
   #configs: Map<string, string> | undefined
+  #hasImplicitMinIsr: boolean
   readonly changedPartitions = new Set<number>()
 
   private constructor(base: TopicMetadata) {
     this.#base = base
     this.#changedVersion = base.changedVersion
+    this.#hasImplicitMinIsr = base.hasImplicitMinIsr ?? false
   }
 
   static of(topic: TopicMetadata): TopicDraft {
@@ -22,7 +25,8 @@ export class TopicDraft {
 
   static create(identity: Pick<TopicMetadata, 'name' | 'topicId' | 'internal' | 'changedVersion'>): TopicDraft {
     const { name, topicId, internal, changedVersion } = identity
-    return new TopicDraft({ name, topicId, internal, changedVersion, configs: {}, config: DEFAULT_TOPIC_CONFIG, partitions: [] })
+    const settings = { configs: {}, hasImplicitMinIsr: false, config: DEFAULT_TOPIC_CONFIG }
+    return new TopicDraft({ name, topicId, internal, changedVersion, ...settings, partitions: [] })
   }
 
   get name(): string {
@@ -51,13 +55,24 @@ export class TopicDraft {
     this.#configs ??= new Map(Object.entries(this.#base.configs))
     if (value === undefined) this.#configs.delete(key)
     else this.#configs.set(key, value)
+    if (key === MIN_ISR_KEY) this.#hasImplicitMinIsr = false
   }
 
-  /** Throws `INVALID_CONFIG` when this version does not know a setting. */
-  finish(): TopicMetadata {
-    const configs = this.#configs === undefined ? this.#base.configs : Object.fromEntries(this.#configs)
-    const config = this.#configs === undefined ? this.#base.config : parseTopicConfig(configs)
-    return { ...this.#base, configs, config, changedVersion: this.#changedVersion, partitions: this.#partitions ?? this.#base.partitions }
+  setImplicitMinIsr(version: number): void {
+    this.setConfig(MIN_ISR_KEY, undefined, version)
+    this.#hasImplicitMinIsr = true
+  }
+
+  /** `hasNewDefaults`: the settings must be resolved even if they did not change. Throws `INVALID_CONFIG` for an unknown setting. */
+  finish(clusterConfigs: Readonly<Record<string, string>>, hasNewDefaults: boolean): TopicMetadata {
+    const topic = {
+      ...this.#base,
+      configs: this.#configs === undefined ? this.#base.configs : Object.fromEntries(this.#configs),
+      hasImplicitMinIsr: this.#hasImplicitMinIsr,
+      changedVersion: this.#changedVersion,
+      partitions: this.#partitions ?? this.#base.partitions,
+    }
+    return this.#configs === undefined && !hasNewDefaults ? topic : { ...topic, config: effectiveConfig(clusterConfigs, topic) }
   }
 
   /** Never goes back: a snapshot has the topic with its version first, then its settings and partitions. */

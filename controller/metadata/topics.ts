@@ -1,4 +1,5 @@
 /** Creating, deleting and growing topics. Pure. */
+import { clusterNumber } from '../../protocol/cluster-config.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { INTERNAL_TOPICS } from '../../protocol/internal-topics.ts'
@@ -15,12 +16,14 @@ import type {
   TopicResult,
   TopicResults,
 } from '../requests.ts'
-import { checkSettingsSupported, configRecord, readTopicConfig } from './configs.ts'
+import { configRecord, implicitMinIsrRecord, withRequiredLevel } from './config-records.ts'
+import { checkMinIsrSupported, checkNewSettings } from './configs.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from './image.ts'
-import { checkMinInsync, checkUnchanged, existingTopic, hasRoom, isPresent, replicaCount, stayingBrokers } from './lookup.ts'
+import { checkUnchanged, existingTopic, hasRoom, isPresent, replicaCount, stayingBrokers } from './lookup.ts'
 import { checkTarget } from './reassign.ts'
 import { removedVersion } from './removed-topics.ts'
+import { MIN_ISR_KEY, REPLICAS_USUAL, USUAL_MIN_ISR } from './topic-defaults.ts'
 
 /** Partitions of one topic. */
 export const PARTITIONS_MAX = 10_000
@@ -51,15 +54,15 @@ export function createTopics(image: MetadataImage, request: CreateTopicsRequest,
         refuseRepeated(wanted.name)
         checkName(image, wanted.name, taken)
         checkUnchanged(`topic ${wanted.name}`, removedVersion(image.removedTopics, wanted.name), request.asOfVersion)
-        checkSettingsSupported(image, wanted.configs)
-        const result = createTopic(plan, wanted, context)
+        checkNewSettings(image, wanted.configs)
+        const result = createTopic(image, plan, wanted, context)
         taken.set(topicCollisionKey(wanted.name), wanted.name)
         return result
       },
       (error) => ({ name: wanted.name, error }),
     ),
   )
-  return { records: request.validateOnly ? [] : plan.records, response: { topics } }
+  return { records: request.validateOnly ? [] : withRequiredLevel(image, plan.records), response: { topics } }
 }
 
 export function deleteTopics(image: MetadataImage, request: DeleteTopicsRequest): Decision<TopicResults> {
@@ -80,11 +83,6 @@ export function growTopics(image: MetadataImage, request: GrowTopicsRequest): De
   )
   return { records: request.validateOnly ? [] : plan.records, response: { topics } }
 }
-
-/** With three replicas one may be lost while another is being repaired. */
-export const REPLICAS_USUAL = 3
-/** Of three replicas, two have every acknowledged record. */
-export const USUAL_MIN_ISR = 2
 
 /** The partitions that one request adds. Each entry is decided with the partitions of the entries before it in place. */
 class Plan {
@@ -177,36 +175,33 @@ function checkName(image: MetadataImage, name: string, taken: ReadonlyMap<string
     throw new TidemarkError('INVALID_TOPIC_NAME', `topic name ${name} differs from ${other} only in dots and underscores`)
 }
 
-function createTopic(plan: Plan, wanted: CreateTopic, context: CreateContext): CreateTopicResult {
+function createTopic(image: MetadataImage, plan: Plan, wanted: CreateTopic, context: CreateContext): CreateTopicResult {
   const { places } = wanted
   if (places !== undefined && (wanted.partitions !== undefined || wanted.replicas !== undefined))
     throw new TidemarkError('INVALID_REQUEST', `the replicas of ${wanted.name} are both counted and placed`)
-  const partitions = places?.length ?? wanted.partitions ?? context.defaults.partitions
-  const replicas = places?.[0]?.length ?? wanted.replicas ?? (context.defaults.replicas || plan.usualReplicas)
+  const ownConfigs = INTERNAL_TOPICS.get(wanted.name)
+  const cluster = ownConfigs === undefined ? image.clusterConfigs : {}
+  const partitions = places?.length ?? wanted.partitions ?? clusterNumber(cluster, 'num.partitions') ?? context.defaults.partitions
+  const defaultReplicas = clusterNumber(cluster, 'default.replication.factor') ?? (context.defaults.replicas || plan.usualReplicas)
+  const replicas = places?.[0]?.length ?? wanted.replicas ?? defaultReplicas
   plan.checkPartitions(partitions, partitions)
   if (places !== undefined) plan.checkPlaces(wanted.name, 0, replicas, places)
   plan.checkReplicas(replicas)
-  const ownConfigs = INTERNAL_TOPICS.get(wanted.name)
   if (ownConfigs !== undefined && Object.keys(wanted.configs).length > 0)
     throw new TidemarkError('INVALID_CONFIG', `topic ${wanted.name} is kept by tidemark itself, and its settings are fixed`)
-  const configs = withMinIsr(ownConfigs ?? wanted.configs, replicas)
-  checkMinInsync(`topic ${wanted.name} would have`, readTopicConfig(configs), replicas, {
-    code: 'INVALID_CONFIG',
-    remedy: 'ask for more replicas, or for fewer in sync',
-  })
+  // The partitioner cannot change later, so the topic keeps the default that applies now.
+  const { partitioner } = cluster
+  const configs = ownConfigs ?? { ...(partitioner !== undefined && { partitioner }), ...wanted.configs }
+  checkMinIsrSupported(image, configs, replicas)
   const topicId = context.newTopicId()
   plan.records.push({
     record: { $case: 'topic', value: { name: wanted.name, topicId, internal: ownConfigs !== undefined, changedVersion: 0 } },
   })
   plan.records.push(...Object.entries(configs).map(([key, value]) => configRecord(topicId, key, value)))
+  if (replicas >= REPLICAS_USUAL && !Object.hasOwn(configs, MIN_ISR_KEY))
+    plan.records.push(ownConfigs === undefined ? implicitMinIsrRecord(topicId) : configRecord(topicId, MIN_ISR_KEY, String(USUAL_MIN_ISR)))
   plan.addPartitions(topicId, 0, partitions, replicas, places)
   return { name: wanted.name, error: undefined, topicId, partitions, replicas }
-}
-
-/** `configs` with the usual minimum of replicas in sync, unless the creator has set one. */
-function withMinIsr(configs: Readonly<Record<string, string>>, replicas: number): Readonly<Record<string, string>> {
-  const key = 'min.insync.replicas'
-  return replicas < REPLICAS_USUAL || Object.hasOwn(configs, key) ? configs : { ...configs, [key]: String(USUAL_MIN_ISR) }
 }
 
 function growTopic(plan: Plan, topic: TopicMetadata, wanted: GrowTopic): void {
@@ -217,8 +212,7 @@ function growTopic(plan: Plan, topic: TopicMetadata, wanted: GrowTopic): void {
       'INVALID_PARTITIONS',
       `topic ${topic.name} has ${present} partitions and can only grow, ${wanted.partitions} were asked for`,
     )
-  // The present partitions may have fewer replicas than must be in sync. New ones must not.
-  const replicas = Math.max(replicaCount(topic), topic.config.minInsyncReplicas)
+  const replicas = replicaCount(topic)
   plan.checkPartitions(wanted.partitions, added)
   const { places } = wanted
   if (places !== undefined && places.length !== added)

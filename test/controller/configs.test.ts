@@ -86,7 +86,7 @@ describe('alterConfigs', () => {
     ['a reset of a fixed setting', {}, ['partitioner'], 'INVALID_CONFIG'],
     ['a value out of range', { 'segment.bytes': '1' }, [], 'INVALID_CONFIG'],
     ['a value longer than any that makes sense', { 'retention.ms': `${'0'.repeat(1000)}1` }, [], 'INVALID_CONFIG'],
-    ['more replicas in sync than there are', { 'min.insync.replicas': '3' }, [], 'INVALID_CONFIG'],
+    ['more replicas in sync than there are, while a node is outdated', { 'min.insync.replicas': '3' }, [], 'UPGRADE_REQUIRED'],
     ['setting and resetting the same', { 'retention.ms': '1h' }, ['retention.ms'], 'INVALID_REQUEST'],
   ]
   it.each(refusals)('refuses %s, and then makes no change of that topic', (_what, set, reset, code) => {
@@ -133,7 +133,7 @@ describe('alterConfigs', () => {
     const resources = [change('a', { 'retention.ms': '5h' }), change('b', { 'min.insync.replicas': '2' })]
     const { records, response } = alterConfigs(IMAGE, { resources, validateOnly: true, asOfVersion: 0 })
     expect(records).toEqual([])
-    expect(response.resources.map(({ error }) => error?.code)).toEqual([undefined, 'INVALID_CONFIG'])
+    expect(response.resources.map(({ error }) => error?.code)).toEqual([undefined, 'UPGRADE_REQUIRED'])
   })
 
   it('has leaders that know the former minimum refused: one would commit alone what a replica that is now eligible does not have', () => {

@@ -257,17 +257,15 @@ describe('a reassignment', () => {
         asOfVersion: 0,
       })
     const single = orders(3, {}, 1)
-    expect(raise(single).response.resources[0]?.error).toMatchObject({
-      code: 'INVALID_CONFIG',
-      message: expect.stringContaining('orders-0 has 1 replica; first move it to 2 nodes or more'),
-    })
+    // The fixture's nodes predate the cap on the minimum.
+    expect(raise(single).response.resources[0]?.error?.code).toBe('UPGRADE_REQUIRED')
     const growing = move(single, [1, 2, 3])
     const raised = commit(growing, raise(growing))
     expect(raised.topics.get('orders')?.config.minInsyncReplicas).toBe(2)
     expect(errorOf(raised, [])?.code).toBe('INVALID_REPLICA_ASSIGNMENT')
   })
 
-  it('looks at every partition when more are to be in sync, and gives new ones as many replicas', () => {
+  it('keeps the replica count of a topic whose minimum is higher, in new partitions and in moves', () => {
     const made = orders(3, {}, 1)
     const two = commit(made, growTopics(made, { topics: [{ name: 'orders', partitions: 2 }], validateOnly: false, asOfVersion: 0 }))
     const first = inSync(move(two, [1, 2, 3]), [1, 2, 3])
@@ -275,13 +273,15 @@ describe('a reassignment', () => {
       const resources = [{ resource: { scope: 'topic' as const, name: 'orders' }, set, reset: [] }]
       return alterConfigs(image, { resources, validateOnly: false, asOfVersion: 0 })
     }
-    expect(alter(first, { 'min.insync.replicas': '2' }).response.resources[0]?.error?.message).toContain('orders-1 has 1 replica')
-    // As it may have been stored before that was refused.
+    expect(alter(first, { 'min.insync.replicas': '2' }).response.resources[0]?.error?.code).toBe('UPGRADE_REQUIRED')
     const value = { topicId: first.topics.get('orders')?.topicId ?? '', key: 'min.insync.replicas', value: '2' }
     const stored = commit(two, { records: [{ record: { $case: 'topicConfig', value } }] })
     expect(alter(stored, { 'retention.ms': '1h' }).response.resources[0]?.error).toBeUndefined()
     const grown = commit(stored, growTopics(stored, { topics: [{ name: 'orders', partitions: 3 }], validateOnly: false, asOfVersion: 0 }))
-    expect(grown.topics.get('orders')?.partitions.map(({ replicas }) => replicas.length)).toEqual([1, 1, 2])
+    expect(grown.topics.get('orders')?.partitions.map(({ replicas }) => replicas.length)).toEqual([1, 1, 1])
+    expect(
+      reassign(stored, { partitions: [{ topic: 'orders', partition: 0, replicas: [2] }] }).response.partitions[0]?.error,
+    ).toBeUndefined()
   })
 
   it('takes copies of an internal topic away, whose minimum follows', () => {

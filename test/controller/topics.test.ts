@@ -134,7 +134,7 @@ describe('createTopics', () => {
       { name: 'copied', replicas: 3 },
       { name: 'odd', configs: { 'retention.msec': '1' } },
       { name: 'wrong', configs: { 'retention.ms': 'soon' } },
-      { name: 'strict', replicas: 1, configs: { 'min.insync.replicas': '2' } },
+      { name: 'strict', replicas: 1, configs: { 'min.insync.replicas': '0' } },
       { name: 'wordy', configs: { 'retention.ms': `${'0'.repeat(300)}1h` } },
     ])
     expect(codes(results)).toEqual([
@@ -169,7 +169,7 @@ describe('createTopics', () => {
       'topic name my_topic differs from my.topic only in dots and underscores',
       '20000 partitions were asked for, a topic may have 10000',
       '3 replicas need as many nodes, 1 may get some',
-      'min.insync.replicas is 2, and topic d would have 1 replica; ask for more replicas, or for fewer in sync',
+      'cannot use a min.insync.replicas above the replication factor (feature level 3) until every node is upgraded; upgrade or remove node 1 (node1:7001)',
       'unknown topic setting "retention.mss"; did you mean retention.ms?',
     ])
   })

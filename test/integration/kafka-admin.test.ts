@@ -150,7 +150,7 @@ describe('CreateTopics', () => {
     ['more replicas than nodes', { replicationFactor: 2 }, 38],
     ['an unknown setting', { configs: [{ name: 'colour', value: 'blue' }] }, 40],
     ['a setting without a value', { configs: [{ name: 'retention.ms', value: null }] }, 40],
-    ['a codec of the node', { configs: [{ name: 'compression.type', value: 'gzip' }] }, 40],
+    ['an unknown codec', { configs: [{ name: 'compression.type', value: 'brotli' }] }, 40],
     ['a replica on no node', { assignments: [{ partitionIndex: 0, brokerIds: [7] }] }, 39],
     ['a gap between partitions', { assignments: [{ partitionIndex: 1, brokerIds: [1] }] }, 39],
     ['replicas both counted and placed', { numPartitions: 1, assignments: [{ partitionIndex: 0, brokerIds: [1] }] }, 42],
@@ -230,14 +230,15 @@ describe('settings', () => {
     const values = Object.fromEntries(configs.map(({ name, value }) => [name, value]))
     expect(values).toMatchObject({ 'num.partitions': '1', 'default.replication.factor': '1', 'auto.create.topics.enable': 'false' })
     expect(values).toMatchObject({ 'log.retention.ms': '604800000', 'log.cleanup.policy': 'delete', 'message.max.bytes': '1048576' })
-    expect(configs.every(({ readOnly }) => readOnly)).toBe(true)
+    const readOnly = configs.filter((config) => config.readOnly).map(({ name }) => name)
+    expect(readOnly).toEqual(['auto.create.topics.enable', 'broker.id', 'broker.rack', 'log.dirs', 'node.id'])
     expect(await configsOf('', { type: NODE })).toMatchObject({ errorCode: 0, configs: [] })
   })
 
   it.each<[string, string, number, number]>([
     ['a topic that is missing', 'missing', TOPIC, 3],
     ['no name of a topic', 'a b', TOPIC, 17],
-    ['another node', '7', NODE, 42],
+    ['an unknown node', '7', NODE, 42],
     ['something that has none', 'x', 8, 42],
   ])('are refused of %s', async (_, name, type, errorCode) => {
     expect(await configsOf(name, { type })).toMatchObject({ errorCode, resourceType: type, resourceName: name, configs: [] })
@@ -257,7 +258,7 @@ describe('settings', () => {
 
   it.each<[string, Change[], number]>([
     ['a setting that there is not', [{ name: 'colour', configOperation: 0, value: 'blue' }], 40],
-    ['what would change a promise', [{ name: 'unclean.leader.election.enable', configOperation: 0, value: 'true' }], 40],
+    ['a value that Kafka rejects', [{ name: 'unclean.leader.election.enable', configOperation: 0, value: 'yes' }], 40],
     ['another partitioner', [{ name: 'partitioner', configOperation: 0, value: 'murmur3' }], 40],
     ['a second value where there is one', [{ name: 'retention.ms', configOperation: 2, value: '5' }], 40],
     ['no value', [{ name: 'retention.ms', configOperation: 0, value: null }], 42],
@@ -270,10 +271,13 @@ describe('settings', () => {
     expect(await ownConfigs(name)).toEqual({ 'segment.ms': '60000' })
   })
 
-  it('of nodes can only be set back, which tools do after moving replicas', async () => {
+  it('of nodes include throttle rates, which tools remove whether or not they were set', async () => {
     const rate = { name: 'leader.replication.throttled.rate', value: '5' }
     expect(await change('1', [{ ...rate, configOperation: 1 }], { type: NODE })).toMatchObject({ errorCode: 0 })
-    expect(await change('1', [{ ...rate, configOperation: 0 }], { type: NODE })).toMatchObject({ errorCode: 42 })
+    expect(await change('1', [{ ...rate, configOperation: 0 }], { type: NODE })).toMatchObject({ errorCode: 0 })
+    expect((await configsOf('1', { type: NODE, keys: [rate.name] })).configs).toMatchObject([{ ...rate, configSource: 2 }])
+    expect(await change('1', [{ ...rate, configOperation: 1 }], { type: NODE })).toMatchObject({ errorCode: 0 })
+    expect((await configsOf('1', { type: NODE, keys: [rate.name] })).configs).toEqual([])
   })
 
   it('are replaced as a whole by AlterConfigs, with what is described too', async () => {

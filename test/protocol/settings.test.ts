@@ -3,12 +3,13 @@ import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { type ErrorCode, ERRORS, TidemarkError } from '../../protocol/errors.ts'
 import { decodeErrorDetail, encodeErrorDetail, errorOfStatus, fromErrorDetail, toErrorDetail } from '../../protocol/error-wire.ts'
+import { KEPT_SETTINGS } from '../../protocol/kept-settings.ts'
 import { topicCollisionKey, validateTopicName } from '../../protocol/names.ts'
 import {
+  checkTopicConfig,
   DEFAULT_TOPIC_CONFIG,
   isCompacted,
   isRetentionLimited,
-  KEPT_SETTINGS,
   parseTopicConfig,
   TOPIC_SETTINGS,
 } from '../../protocol/topic-config.ts'
@@ -64,7 +65,7 @@ describe('topic settings', () => {
 
   it.each([
     [{ 'retention.ms': 'never' }, /retention.ms/],
-    [{ 'segment.bytes': '1' }, /allowed is 64KiB/],
+    [{ 'segment.bytes': '1' }, /allowed is 14B/],
     [{ durability: 'FSYNC' }, /fsync, replicated, none/],
     [{ 'retention.mss': '1' }, /did you mean retention.ms/],
     [{ 'min.insync.replicas': '0' }, /allowed is 1/],
@@ -78,13 +79,17 @@ describe('topic settings', () => {
   it.each([
     [{ 'flush.ms': 'soon' }, /whole number/],
     [{ preallocate: 'yes' }, /true or false/],
-    [{ 'compression.type': 'gzip' }, /can only be producer: batches stay/],
+    [{ 'compression.type': 'brotli' }, /one of producer, uncompressed/],
+    [{ 'leader.replication.throttled.replicas': '0:1,*' }, /contains "\*"/],
+    [{ 'message.timestamp.difference.max.ms': '-5' }, /difference.max.ms is -5ms/],
   ])('of Kafka are refused with %j', (texts, message) => {
-    expect(() => parseTopicConfig(texts)).toThrow(message)
+    expect(() => checkTopicConfig(texts)).toThrow(message)
   })
 
   it('of Kafka that only tune change nothing', () => {
-    const defaults = Object.entries(KEPT_SETTINGS).map(([key, { defaultText }]) => [key, defaultText])
+    const defaults = Object.entries(KEPT_SETTINGS).flatMap(([key, { defaultText }]) =>
+      defaultText === undefined ? [] : [[key, defaultText]],
+    )
     expect(parseTopicConfig({ ...Object.fromEntries(defaults), 'flush.ms': '5' })).toEqual(DEFAULT_TOPIC_CONFIG)
   })
 

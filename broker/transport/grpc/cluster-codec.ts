@@ -3,6 +3,7 @@
  */
 import { featureLevelOf, releaseOf } from '../../../controller/metadata/feature-levels.ts'
 import type { NodeMetadata, PartitionMetadata } from '../../../controller/metadata/image.ts'
+import { listedConfigs } from '../../../controller/metadata/topic-defaults.ts'
 import { decodeResource } from '../../../controller/request-codec.ts'
 import type { ConfigResource } from '../../../controller/requests.ts'
 import { toErrorDetail } from '../../../protocol/error-wire.ts'
@@ -36,7 +37,7 @@ function encodeTopic({ name, error, topic }: DescribedTopic): TopicDescription {
     partitioner: topic?.config.partitioner ?? '',
     replicas: topic?.partitions[0]?.replicas.length ?? 0,
     maxMessageBytes: topic?.config.maxMessageBytes ?? 0,
-    configs: { ...topic?.configs },
+    configs: topic === undefined ? {} : listedConfigs(topic),
   }
 }
 

@@ -4,19 +4,30 @@
  * tidemark writes `7d`, `unlimited` and `create` where Kafka has `604800000`, `-1` and `CreateTime`. Tools send one form or the other, and
  * compare what they get with what they want, so they always get Kafka's. Clients of ours see their own.
  */
+import type { MetadataImage } from '../../../controller/metadata/image.ts'
+import { storedConfigs } from '../../../controller/metadata/node-configs.ts'
+import type { ConfigLayers } from '../../../controller/metadata/topic-defaults.ts'
+import { brokerNameOf, CLUSTER_SETTINGS, clusterSetting, keptClusterSetting } from '../../../protocol/cluster-config.ts'
 import { GROUP_SETTINGS } from '../../../protocol/group-config.ts'
-import { KEPT_SETTINGS, TOPIC_SETTINGS, type TopicSetting, UNLIMITED } from '../../../protocol/topic-config.ts'
+import { LONG_MAX, parseJavaLong, splitList } from '../../../protocol/java-values.ts'
+import { KEPT_SETTINGS, keptSetting, NO_EFFECT } from '../../../protocol/kept-settings.ts'
+import { TOPIC_SETTINGS, type TopicSetting, UNLIMITED } from '../../../protocol/topic-config.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../../protocol/units.ts'
-import type { NodeConfig } from '../../config.ts'
+import type { ConfigSourceEntry, NodeConfig } from '../../config.ts'
 import { NODE_SETTINGS } from '../../node-settings.ts'
-import type { ConfigEntry } from '../../operations/configs.ts'
 
 /** Kafka's clients choose the partition of a key by themselves, most of them so. Clients of ours then follow them. */
 export const CREATED_WITH = { partitioner: 'murmur2' } as const
 
-export const CONFIG_SOURCE = { topic: 1, node: 4, default: 5, group: 8 } as const
+export const CONFIG_SOURCE = { topic: 1, dynamicNode: 2, cluster: 3, node: 4, default: 5, group: 8 } as const
 
 const CONFIG_TYPE = { boolean: 1, string: 2, integer: 3, long: 5, double: 6, list: 7 } as const
+
+interface Synonym {
+  readonly name: string
+  readonly value: string
+  readonly source: number
+}
 
 /** A setting as Kafka describes it. */
 export interface KafkaConfig {
@@ -25,115 +36,80 @@ export interface KafkaConfig {
   readonly readOnly: boolean
   readonly configSource: number
   readonly isSensitive: false
-  readonly synonyms: readonly { readonly name: string; readonly value: string; readonly source: number }[]
+  readonly synonyms: readonly Synonym[]
   readonly configType: number
   readonly documentation: string
 }
 
-const LONG_MAX = '9223372036854775807'
+/** Settings whose "no limit" is -1 in Kafka. For all others it is the largest number. */
+const MINUS_ONE_IS_UNLIMITED: ReadonlySet<string> = new Set(['retention.ms', 'retention.bytes'])
 
-/** Settings whose "no limit" is the largest number in Kafka, and not -1. */
-const LARGEST_IS_UNLIMITED: ReadonlySet<string> = new Set(['max.compaction.lag.ms', 'message.timestamp.after.max.ms'])
-
-/**
- * In Kafka a topic without a setting of its own goes by one of its nodes. Here that is always the default, and is shown under these names.
- */
-const NAMES_ON_NODES: Readonly<Record<string, string>> = {
-  'compression.type': 'compression.type',
-  'min.insync.replicas': 'min.insync.replicas',
-  'unclean.leader.election.enable': 'unclean.leader.election.enable',
-  'cleanup.policy': 'log.cleanup.policy',
-  'delete.retention.ms': 'log.cleaner.delete.retention.ms',
-  'file.delete.delay.ms': 'log.segment.delete.delay.ms',
-  'flush.messages': 'log.flush.interval.messages',
-  'flush.ms': 'log.flush.interval.ms',
-  'index.interval.bytes': 'log.index.interval.bytes',
-  'local.retention.bytes': 'log.local.retention.bytes',
-  'local.retention.ms': 'log.local.retention.ms',
-  'max.compaction.lag.ms': 'log.cleaner.max.compaction.lag.ms',
-  'max.message.bytes': 'message.max.bytes',
-  'message.timestamp.after.max.ms': 'log.message.timestamp.after.max.ms',
-  'message.timestamp.before.max.ms': 'log.message.timestamp.before.max.ms',
-  'message.timestamp.type': 'log.message.timestamp.type',
-  'min.cleanable.dirty.ratio': 'log.cleaner.min.cleanable.ratio',
-  'min.compaction.lag.ms': 'log.cleaner.min.compaction.lag.ms',
-  preallocate: 'log.preallocate',
-  'retention.bytes': 'log.retention.bytes',
-  'retention.ms': 'log.retention.ms',
-  'segment.bytes': 'log.segment.bytes',
-  'segment.index.bytes': 'log.index.size.max.bytes',
-  'segment.jitter.ms': 'log.roll.jitter.ms',
-  'segment.ms': 'log.roll.ms',
+function unlimitedOf(key: string): string {
+  return MINUS_ONE_IS_UNLIMITED.has(key) ? '-1' : LONG_MAX
 }
 
-const TIMESTAMP_TYPES: Readonly<Record<string, string>> = { create: 'CreateTime', append: 'LogAppendTime' }
-
-/** A value of a setting as Kafka writes it. */
-export function toKafkaValue(key: string, text: string): string {
-  const setting = settingOf(key)
-  if (setting === undefined) return text
-  if (key === 'message.timestamp.type') return TIMESTAMP_TYPES[text] ?? text
-  const { type } = setting
-  if (type.kind !== 'duration' && type.kind !== 'size') return text
-  if (type.unlimited && (text === UNLIMITED || text === '-1')) return LARGEST_IS_UNLIMITED.has(key) ? LONG_MAX : '-1'
-  return String(type.kind === 'duration' ? parseDuration(text, key) : parseSize(text, key))
+/** A stored value as Kafka writes it. This is the value as given, which may differ from the effective one. */
+export function toKafkaValue(key: string, stored: string): string {
+  const text = normalized(key, stored)
+  const { type, kafkaValues } = settingOf(key) ?? {}
+  if (type?.kind !== 'duration' && type?.kind !== 'size') return kafkaValues?.[text] ?? text
+  if (type.unlimited && (text === UNLIMITED || text === '-1')) return unlimitedOf(key)
+  return String(parseJavaLong(text) ?? (type.kind === 'duration' ? parseDuration(text, key) : parseSize(text, key)))
 }
 
-/**
- * The same value as tidemark writes it. What is neither Kafka's form nor ours stays as it is, and is refused where settings are checked.
- */
+/** The same value as tidemark writes it. An invalid value is returned as it is, and rejected where settings are validated. */
 export function fromKafkaValue(key: string, value: string): string {
-  const text = value.trim()
-  const setting = settingOf(key)
-  if (setting === undefined) return KEPT_SETTINGS[key]?.kind === 'boolean' ? text.toLowerCase() : text
-  if (key === 'message.timestamp.type') return Object.keys(TIMESTAMP_TYPES).find((own) => TIMESTAMP_TYPES[own] === text) ?? text
-  if (setting.list) return text.replaceAll(/\s*,\s*/g, ',')
-  const { type } = setting
-  if (type.kind !== 'duration' && type.kind !== 'size') return text
-  if (type.unlimited && (text === '-1' || text === LONG_MAX)) return UNLIMITED
+  const text = normalized(key, value)
+  const { type, kafkaValues = {} } = settingOf(key) ?? {}
+  if (type?.kind !== 'duration' && type?.kind !== 'size') return Object.keys(kafkaValues).find((own) => kafkaValues[own] === text) ?? text
+  if (type.unlimited && text === unlimitedOf(key)) return UNLIMITED
   if (!/^\d{1,15}$/.test(text)) return text
   return type.kind === 'duration' ? formatDuration(Number(text)) : formatSize(Number(text))
 }
 
-/** Of a topic or a group: no name is that of both. */
-function settingOf(key: string): Pick<TopicSetting, 'type' | 'list'> | undefined {
+/** Removes the variations that Kafka ignores: whitespace, the case of booleans, and plus signs and leading zeros of integers. */
+function normalized(key: string, value: string): string {
+  const text = value.trim()
+  switch (aboutOf(key).configType) {
+    case CONFIG_TYPE.boolean:
+      return text.toLowerCase()
+    case CONFIG_TYPE.list:
+      return splitList(text).join(',')
+    case CONFIG_TYPE.integer:
+    case CONFIG_TYPE.long:
+      return String(parseJavaLong(text) ?? text)
+    default:
+      return text
+  }
+}
+
+type Setting = Omit<TopicSetting, 'field'>
+
+/** Of a topic, a group or the cluster: their names are distinct. */
+function settingOf(key: string): Setting | undefined {
   if (Object.hasOwn(GROUP_SETTINGS, key)) return GROUP_SETTINGS[key]
-  return Object.hasOwn(TOPIC_SETTINGS, key) ? TOPIC_SETTINGS[key] : undefined
+  return Object.hasOwn(TOPIC_SETTINGS, key) ? TOPIC_SETTINGS[key] : clusterSetting(key)
 }
 
-interface AnySetting {
-  readonly name: string
-  /** In Kafka's form. */
-  readonly defaultValue: string
-  readonly configType: number
-  readonly documentation: string
-  readonly isFixed: boolean
+interface About extends Pick<KafkaConfig, 'configType' | 'documentation'> {
+  readonly defaultText: string | undefined
 }
 
-const SETTINGS: readonly AnySetting[] = [
-  ...Object.entries(TOPIC_SETTINGS).map(([name, setting]) => ({
-    name,
-    defaultValue: toKafkaValue(name, setting.defaultText),
-    configType: typeOf(name, setting),
-    documentation: setting.text,
-    isFixed: setting.fixed === true,
-  })),
-  ...Object.entries(KEPT_SETTINGS).map(([name, { kind, defaultText, refusal }]) => ({
-    name,
-    defaultValue: defaultText,
-    configType: CONFIG_TYPE[kind],
-    documentation: refusal === undefined ? 'Kept for tools; has no effect here.' : `Always ${defaultText}: ${refusal}.`,
-    isFixed: false,
-  })),
-].sort((a, b) => (a.name < b.name ? -1 : 1))
+function aboutOf(key: string): About {
+  const setting = settingOf(key)
+  if (setting !== undefined)
+    return { configType: typeOf(setting), documentation: setting.text, defaultText: setting.defaultText || undefined }
+  const { kind = 'string', note = NO_EFFECT, defaultText } = keptSetting(key) ?? keptClusterSetting(key) ?? {}
+  return { configType: CONFIG_TYPE[kind], documentation: note, defaultText }
+}
 
-function typeOf(name: string, { type, list }: Pick<TopicSetting, 'type' | 'list'>): number {
+function typeOf({ type, list }: Setting): number {
   if (list) return CONFIG_TYPE.list
   switch (type.kind) {
     case 'duration':
       return CONFIG_TYPE.long
     case 'size':
-      return name === 'retention.bytes' ? CONFIG_TYPE.long : CONFIG_TYPE.integer
+      return type.unlimited ? CONFIG_TYPE.long : CONFIG_TYPE.integer
     case 'integer':
       return CONFIG_TYPE.integer
     case 'ratio':
@@ -145,35 +121,52 @@ function typeOf(name: string, { type, list }: Pick<TopicSetting, 'type' | 'list'
   }
 }
 
-/** All settings of a topic, from those that differ from their default. */
-export function describeTopicConfigs(configs: Readonly<Record<string, string>>): KafkaConfig[] {
-  return SETTINGS.map(({ name, defaultValue, configType, documentation, isFixed }) => {
-    const own = configs[name]
-    const value = own === undefined ? defaultValue : toKafkaValue(name, own)
-    const onNodes = NAMES_ON_NODES[name]
-    const usual = onNodes === undefined ? [] : [{ name: onNodes, value: defaultValue, source: CONFIG_SOURCE.default }]
-    return {
-      name,
-      value,
-      readOnly: isFixed,
-      // What cannot be changed passes for a default: else tools want to remove what they have not set.
-      configSource: own === undefined || isFixed ? CONFIG_SOURCE.default : CONFIG_SOURCE.topic,
-      isSensitive: false,
-      synonyms: own === undefined ? usual : [{ name, value, source: CONFIG_SOURCE.topic }, ...usual],
-      configType,
-      documentation,
-    }
+/** One source's value of a setting; empty if it has none. */
+function synonym(key: string, name: string, text: string | undefined, source: number): Synonym[] {
+  return text === undefined ? [] : [{ name, value: toKafkaValue(key, text), source }]
+}
+
+/** The setting with the value and source of its first synonym; empty if it has no value at all. */
+function described(key: string, name: string, synonyms: readonly Synonym[]): KafkaConfig[] {
+  const { configType, documentation } = aboutOf(key)
+  return synonyms.slice(0, 1).map(({ value, source }) => ({
+    name,
+    value,
+    readOnly: false,
+    configSource: source,
+    isSensitive: false,
+    synonyms,
+    configType,
+    documentation,
+  }))
+}
+
+const TOPIC_KEYS = [...Object.keys(TOPIC_SETTINGS), ...Object.keys(KEPT_SETTINGS)].sort()
+
+/** All settings of a topic. */
+export function describeTopicConfigs({ own, cluster, builtIn }: ConfigLayers): KafkaConfig[] {
+  return TOPIC_KEYS.flatMap((key) => {
+    const brokerName = brokerNameOf(key)
+    const synonyms = [
+      ...synonym(key, key, own[key], CONFIG_SOURCE.topic),
+      ...synonym(key, brokerName ?? key, cluster[key], CONFIG_SOURCE.cluster),
+      ...synonym(key, brokerName ?? key, builtIn[key] ?? aboutOf(key).defaultText, CONFIG_SOURCE.default),
+    ]
+    return described(key, key, synonyms).map((config) => ({
+      ...config,
+      // Kafka lists a built-in default as a synonym only if it belongs to a broker setting.
+      synonyms: synonyms.filter(({ source }) => brokerName !== undefined || source !== CONFIG_SOURCE.default),
+      // A fixed setting is described as a default, because tools remove a topic's own settings that they did not set.
+      ...(settingOf(key)?.fixed && { readOnly: true, configSource: CONFIG_SOURCE.default }),
+    }))
   })
 }
 
 /** All settings of a group, from those that differ from their default. */
 export function describeGroupConfigs(configs: Readonly<Record<string, string>>): KafkaConfig[] {
-  return Object.entries(GROUP_SETTINGS).map(([name, setting]) => {
-    const value = toKafkaValue(name, configs[name] ?? setting.defaultText)
-    const configSource = configs[name] === undefined ? CONFIG_SOURCE.default : CONFIG_SOURCE.group
-    const synonyms = [{ name, value, source: configSource }]
-    const about = { configType: typeOf(name, setting), documentation: setting.text }
-    return { name, value, readOnly: false, configSource, isSensitive: false, synonyms, ...about }
+  return Object.entries(GROUP_SETTINGS).flatMap(([key, { defaultText }]) => {
+    const source = configs[key] === undefined ? CONFIG_SOURCE.default : CONFIG_SOURCE.group
+    return described(key, key, synonym(key, key, configs[key] ?? defaultText, source))
   })
 }
 
@@ -195,24 +188,45 @@ const NODE_ROWS: Readonly<Record<string, NodeRow>> = {
   'num.partitions': { key: 'default_partitions', configType: CONFIG_TYPE.integer, valueOf: (config) => config.defaultPartitions },
 }
 
-/**
- * What Kafka's tools look for at a node: a few settings of its own, and the defaults of topics under the names they have there. `entries`
- * say which settings were given.
- */
-export function describeNodeConfigs(config: NodeConfig, entries: readonly ConfigEntry[]): KafkaConfig[] {
+/** The configuration of the node that answers. `entries` say which settings were given. */
+export function staticNodeConfigs(config: NodeConfig, entries: readonly ConfigSourceEntry[]): KafkaConfig[] {
   const given = new Set(entries.filter(({ source }) => source !== 'default').map(({ key }) => key))
-  const own = Object.entries(NODE_ROWS).map(([name, { key, configType, valueOf }]) => {
-    const source = given.has(key) ? CONFIG_SOURCE.node : CONFIG_SOURCE.default
-    return nodeConfig(name, String(valueOf(config)), source, configType, NODE_SETTINGS[key]?.text ?? '')
+  return Object.entries(NODE_ROWS).map(([name, { key, configType, valueOf }]) => {
+    const [value, source] = [String(valueOf(config)), given.has(key) ? CONFIG_SOURCE.node : CONFIG_SOURCE.default]
+    const about = { configType, documentation: NODE_SETTINGS[key]?.text ?? '' }
+    return { name, value, readOnly: true, configSource: source, isSensitive: false, synonyms: [{ name, value, source }], ...about }
   })
-  const ofTopics = SETTINGS.flatMap(({ name, defaultValue, configType, documentation }) => {
-    const onNodes = NAMES_ON_NODES[name]
-    return onNodes === undefined ? [] : [nodeConfig(onNodes, defaultValue, CONFIG_SOURCE.default, configType, documentation)]
-  })
-  return [...own, ...ofTopics].sort((a, b) => (a.name < b.name ? -1 : 1))
 }
 
-function nodeConfig(name: string, value: string, configSource: number, configType: number, documentation: string): KafkaConfig {
-  const synonyms = [{ name, value, source: configSource }]
-  return { name, value, readOnly: true, configSource, isSensitive: false, synonyms, configType, documentation }
+/** The cluster settings that every node lists, whether they are set or not. As in Kafka, throttles are listed only where they are set. */
+const NODE_KEYS = [
+  ...TOPIC_KEYS.filter((key) => brokerNameOf(key) !== undefined),
+  ...Object.keys(CLUSTER_SETTINGS).filter((key) => !clusterSetting(key)?.perNode),
+]
+
+/** The settings of a node: its overrides, the cluster-wide values, `statics` and the built-in defaults, in this order of precedence. */
+export function describeNodeConfigs(image: MetadataImage, nodeId: number, statics: readonly KafkaConfig[]): KafkaConfig[] {
+  const own = storedConfigs(image, nodeId)
+  const dynamic = [...new Set([...NODE_KEYS, ...Object.keys(image.clusterConfigs), ...Object.keys(own)])].flatMap((key) => {
+    const name = brokerNameOf(key) ?? key
+    return described(key, name, [
+      ...synonym(key, name, own[key], CONFIG_SOURCE.dynamicNode),
+      ...synonym(key, name, image.clusterConfigs[key], CONFIG_SOURCE.cluster),
+      ...(statics.find((config) => config.name === name)?.synonyms ?? synonym(key, name, aboutOf(key).defaultText, CONFIG_SOURCE.default)),
+    ])
+  })
+  return [...statics.filter(({ name }) => clusterSetting(name) === undefined), ...dynamic].sort(byName)
+}
+
+/** The cluster-wide values that are set: Kafka's default broker resource. */
+export function describeClusterConfigs({ clusterConfigs }: MetadataImage): KafkaConfig[] {
+  const configs = Object.entries(clusterConfigs).flatMap(([key, text]) => {
+    const name = brokerNameOf(key) ?? key
+    return described(key, name, synonym(key, name, text, CONFIG_SOURCE.cluster))
+  })
+  return configs.sort(byName)
+}
+
+function byName(a: KafkaConfig, b: KafkaConfig): number {
+  return a.name < b.name ? -1 : 1
 }

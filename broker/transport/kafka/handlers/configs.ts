@@ -1,5 +1,8 @@
 /** DescribeConfigs, AlterConfigs and IncrementalAlterConfigs. */
+import { anyTopic } from '../../../../controller/metadata/lookup.ts'
+import { configLayers } from '../../../../controller/metadata/topic-defaults.ts'
 import type { ConfigResource } from '../../../../controller/requests.ts'
+import { clusterKeyOf } from '../../../../protocol/cluster-config.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { validateTopicName } from '../../../../protocol/names.ts'
 import { changeConfigs, type ConfigChange, type ConfigChanges, describeConfigs } from '../../../operations/configs.ts'
@@ -8,7 +11,15 @@ import type { Call } from '../connection.ts'
 import { outcomeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { ALTER_CONFIGS, DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS } from '../schemas/admin.ts'
-import { describeGroupConfigs, describeNodeConfigs, describeTopicConfigs, fromKafkaValue, type KafkaConfig } from '../topic-configs.ts'
+import {
+  describeClusterConfigs,
+  describeGroupConfigs,
+  describeNodeConfigs,
+  describeTopicConfigs,
+  fromKafkaValue,
+  type KafkaConfig,
+  staticNodeConfigs,
+} from '../topic-configs.ts'
 
 interface Resource {
   readonly resourceType: number
@@ -21,7 +32,7 @@ const GROUP = 32
 
 const SCOPES: ReadonlyMap<number, ConfigResource['scope']> = new Map([
   [TOPIC, 'topic'],
-  [NODE, 'node'],
+  [NODE, 'cluster'],
   [GROUP, 'group'],
 ])
 
@@ -51,18 +62,20 @@ export async function handleDescribeConfigs(
 async function configsOf({ broker, context }: Call, resource: Resource): Promise<KafkaConfig[]> {
   const { scope, name } = resourceOf(resource)
   if (scope === 'topic') validateTopicName(name)
-  // What all nodes are given while they run: nothing.
-  if (scope === 'node' && name === '') return []
   const [described] = await describeConfigs(context, broker, [{ scope, name }])
   if (described?.error !== undefined) throw described.error
-  if (scope === 'group') return describeGroupConfigs(broker.view.image.groupConfigs.get(name) ?? {})
-  if (scope === 'topic') return describeTopicConfigs(broker.view.image.topics.get(name)?.configs ?? {})
-  return describeNodeConfigs({ ...broker.config, defaultReplicas: defaultReplicas(broker) }, described?.entries ?? [])
+  const { image } = broker.view
+  if (scope === 'group') return describeGroupConfigs(image.groupConfigs.get(name) ?? {})
+  if (scope === 'topic') return describeTopicConfigs(configLayers(image.clusterConfigs, anyTopic(image, name)))
+  if (name === '') return describeClusterConfigs(image)
+  // Only the node itself knows its static configuration. Kafka's clients send the request there.
+  const config = { ...broker.config, defaultReplicas: defaultReplicas(broker) }
+  return describeNodeConfigs(image, Number(name), Number(name) === config.nodeId ? staticNodeConfigs(config, broker.configEntries) : [])
 }
 
-/** Nothing in place of a name would mean all topics, whose defaults cannot be changed. */
 function checkTopicName(name: string): void {
-  if (name === '') throw new TidemarkError('INVALID_REQUEST', 'settings are changed topic by topic')
+  if (name === '')
+    throw new TidemarkError('INVALID_REQUEST', 'the topic has no name; set defaults for all topics on the default broker resource')
   validateTopicName(name)
 }
 
@@ -73,17 +86,22 @@ function resourceOf({ resourceType, resourceName }: Resource): ConfigResource {
 type Altered = Draft<typeof ALTER_CONFIGS.response>
 
 export function handleAlterConfigs(call: Call, { resources, validateOnly }: Message<typeof ALTER_CONFIGS.request>): Promise<Altered> {
-  const changesOf = (key: string, value: string | null): ConfigChange => change(key, SET, value)
-  return alter(call, resources, validateOnly, ({ configs }) => configs.map(({ name, value }) => changesOf(name, value)), true)
+  const changesOf = ({ resourceType, configs }: (typeof resources)[number]): ConfigChange[] =>
+    configs.map(({ name, value }) => change(keyOf(resourceType, name), SET, value))
+  return alter(call, resources, validateOnly, changesOf, true)
 }
 
 export function handleIncrementalAlterConfigs(
   call: Call,
   { resources, validateOnly }: Message<typeof INCREMENTAL_ALTER_CONFIGS.request>,
 ): Promise<Altered> {
-  const changesOf = ({ configs }: (typeof resources)[number]): ConfigChange[] =>
-    configs.map(({ name, configOperation, value }) => change(name, configOperation, value))
+  const changesOf = ({ resourceType, configs }: (typeof resources)[number]): ConfigChange[] =>
+    configs.map(({ name, configOperation, value }) => change(keyOf(resourceType, name), configOperation, value))
   return alter(call, resources, validateOnly, changesOf, false)
+}
+
+function keyOf(resourceType: number, name: string): string {
+  return resourceType === NODE ? clusterKeyOf(name) : name
 }
 
 const SET = 0

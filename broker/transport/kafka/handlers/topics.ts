@@ -1,4 +1,5 @@
 /** CreateTopics, DeleteTopics and CreatePartitions. */
+import { plannedLayers } from '../../../../controller/metadata/topic-defaults.ts'
 import type { CreateTopic, CreateTopicResult } from '../../../../controller/requests.ts'
 import { type ErrorCode, TidemarkError } from '../../../../protocol/errors.ts'
 import { createTopics, deleteTopics, deleteTopicsById, growTopics } from '../../../operations/topics.ts'
@@ -22,15 +23,14 @@ export async function handleCreateTopics(
       const result: CreateTopicResult = 'error' in one ? one : (answers.next().value as CreateTopicResult)
       const { name, error, topicId = NO_ID, partitions, replicas } = result
       if (error !== undefined) return { name, topicId: NO_ID, ...outcomeOf(error), configs: [] }
-      // The controller may have added to what was asked for.
-      const stored = validateOnly ? undefined : broker.view.image.topics.get(name)?.configs
+      const own = 'configs' in one ? one.configs : {}
       return {
         name,
         topicId: validateOnly ? NO_ID : topicId,
         ...outcomeOf(undefined),
         numPartitions: partitions,
         replicationFactor: replicas,
-        configs: describeTopicConfigs(stored ?? ('configs' in one ? one.configs : {})),
+        configs: describeTopicConfigs(plannedLayers(broker.view.image.clusterConfigs, name, own, replicas ?? 1)),
       }
     }),
   }

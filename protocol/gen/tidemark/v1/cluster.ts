@@ -18,6 +18,11 @@ export const ConfigScope = {
   NODE: 1,
   /** GROUP - A group, by name. It need not exist yet. */
   GROUP: 2,
+  /**
+   * CLUSTER - The settings that change at run time: topic defaults and replication throttles. An empty name selects the cluster-wide values, a node
+   * id in decimal the overrides of that node.
+   */
+  CLUSTER: 3,
 } as const;
 
 export type ConfigScope = typeof ConfigScope[keyof typeof ConfigScope];
@@ -26,6 +31,7 @@ export namespace ConfigScope {
   export type TOPIC = typeof ConfigScope.TOPIC;
   export type NODE = typeof ConfigScope.NODE;
   export type GROUP = typeof ConfigScope.GROUP;
+  export type CLUSTER = typeof ConfigScope.CLUSTER;
 }
 
 /** How a new leader is chosen. */
@@ -322,7 +328,7 @@ export interface ConfigEntry {
   key: string;
   value: string;
   defaultValue: string;
-  /** topic, group, flag, environment, file or default. */
+  /** topic, group, node, cluster, flag, environment, file or default. */
   source: string;
   /** What it does, with unit and range. */
   text: string;

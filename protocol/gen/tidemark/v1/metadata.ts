@@ -27,6 +27,7 @@ export interface MetadataRecord {
     | { $case: "groupConfig"; value: GroupConfigRecord }
     | { $case: "push"; value: PushRecord }
     | { $case: "featureLevel"; value: FeatureLevelRecord }
+    | { $case: "nodeConfig"; value: NodeConfigRecord }
     | undefined;
 }
 
@@ -105,7 +106,11 @@ export interface NodeStateRecord {
     | number
     | undefined;
   /** In a snapshot: the metadata version since which the node is what it is. Absent in the log. */
-  changedVersion?: number | undefined;
+  changedVersion?:
+    | number
+    | undefined;
+  /** Limits the reassignments that drain or fill the node, in bytes per second. Unset: no limit. Outlives a restart of the node. */
+  moveThrottle?: number | undefined;
 }
 
 /** A node is no longer part of the cluster. */
@@ -142,7 +147,11 @@ export interface PartitionRecord {
   /** Who led last, while there is no leader; -1: not known. For an operator who accepts loss. */
   lastKnownLeader: number;
   /** In a snapshot: the metadata version since which the partition is what it is. Absent in the log. */
-  changedVersion?: number | undefined;
+  changedVersion?:
+    | number
+    | undefined;
+  /** Limits the copying of adding_replicas, in bytes per second. Unset: no limit, or no reassignment in progress. */
+  moveThrottle?: number | undefined;
 }
 
 /** A topic with all its partitions and settings is gone. */
@@ -167,7 +176,28 @@ export interface TopicConfigRecord {
     | undefined;
   /** A setting that was added with feature level 2 or later, in place of the four fields above. Older nodes ignore the record. */
   addedKey?: string | undefined;
-  addedValue?: string | undefined;
+  addedValue?:
+    | string
+    | undefined;
+  /**
+   * A setting or value that nodes below feature level 3 would reject. It takes precedence over the fields above, which then hold the
+   * closest value that those nodes accept.
+   */
+  exactKey?: string | undefined;
+  exactValue?:
+    | string
+    | undefined;
+  /** The value is the min.insync.replicas that the controller chose, not a setting of the topic. Older nodes treat it as a setting. */
+  implicit?: boolean | undefined;
+}
+
+/** A cluster setting, or its override for one node. Requires feature level 3. */
+export interface NodeConfigRecord {
+  /** Absent: the cluster-wide value. */
+  nodeId?: number | undefined;
+  key: string;
+  /** Absent: the setting is removed. */
+  value?: string | undefined;
 }
 
 /** A setting of a group. */
@@ -336,6 +366,9 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       case "featureLevel":
         FeatureLevelRecord.encode(message.record.value, writer.uint32(106).fork()).join();
         break;
+      case "nodeConfig":
+        NodeConfigRecord.encode(message.record.value, writer.uint32(114).fork()).join();
+        break;
     }
     return writer;
   },
@@ -457,6 +490,14 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
             message.record = { $case: "featureLevel", value: FeatureLevelRecord.decode(reader, reader.uint32()) };
             continue;
           }
+          case 14: {
+            if (tag !== 114) {
+              break;
+            }
+
+            message.record = { $case: "nodeConfig", value: NodeConfigRecord.decode(reader, reader.uint32()) };
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -550,6 +591,12 @@ export const MetadataRecord: MessageFns<MetadataRecord> = {
       case "featureLevel": {
         if (object.record?.value !== undefined && object.record?.value !== null) {
           message.record = { $case: "featureLevel", value: FeatureLevelRecord.fromPartial(object.record.value) };
+        }
+        break;
+      }
+      case "nodeConfig": {
+        if (object.record?.value !== undefined && object.record?.value !== null) {
+          message.record = { $case: "nodeConfig", value: NodeConfigRecord.fromPartial(object.record.value) };
         }
         break;
       }
@@ -1146,6 +1193,7 @@ function createBaseNodeStateRecord(): NodeStateRecord {
     draining: false,
     diskMissingBytes: undefined,
     changedVersion: undefined,
+    moveThrottle: undefined,
   };
 }
 
@@ -1171,6 +1219,9 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
     }
     if (message.changedVersion !== undefined) {
       writer.uint32(56).uint64(message.changedVersion);
+    }
+    if (message.moveThrottle !== undefined) {
+      writer.uint32(64).uint64(message.moveThrottle);
     }
     return writer;
   },
@@ -1244,6 +1295,14 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
             message.changedVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.moveThrottle = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1268,6 +1327,7 @@ export const NodeStateRecord: MessageFns<NodeStateRecord> = {
     message.draining = object.draining ?? false;
     message.diskMissingBytes = object.diskMissingBytes ?? undefined;
     message.changedVersion = object.changedVersion ?? undefined;
+    message.moveThrottle = object.moveThrottle ?? undefined;
     return message;
   },
 };
@@ -1432,6 +1492,7 @@ function createBasePartitionRecord(): PartitionRecord {
     removingReplicas: [],
     lastKnownLeader: 0,
     changedVersion: undefined,
+    moveThrottle: undefined,
   };
 }
 
@@ -1492,6 +1553,9 @@ export const PartitionRecord: MessageFns<PartitionRecord> = {
     }
     if (message.changedVersion !== undefined) {
       writer.uint32(96).uint64(message.changedVersion);
+    }
+    if (message.moveThrottle !== undefined) {
+      writer.uint32(104).uint64(message.moveThrottle);
     }
     return writer;
   },
@@ -1655,6 +1719,14 @@ export const PartitionRecord: MessageFns<PartitionRecord> = {
             message.changedVersion = longToNumber(reader.uint64());
             continue;
           }
+          case 13: {
+            if (tag !== 104) {
+              break;
+            }
+
+            message.moveThrottle = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1684,6 +1756,7 @@ export const PartitionRecord: MessageFns<PartitionRecord> = {
     message.removingReplicas = object.removingReplicas?.map((e) => e) || [];
     message.lastKnownLeader = object.lastKnownLeader ?? 0;
     message.changedVersion = object.changedVersion ?? undefined;
+    message.moveThrottle = object.moveThrottle ?? undefined;
     return message;
   },
 };
@@ -1752,6 +1825,9 @@ function createBaseTopicConfigRecord(): TopicConfigRecord {
     keptValue: undefined,
     addedKey: undefined,
     addedValue: undefined,
+    exactKey: undefined,
+    exactValue: undefined,
+    implicit: undefined,
   };
 }
 
@@ -1777,6 +1853,15 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
     }
     if (message.addedValue !== undefined) {
       writer.uint32(58).string(message.addedValue);
+    }
+    if (message.exactKey !== undefined) {
+      writer.uint32(66).string(message.exactKey);
+    }
+    if (message.exactValue !== undefined) {
+      writer.uint32(74).string(message.exactValue);
+    }
+    if (message.implicit !== undefined) {
+      writer.uint32(80).bool(message.implicit);
     }
     return writer;
   },
@@ -1850,6 +1935,30 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
             message.addedValue = reader.string();
             continue;
           }
+          case 8: {
+            if (tag !== 66) {
+              break;
+            }
+
+            message.exactKey = reader.string();
+            continue;
+          }
+          case 9: {
+            if (tag !== 74) {
+              break;
+            }
+
+            message.exactValue = reader.string();
+            continue;
+          }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.implicit = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1874,6 +1983,88 @@ export const TopicConfigRecord: MessageFns<TopicConfigRecord> = {
     message.keptValue = object.keptValue ?? undefined;
     message.addedKey = object.addedKey ?? undefined;
     message.addedValue = object.addedValue ?? undefined;
+    message.exactKey = object.exactKey ?? undefined;
+    message.exactValue = object.exactValue ?? undefined;
+    message.implicit = object.implicit ?? undefined;
+    return message;
+  },
+};
+
+function createBaseNodeConfigRecord(): NodeConfigRecord {
+  return { nodeId: undefined, key: "", value: undefined };
+}
+
+export const NodeConfigRecord: MessageFns<NodeConfigRecord> = {
+  encode(message: NodeConfigRecord, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nodeId !== undefined) {
+      writer.uint32(8).int32(message.nodeId);
+    }
+    if (message.key !== "") {
+      writer.uint32(18).string(message.key);
+    }
+    if (message.value !== undefined) {
+      writer.uint32(26).string(message.value);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): NodeConfigRecord {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseNodeConfigRecord();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.nodeId = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.key = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 26) {
+              break;
+            }
+
+            message.value = reader.string();
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<NodeConfigRecord>, I>>(base?: I): NodeConfigRecord {
+    return NodeConfigRecord.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<NodeConfigRecord>, I>>(object: I): NodeConfigRecord {
+    const message = createBaseNodeConfigRecord();
+    message.nodeId = object.nodeId ?? undefined;
+    message.key = object.key ?? "";
+    message.value = object.value ?? undefined;
     return message;
   },
 };

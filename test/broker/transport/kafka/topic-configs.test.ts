@@ -18,7 +18,10 @@ describe('settings for Kafka', () => {
 
   it('mean the same when every value is sent back as it was described', () => {
     const before = Object.fromEntries(Object.entries(TOPIC_SETTINGS).map(([key, { defaultText }]) => [key, defaultText]))
-    const after = describeTopicConfigs(before).map(({ name, value }) => [name, fromKafkaValue(name, value)])
+    const after = describeTopicConfigs({ own: before, cluster: {}, builtIn: {} }).map(({ name, value }) => [
+      name,
+      fromKafkaValue(name, value),
+    ])
     expect(parseTopicConfig(Object.fromEntries(after))).toEqual(parseTopicConfig(before))
   })
 

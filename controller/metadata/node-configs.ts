@@ -1,0 +1,83 @@
+/** Cluster settings and their per-node overrides (see `protocol/cluster-config.ts`): changes and lookups. Pure. */
+import { checkClusterConfig, checkClusterKey, clusterNumber, clusterSetting, keptClusterSetting } from '../../protocol/cluster-config.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
+import { isCompacted, isRetentionLimited, parseTopicConfig } from '../../protocol/topic-config.ts'
+import type { AlterConfig } from '../requests.ts'
+import { checkAllNodesSupport } from './feature-levels.ts'
+import type { MetadataImage } from './image.ts'
+import { existingNode } from './lookup.ts'
+
+type Configs = Pick<MetadataImage, 'clusterConfigs' | 'nodeConfigs'>
+
+/** `Infinity`: not throttled. */
+export interface ReplicationThrottle {
+  readonly leaderBytesPerSecond: number
+  readonly followerBytesPerSecond: number
+}
+
+/** The node's own rates, else the cluster-wide ones. */
+export function replicationThrottleOf(image: Configs, nodeId: number): ReplicationThrottle {
+  const rate = (key: string): number =>
+    clusterNumber(storedConfigs(image, nodeId), key) ?? clusterNumber(image.clusterConfigs, key) ?? Number.POSITIVE_INFINITY
+  return {
+    leaderBytesPerSecond: rate('leader.replication.throttled.rate'),
+    followerBytesPerSecond: rate('follower.replication.throttled.rate'),
+  }
+}
+
+/** The node that a resource name refers to; undefined for the empty name, which is the whole cluster. Throws `INVALID_REQUEST`. */
+export function nodeIdOf(name: string): number | undefined {
+  if (name === '') return undefined
+  if (/^(0|[1-9]\d{0,9})$/.test(name)) return Number(name)
+  throw new TidemarkError(
+    'INVALID_REQUEST',
+    `${JSON.stringify(name.slice(0, 80))} is not a node id; use an empty name for the whole cluster`,
+  )
+}
+
+/** The overrides of a node, or the cluster-wide values if `nodeId` is undefined. */
+export function storedConfigs({ clusterConfigs, nodeConfigs }: Configs, nodeId: number | undefined): Readonly<Record<string, string>> {
+  return nodeId === undefined ? clusterConfigs : (nodeConfigs.get(nodeId) ?? {})
+}
+
+export function alterNodeConfig(image: MetadataImage, name: string, { set, reset }: AlterConfig): MetadataRecord[] {
+  const nodeId = nodeIdOf(name)
+  checkClusterConfig(set)
+  for (const key of reset) checkClusterKey(key)
+  for (const [key, text] of Object.entries(set)) {
+    checkAllNodesSupport(image, 'cluster-settings')
+    if (nodeId === undefined) continue
+    existingNode(image, nodeId)
+    if (!clusterSetting(key)?.perNode && !isSafeToIgnore(image, key, text))
+      throw new TidemarkError(
+        'INVALID_CONFIG',
+        `${key} cannot be set for node ${nodeId} alone; set it for the whole cluster (--entity-default)`,
+      )
+  }
+  const before = storedConfigs(image, nodeId)
+  return [
+    ...reset.filter((key) => Object.hasOwn(before, key)).map((key) => record(nodeId, key, undefined)),
+    ...Object.entries(set).map(([key, value]) => record(nodeId, key, value)),
+  ]
+}
+
+/** Topic defaults are the same on every node. A value for one node is stored without effect only if that loses no record and lifts no limit. */
+function isSafeToIgnore({ clusterConfigs }: Configs, key: string, text: string): boolean {
+  if (key !== 'cleanup.policy') return keptClusterSetting(key) !== undefined && key !== 'message.timestamp.difference.max.ms'
+  const [wanted, actual] = [parseTopicConfig({ [key]: text }), parseTopicConfig({}, clusterConfigs)]
+  return [isCompacted, isRetentionLimited].every((removesRecords) => removesRecords(wanted) || !removesRecords(actual))
+}
+
+/** All values as records for a snapshot, in the same order on every node. */
+export function nodeConfigRecords(image: Configs): MetadataRecord[] {
+  return [undefined, ...[...image.nodeConfigs.keys()].sort((a, b) => a - b)].flatMap((nodeId) =>
+    Object.entries(storedConfigs(image, nodeId))
+      .sort(([a], [b]) => (a < b ? -1 : 1))
+      .map(([key, value]) => record(nodeId, key, value)),
+  )
+}
+
+function record(nodeId: number | undefined, key: string, value: string | undefined): MetadataRecord {
+  return { record: { $case: 'nodeConfig', value: { nodeId, key, value } } }
+}

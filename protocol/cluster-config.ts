@@ -1,0 +1,149 @@
+/**
+ * Cluster settings: stored in the metadata and changed at run time, like Kafka's dynamic broker configs. They are the defaults of topic
+ * settings, stored under the topic setting's name, and the settings in `CLUSTER_SETTINGS`.
+ */
+import { TidemarkError } from './errors.ts'
+import { checkKept, type KeptSetting, keptSetting } from './kept-settings.ts'
+import { checkTopicConfig, nearestName, parseTopicSetting, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
+
+export interface ClusterSetting extends ValueRules {
+  /** Empty: the node's configuration has the default. */
+  readonly defaultText: string
+  /** A node can override the cluster-wide value. */
+  readonly perNode?: boolean
+  readonly text: string
+}
+
+const RATE = {
+  type: { kind: 'size', min: 1, max: Number.MAX_SAFE_INTEGER, unlimited: true },
+  accepted: { min: 1, max: Number.POSITIVE_INFINITY },
+  defaultText: 'unlimited',
+  perNode: true,
+} as const
+
+export const CLUSTER_SETTINGS: Readonly<Record<string, ClusterSetting>> = {
+  'num.partitions': {
+    type: { kind: 'integer', min: 1, max: 10_000 },
+    defaultText: '',
+    text: 'Partitions of a topic that is created without a count. Overrides default_partitions.',
+  },
+  'default.replication.factor': {
+    type: { kind: 'integer', min: 1, max: 32_767 },
+    defaultText: '',
+    text: 'Replicas of a topic that is created without a replication factor. Overrides default_replicas.',
+  },
+  'leader.replication.throttled.rate': { ...RATE, text: 'Bytes per second that a node sends to throttled replicas.' },
+  'follower.replication.throttled.rate': { ...RATE, text: 'Bytes per second that a node fetches for its throttled replicas.' },
+  'replica.alter.log.dirs.io.max.bytes.per.second': {
+    ...RATE,
+    text: "Stored for Kafka's tools, and ignored: a node has one data directory.",
+  },
+}
+
+/** Dynamic broker settings that only tune Kafka's internals. They are stored and described where set, and have no effect. */
+const KEPT_BROKER_SETTINGS: ReadonlyMap<string, KeptSetting['kind']> = new Map([
+  ['background.threads', 'integer'],
+  ['log.cleaner.backoff.ms', 'long'],
+  ['log.cleaner.dedupe.buffer.size', 'long'],
+  ['log.cleaner.io.buffer.load.factor', 'string'],
+  ['log.cleaner.io.buffer.size', 'integer'],
+  ['log.cleaner.io.max.bytes.per.second', 'string'],
+  ['log.cleaner.threads', 'integer'],
+  ['num.io.threads', 'integer'],
+  ['num.network.threads', 'integer'],
+  ['num.recovery.threads.per.data.dir', 'integer'],
+  ['num.replica.fetchers', 'integer'],
+  ['sasl.kerberos.min.time.before.relogin', 'long'],
+  ['sasl.kerberos.ticket.renew.jitter', 'string'],
+  ['sasl.kerberos.ticket.renew.window.factor', 'string'],
+])
+
+/** By topic setting, the name of its default in Kafka's broker configuration. */
+const BROKER_NAMES: ReadonlyMap<string, string> = new Map([
+  ['cleanup.policy', 'log.cleanup.policy'],
+  ['compression.gzip.level', 'compression.gzip.level'],
+  ['compression.lz4.level', 'compression.lz4.level'],
+  ['compression.type', 'compression.type'],
+  ['compression.zstd.level', 'compression.zstd.level'],
+  ['delete.retention.ms', 'log.cleaner.delete.retention.ms'],
+  ['file.delete.delay.ms', 'log.segment.delete.delay.ms'],
+  ['flush.messages', 'log.flush.interval.messages'],
+  ['flush.ms', 'log.flush.interval.ms'],
+  ['index.interval.bytes', 'log.index.interval.bytes'],
+  ['local.retention.bytes', 'log.local.retention.bytes'],
+  ['local.retention.ms', 'log.local.retention.ms'],
+  ['max.compaction.lag.ms', 'log.cleaner.max.compaction.lag.ms'],
+  ['max.message.bytes', 'message.max.bytes'],
+  ['message.downconversion.enable', 'log.message.downconversion.enable'],
+  ['message.format.version', 'log.message.format.version'],
+  ['message.timestamp.after.max.ms', 'log.message.timestamp.after.max.ms'],
+  ['message.timestamp.before.max.ms', 'log.message.timestamp.before.max.ms'],
+  ['message.timestamp.difference.max.ms', 'log.message.timestamp.difference.max.ms'],
+  ['message.timestamp.type', 'log.message.timestamp.type'],
+  ['min.cleanable.dirty.ratio', 'log.cleaner.min.cleanable.ratio'],
+  ['min.compaction.lag.ms', 'log.cleaner.min.compaction.lag.ms'],
+  ['min.insync.replicas', 'min.insync.replicas'],
+  ['preallocate', 'log.preallocate'],
+  ['retention.bytes', 'log.retention.bytes'],
+  ['retention.ms', 'log.retention.ms'],
+  ['segment.bytes', 'log.segment.bytes'],
+  ['segment.index.bytes', 'log.index.size.max.bytes'],
+  ['segment.jitter.ms', 'log.roll.jitter.ms'],
+  ['segment.ms', 'log.roll.ms'],
+  ['unclean.leader.election.enable', 'unclean.leader.election.enable'],
+])
+
+const KEYS_BY_BROKER_NAME: ReadonlyMap<string, string> = new Map([...BROKER_NAMES].map(([key, name]) => [name, key]))
+
+/** Kafka's name for the cluster-wide default of a topic setting. Undefined if Kafka has none. */
+export function brokerNameOf(key: string): string | undefined {
+  return BROKER_NAMES.get(key)
+}
+
+/** The key under which a cluster setting is stored: `log.retention.ms` is `retention.ms`. Other names are returned unchanged. */
+export function clusterKeyOf(name: string): string {
+  return KEYS_BY_BROKER_NAME.get(name) ?? name
+}
+
+/** The entry of `CLUSTER_SETTINGS` for `key`, if there is one. */
+export function clusterSetting(key: string): ClusterSetting | undefined {
+  return Object.hasOwn(CLUSTER_SETTINGS, key) ? CLUSTER_SETTINGS[key] : undefined
+}
+
+/** The cluster setting `key` if it is one of Kafka's that has no equivalent here. */
+export function keptClusterSetting(key: string): KeptSetting | undefined {
+  const kind = KEPT_BROKER_SETTINGS.get(key)
+  if (kind !== undefined) return { kind, defaultText: undefined }
+  return BROKER_NAMES.has(key) ? keptSetting(key) : undefined
+}
+
+/** Whether the topic setting can have a cluster-wide default. */
+export function isTopicDefault(key: string): boolean {
+  return Object.hasOwn(TOPIC_SETTINGS, key) || BROKER_NAMES.has(key)
+}
+
+/** The value of one of `CLUSTER_SETTINGS`. Undefined if it is not set. */
+export function clusterNumber(configs: Readonly<Record<string, string>>, key: string): number | undefined {
+  const [setting, text] = [clusterSetting(key), configs[key]]
+  return setting === undefined || text === undefined ? undefined : Number(parseTopicSetting(key, setting, text))
+}
+
+/** Throws `INVALID_CONFIG` unless `key` is a cluster setting. */
+export function checkClusterKey(key: string): void {
+  if (clusterSetting(key) !== undefined || isTopicDefault(key) || KEPT_BROKER_SETTINGS.has(key)) return
+  const inMilliseconds = key.replace(/\.(hours|minutes)$/, '.ms')
+  const nearest = nearestName(inMilliseconds, [...Object.keys(CLUSTER_SETTINGS), ...Object.keys(TOPIC_SETTINGS), ...BROKER_NAMES.values()])
+  const hint = nearest === undefined ? 'only topic defaults and replication throttles can' : `did you mean ${nearest}?`
+  throw new TidemarkError('INVALID_CONFIG', `${JSON.stringify(key.slice(0, 80))} cannot be changed at run time; ${hint}`)
+}
+
+/** Validates new values of cluster settings. Throws `INVALID_CONFIG`. */
+export function checkClusterConfig(texts: Readonly<Record<string, string>>): void {
+  for (const [key, text] of Object.entries(texts)) {
+    checkClusterKey(key)
+    const [setting, kept] = [clusterSetting(key), keptClusterSetting(key)]
+    if (isTopicDefault(key)) checkTopicConfig({ [key]: text })
+    else if (setting !== undefined) parseTopicSetting(key, setting, text)
+    else if (kept !== undefined) checkKept(key, kept, text)
+  }
+}
