@@ -1,6 +1,6 @@
 /**
- * Every setting of a group, in one table. Those with Kafka's names are for share groups, whose members cannot say such things themselves;
- * workers of queues say them with each request.
+ * Every setting of a group, in one table. Those with Kafka's names apply to share consumers and to Kafka consumers with
+ * `group.protocol=consumer`, which cannot choose these values themselves. Our own consumers and workers send them with each request.
  */
 import { TidemarkError } from './errors.ts'
 import { nearestName, parseSetting, type SettingType } from './topic-config.ts'
@@ -8,6 +8,9 @@ import { nearestName, parseSetting, type SettingType } from './topic-config.ts'
 /** All settings of a group, parsed. */
 export interface GroupConfig {
   readonly paused: boolean
+  /** 0, here and in the next field: the node's setting applies. */
+  readonly consumerSessionTimeoutMs: number
+  readonly consumerHeartbeatIntervalMs: number
   readonly shareOffsetReset: 'latest' | 'earliest'
   readonly shareAttemptsMax: number
   readonly shareLeaseMs: number
@@ -29,6 +32,18 @@ export const GROUP_SETTINGS: Readonly<Record<string, GroupSetting>> = {
     defaultText: 'false',
     text: 'Whether the group gets no records for now. What its members have they may finish.',
   },
+  'consumer.heartbeat.interval.ms': {
+    field: 'consumerHeartbeatIntervalMs',
+    type: { kind: 'duration', min: 0, max: 600_000 },
+    defaultText: '0',
+    text: "Heartbeat interval of Kafka consumers with group.protocol=consumer, at most a quarter of the session timeout. 0: the node's groups.heartbeat_interval.",
+  },
+  'consumer.session.timeout.ms': {
+    field: 'consumerSessionTimeoutMs',
+    type: { kind: 'duration', min: 0, max: 3_600_000 },
+    defaultText: '0',
+    text: "Session timeout of Kafka consumers with group.protocol=consumer, at least 1s. 0: the node's groups.session_timeout.",
+  },
   'share.auto.offset.reset': {
     field: 'shareOffsetReset',
     type: { kind: 'choice', values: ['latest', 'earliest'] },
@@ -49,6 +64,9 @@ export const GROUP_SETTINGS: Readonly<Record<string, GroupSetting>> = {
   },
 }
 
+/** A shorter session would expire during a pause for garbage collection. */
+const SESSION_TIMEOUT_MIN_MS = 1000
+
 export const DEFAULT_GROUP_CONFIG: GroupConfig = parseGroupConfig({})
 
 /** The settings of a group from the texts that differ from the default. Throws `INVALID_CONFIG`. */
@@ -63,5 +81,9 @@ export function parseGroupConfig(texts: Readonly<Record<string, string>>): Group
     setting.field,
     parseSetting(key, setting, texts[key] ?? setting.defaultText),
   ])
-  return Object.fromEntries(fields) as unknown as GroupConfig
+  const config = Object.fromEntries(fields) as unknown as GroupConfig
+  const sessionMs = config.consumerSessionTimeoutMs
+  if (sessionMs > 0 && sessionMs < SESSION_TIMEOUT_MIN_MS)
+    throw new TidemarkError('INVALID_CONFIG', `consumer.session.timeout.ms is ${sessionMs}ms, it must be at least 1s, or 0 for the default`)
+  return config
 }

@@ -208,20 +208,22 @@ function answerTo({ state }: LiveGroup, beat: Heartbeat, member: Member | undefi
   if (beat.intent !== 'stay') return answer(state.epoch, beat, config.groups)
   if (member === undefined) throw unknownMember(state.group, beat.memberId)
   const { topics } = groups
+  const { paused, consumerHeartbeatIntervalMs } = groupConfigOf(view.image, state.group)
+  const heartbeatIntervalMs = (member.kafka && consumerHeartbeatIntervalMs) || config.groups.heartbeatIntervalMs
   return {
-    ...answer(member.epoch, member, config.groups),
+    ...answer(member.epoch, member, { heartbeatIntervalMs }),
     assignment: assignmentOf(member, topics),
     isIdle: member.target.size === 0,
     pendingCount: pendingOf(member).length,
     unknownTopics: member.topics.filter((name) => topics.byName(name) === undefined),
-    isPaused: groupConfigOf(view.image, state.group).paused,
+    isPaused: paused,
   }
 }
 
 function answer(
   memberEpoch: number,
   { sessionTimeoutMs, rebalanceTimeoutMs }: Pick<Member, 'sessionTimeoutMs' | 'rebalanceTimeoutMs'>,
-  { heartbeatIntervalMs }: GroupSettings,
+  { heartbeatIntervalMs }: Pick<GroupSettings, 'heartbeatIntervalMs'>,
 ): HeartbeatResult {
   return {
     memberEpoch,

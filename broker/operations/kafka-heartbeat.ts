@@ -2,6 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import type { Broker } from '../broker.ts'
+import { groupConfigOf } from '../group-config.ts'
 import { completed, type KafkaHeartbeat } from '../groups/kafka-heartbeat.ts'
 import type { LiveGroup } from '../groups/live-group.ts'
 import {
@@ -56,7 +57,8 @@ export async function kafkaHeartbeat(
   const shard = await shardFor(broker, group, said)
   return shard.change(group, (live) => {
     checkKind(live, said)
-    const beat = completed(live.state, said, broker.config.groups.sessionTimeoutMs)
+    const { consumerSessionTimeoutMs } = groupConfigOf(broker.view.image, group)
+    const beat = completed(live.state, said, consumerSessionTimeoutMs || broker.config.groups.sessionTimeoutMs)
     // Most heartbeats omit the subscription. A member that has lost access to one of its topics must not keep its partitions.
     if (intent === 'stay') checkMember(context, { group, topics: beat.topics })
     const { records, answer } = decide(context, broker, live, beat)

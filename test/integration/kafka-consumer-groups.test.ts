@@ -3,6 +3,7 @@ import { Consumer, GroupProtocols, stringDeserializers } from '@platformatic/kaf
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { writeSubscription } from '../../broker/groups/consumer-protocol.ts'
 import type { Draft, Message } from '../../broker/transport/kafka/schema.ts'
+import { INCREMENTAL_ALTER_CONFIGS } from '../../broker/transport/kafka/schemas/admin.ts'
 import {
   CONSUMER_GROUP_DESCRIBE,
   CONSUMER_GROUP_HEARTBEAT,
@@ -112,6 +113,21 @@ describe('a member', () => {
     expect(await commit('standalone', -1)).toBe(25)
     await beat({ memberEpoch: -1 })
     expect(await commit('standalone', -1)).toBe(0)
+  })
+
+  it('follows the heartbeat interval and session timeout of its group, also when they change', async () => {
+    const configure = async (name: string, value: string): Promise<number | undefined> => {
+      const resources = [{ resourceType: 32, resourceName: 'g', configs: [{ name, configOperation: 0, value }] }]
+      return (await client.ask(INCREMENTAL_ALTER_CONFIGS, 1, { resources, validateOnly: false })).responses[0]?.errorCode
+    }
+    const { memberEpoch } = await beat(JOINS)
+    expect(await configure('consumer.heartbeat.interval.ms', '2000')).toBe(0)
+    expect(await beat({ memberEpoch })).toMatchObject({ errorCode: 0, heartbeatIntervalMs: 2000 })
+    expect(await configure('consumer.session.timeout.ms', '999')).toBe(40)
+    expect(await configure('consumer.session.timeout.ms', '1000')).toBe(0)
+    expect(await beat({ memberEpoch })).toMatchObject({ errorCode: 0, heartbeatIntervalMs: 250 })
+    // Sooner than the default session of 30 s.
+    await expect.poll(async () => (await tm.admin.groups.describe('g')).members, { timeout: 25_000 }).toEqual([])
   })
 
   it('that is static comes back to its place, which is kept meanwhile', async () => {
