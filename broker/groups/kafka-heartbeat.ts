@@ -26,8 +26,16 @@ export interface KafkaHeartbeat {
 /** What is not known of a member that joins. */
 const NOTHING_SAID = { instanceId: '', rackId: '', topics: [], topicPattern: '', assignor: 'uniform', rebalanceTimeoutMs: 0 } as const
 
-/** Throws `UNKNOWN_MEMBER_ID` or `FENCED_INSTANCE_ID` when somebody wants to leave who is not there. */
-export function completed(state: GroupState, said: KafkaHeartbeat, sessionTimeoutMs: number): Heartbeat {
+/**
+ * Throws `UNKNOWN_MEMBER_ID` or `FENCED_INSTANCE_ID` when a member that is not in the group wants to leave. `possiblyOwned` is from the
+ * member's session.
+ */
+export function completed(
+  state: GroupState,
+  said: KafkaHeartbeat,
+  sessionTimeoutMs: number,
+  possiblyOwned?: ReadonlySet<PartitionKey>,
+): Heartbeat {
   const { memberId, intent, clientId } = said
   const member = state.members.get(memberId)
   if (member === undefined && intent !== 'stay') throw notThere(state, said)
@@ -46,7 +54,7 @@ export function completed(state: GroupState, said: KafkaHeartbeat, sessionTimeou
     rebalanceTimeoutMs: said.rebalanceTimeoutMs ?? before.rebalanceTimeoutMs,
     sessionTimeoutMs,
     kafka: true,
-    owned: said.owned ?? (member === undefined ? new Set() : mayHave(member)),
+    owned: said.owned ?? (member === undefined ? new Set() : mayHave(member, possiblyOwned)),
   }
 }
 
@@ -56,9 +64,13 @@ function notThere(state: GroupState, { memberId, instanceId = '' }: KafkaHeartbe
 }
 
 /**
- * What a member may have that says nothing of it: all it was ever given and has not let go of. Not what it was told to let go of before it
- * joined again, because it began with nothing then.
+ * The partitions that a member may own when its heartbeat does not list them. A client lists them only when they change, so it never
+ * acknowledges the revocation of a partition that it did not start: one revoked before the member rejoined, or before the client was sent
+ * the partition. Waiting for that would stall the partition until the rebalance timeout.
  */
-function mayHave({ held }: Member): ReadonlySet<PartitionKey> {
-  return new Set([...held].flatMap(([key, { assigned, revoked }]) => (revoked !== 0 && revoked < assigned ? [] : [key])))
+function mayHave({ held }: Member, possiblyOwned: ReadonlySet<PartitionKey> | undefined): ReadonlySet<PartitionKey> {
+  const owned = [...held].filter(
+    ([key, { assigned, revoked }]) => revoked === 0 || (revoked >= assigned && (possiblyOwned?.has(key) ?? true)),
+  )
+  return new Set(owned.map(([key]) => key))
 }

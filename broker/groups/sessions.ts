@@ -7,6 +7,7 @@
  * - its time to let go counts from the answer that told it, here from the heartbeat that shows that it knows.
  */
 import type { Member } from './group-state.ts'
+import type { PartitionKey } from './partition-keys.ts'
 
 /** A process that wants the place of a static member asks at least this often. */
 const KNOCK_WINDOW_MS = 5000
@@ -25,6 +26,8 @@ interface Session {
   knockedMs: number
   /** Replaces the session timeout while the place is kept only for the process that asked for it. */
   graceMs: number | undefined
+  /** Of a Kafka consumer: the partitions that it last reported, and those sent to it since. Undefined: it has not reported here yet. */
+  possiblyOwned?: ReadonlySet<PartitionKey>
 }
 
 /** A member whose time is over. */
@@ -75,6 +78,18 @@ export class Sessions {
     if (epoch > 0 && epoch >= session.revokedEpoch) session.toldMs = Math.min(session.toldMs, nowMs)
     session.peer = peer
     session.graceMs = undefined
+  }
+
+  possiblyOwned(memberId: string): ReadonlySet<PartitionKey> | undefined {
+    return this.#sessions.get(memberId)?.possiblyOwned
+  }
+
+  /** A Kafka consumer is sent a heartbeat response with its current assignment. `reported`: the partitions in its request, if any. */
+  responded({ memberId, held }: Member, reported: ReadonlySet<PartitionKey> | undefined): void {
+    const session = this.#sessions.get(memberId)
+    const before = reported ?? session?.possiblyOwned
+    if (session === undefined || before === undefined) return
+    session.possiblyOwned = new Set([...held].flatMap(([key, { revoked }]) => (revoked === 0 || before.has(key) ? [key] : [])))
   }
 
   /** Another process wants the place of a static member. */

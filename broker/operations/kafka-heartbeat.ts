@@ -58,7 +58,8 @@ export async function kafkaHeartbeat(
   return shard.change(group, (live) => {
     checkKind(live, said)
     const { consumerSessionTimeoutMs } = groupConfigOf(broker.view.image, group)
-    const beat = completed(live.state, said, consumerSessionTimeoutMs || broker.config.groups.sessionTimeoutMs)
+    const sessionTimeoutMs = consumerSessionTimeoutMs || broker.config.groups.sessionTimeoutMs
+    const beat = completed(live.state, said, sessionTimeoutMs, live.sessions.possiblyOwned(memberId))
     // Most heartbeats omit the subscription. A member that has lost access to one of its topics must not keep its partitions.
     if (intent === 'stay') checkMember(context, { group, topics: beat.topics })
     const { records, answer } = decide(context, broker, live, beat)
@@ -66,6 +67,8 @@ export async function kafkaHeartbeat(
       records,
       answer: () => {
         const { assignment, pendingCount, ...told } = answer()
+        const member = live.state.members.get(memberId)
+        if (member !== undefined) live.sessions.responded(member, said.owned)
         return {
           memberId,
           memberEpoch: told.memberEpoch,

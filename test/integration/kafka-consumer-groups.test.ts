@@ -91,6 +91,30 @@ describe('a member', () => {
     expect(await beat({ ...JOINS, memberId: 'c' })).toMatchObject({ errorCode: 81 })
   })
 
+  it('need not acknowledge the revocation of a partition that it was never sent', async () => {
+    const a = await beat(JOINS)
+    const b = await beat({ ...JOINS, memberId: 'b' })
+    const revoked = await beat({ memberEpoch: a.memberEpoch })
+    await beat({ memberEpoch: revoked.memberEpoch, topicPartitions: revoked.assignment.topicPartitions })
+    // Partition 1 now belongs to b, which unsubscribes before it learns that. Its assignment never changes, so it never reports it.
+    const unsubscribed = await beat({ memberId: 'b', memberEpoch: b.memberEpoch, subscribedTopicNames: [] })
+    expect(partitionsOf(unsubscribed)).toEqual([])
+    await beat({ memberId: 'b', memberEpoch: unsubscribed.memberEpoch })
+    expect(partitionsOf(await beat({ memberEpoch: revoked.memberEpoch }))).toEqual([0, 1])
+  })
+
+  it.each([
+    ['keeps a revoked partition that it was sent, until it reports its partitions', undefined, []],
+    ['releases a revoked partition that it was sent, if it has since reported that it did not start it', [], [0, 1]],
+  ])('%s', async (_, topicPartitions, expected) => {
+    const a = await beat(JOINS)
+    const b = await beat({ ...JOINS, memberId: 'b', subscribedTopicNames: [] })
+    const unsubscribed = await beat({ memberEpoch: a.memberEpoch, subscribedTopicNames: [], topicPartitions })
+    await beat({ memberEpoch: unsubscribed.memberEpoch })
+    const subscribed = await beat({ ...JOINS, memberId: 'b', memberEpoch: b.memberEpoch })
+    expect(partitionsOf(subscribed)).toEqual(expected)
+  })
+
   it('reads on while its group is paused, and is shown as one that does', async () => {
     await tm.admin.groups.pause('g')
     expect(partitionsOf(await beat(JOINS))).toEqual([0, 1])
