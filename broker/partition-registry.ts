@@ -14,6 +14,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import { ByteBudget } from './backpressure.ts'
 import { Partition, type PartitionHost } from './partition.ts'
+import type { Throttles } from './replication/throttle.ts'
 import { givenUp, type KnownElsewhere, notHere } from './partition-errors.ts'
 import { mayBeOpenedNow, openOrSetAside, UNTOLD } from './replication/damaged-replicas.ts'
 import { Semaphore } from '../runtime/semaphore.ts'
@@ -29,6 +30,7 @@ const REOPEN_PERIOD_MS = 5000
 
 /** What the registry and its partitions need of their node. */
 export interface RegistryHost extends PartitionHost {
+  readonly throttles: Throttles
   /** The partition was opened, or its metadata changed. */
   reviewed(partition: Partition): void
   /** The partition is gone from this node. */
@@ -80,6 +82,11 @@ export class PartitionRegistry {
     this.#runtime = parts.runtime
     this.#partitionBudgetBytes = parts.partitionBudgetBytes
     this.#host = parts.host
+  }
+
+  /** The replication throttles that all partitions of the node share. */
+  get throttles(): Throttles {
+    return this.#host.throttles
   }
 
   /**

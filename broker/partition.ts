@@ -214,6 +214,11 @@ export class Partition implements LogListener, ParkingPlace {
     return { isCountedOn: this.#leader.isCountedOn(nodeId) }
   }
 
+  /** The high watermark of this leader waits for the replica: it is in sync, or about to be. */
+  awaits(nodeId: number): boolean {
+    return this.#leader?.awaits(nodeId) === true
+  }
+
   /** Moves the high watermark, and has the controller asked for another ISR if a replica has fallen behind or caught up. */
   reviewIsr(): void {
     if (this.#leader === undefined) return

@@ -6,6 +6,7 @@ import { durationOf, plural, wholeNumber } from './arguments.ts'
 import { type GlobalOptions, withClient } from './context.ts'
 import { note, printRows } from './output.ts'
 import { confirm } from './prompt.ts'
+import { type ThrottleFlags, throttleOf, throttleNote, THROTTLE_OPTION } from './throttle-option.ts'
 import { noteIfUnled } from './unled.ts'
 
 const LOOK_EVERY_MS = 500
@@ -19,15 +20,18 @@ export function addNodeVerbs(cluster: Command): void {
     .command('drain <node>')
     .description('move everything off a node')
     .option('--wait <duration>', 'wait so long until it is empty')
+    .option(...THROTTLE_OPTION)
     .action((node: string, flags: { wait?: string }, command: Command) =>
       drain(wholeNumber(node, 'the node'), flags.wait, command.optsWithGlobals()),
     )
   cluster
     .command('undrain <node>')
     .description('let a drained node get replicas again')
-    .action((node: string, _flags: object, command: Command) =>
-      withClient(command.optsWithGlobals(), ({ admin }) => admin.cluster.undrainNode(wholeNumber(node, 'the node'))),
-    )
+    .option(...THROTTLE_OPTION)
+    .action((node: string, flags: ThrottleFlags, command: Command) => {
+      const throttle = throttleOf(flags)
+      return withClient(command.optsWithGlobals(), ({ admin }) => admin.cluster.undrainNode(wholeNumber(node, 'the node'), { throttle }))
+    })
   cluster
     .command('remove-controller <node>')
     .description('take away the vote of a controller, while enough are alive to agree')
@@ -76,12 +80,13 @@ export function stateOf(
   return diskMissingBytes === undefined ? 'alive' : `disk full, lacks ${formatSize(diskMissingBytes)}`
 }
 
-async function drain(nodeId: number, wait: string | undefined, options: GlobalOptions): Promise<void> {
+async function drain(nodeId: number, wait: string | undefined, options: GlobalOptions & ThrottleFlags): Promise<void> {
+  const throttle = throttleOf(options)
   await confirm(`move everything off node ${nodeId}`, options)
   await withClient(options, async (tm) => {
-    await tm.admin.cluster.drainNode(nodeId)
+    await tm.admin.cluster.drainNode(nodeId, { throttle })
     if (wait === undefined) {
-      note(`node ${nodeId} is being emptied; \`tidemark cluster reassign list\` shows what is under way`)
+      note(`node ${nodeId} is being emptied${throttleNote(throttle)}; \`tidemark cluster reassign list\` shows what is under way`)
       return
     }
     const deadlineMs = performance.now() + durationOf(wait, '--wait')

@@ -7,6 +7,7 @@ import { type GlobalOptions, withClient } from './context.ts'
 import { EXIT } from './exit-codes.ts'
 import { note, printRows } from './output.ts'
 import { confirm } from './prompt.ts'
+import { formatRate, type ThrottleFlags, throttleOf, throttleNote, THROTTLE_OPTION } from './throttle-option.ts'
 import { noteIfUnled } from './unled.ts'
 
 interface ElectFlags {
@@ -31,6 +32,7 @@ export function addPartitionVerbs(cluster: Command): void {
   reassign
     .command('move <topic> <partition> <nodes>')
     .description('put the replicas of a partition on these nodes, such as 1,2,3, the preferred leader first')
+    .option(...THROTTLE_OPTION)
     .action((topic: string, partition: string, nodes: string, _flags: object, command: Command) =>
       move(topic, wholeNumber(partition, 'the partition'), nodesOf(nodes), command.optsWithGlobals()),
     )
@@ -101,25 +103,34 @@ function isAsItShouldBe(error: string): boolean {
 
 function moves(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const rows = (await admin.cluster.reassignments()).map(({ topic, partition, replicas, adding, removing, isr }) => ({
-      topic,
-      partition,
-      replicas: replicas.join(','),
-      adding: adding.join(','),
-      removing: removing.join(','),
-      inSync: isr.join(','),
-    }))
+    const rows = (await admin.cluster.reassignments()).map(
+      ({ topic, partition, replicas, adding, removing, isr, throttleBytesPerSecond }) => ({
+        topic,
+        partition,
+        replicas: replicas.join(','),
+        adding: adding.join(','),
+        removing: removing.join(','),
+        inSync: isr.join(','),
+        throttle: options.output === 'table' ? formatRate(throttleBytesPerSecond) : (throttleBytesPerSecond ?? null),
+      }),
+    )
     await printRows(rows, options.output)
   })
 }
 
-function move(topic: string, partition: number, replicas: readonly number[] | undefined, options: GlobalOptions): Promise<void> {
+function move(
+  topic: string,
+  partition: number,
+  replicas: readonly number[] | undefined,
+  options: GlobalOptions & ThrottleFlags,
+): Promise<void> {
+  const throttle = throttleOf(options)
   return withClient(options, async ({ admin }) => {
-    await admin.cluster.reassign(topic, partition, replicas)
+    await admin.cluster.reassign(topic, partition, replicas, { throttle })
     note(
       replicas === undefined
         ? `${topic}-${partition} goes back to where it was`
-        : `${topic}-${partition} is moving to ${replicas.join(', ')}`,
+        : `${topic}-${partition} is moving to ${replicas.join(', ')}${throttleNote(throttle)}`,
     )
   })
 }

@@ -1,11 +1,21 @@
 /** Administration of the cluster itself: its quorum, its nodes, and the places of replicas and leaders. */
+import { TidemarkError } from '../protocol/errors.ts'
 import { type ElectLeaderResult, ElectionType, NodeAction, QuorumAction } from '../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
+import { parseSize, type Size } from '../protocol/units.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import { Attempts, changePresent, presentVersion } from './changes.ts'
 
 export interface ClusterCall {
   readonly signal?: AbortSignal
+}
+
+export interface MoveOptions extends ClusterCall {
+  /**
+   * Bytes per second, such as `'10MiB'`, that each node may send, and may fetch, to copy the new replicas. Moves with the same rate share it.
+   * The throttle ends with the moves. Repeat the call to change it: `'off'` removes it, and a call without this option keeps it.
+   */
+  readonly throttle?: Size | undefined
 }
 
 /** A controller of the quorum. */
@@ -45,6 +55,8 @@ export interface ReassignmentInfo {
   /** Replicas that go away when the move is done. They are among `replicas`. */
   readonly removing: readonly number[]
   readonly isr: readonly number[]
+  /** The lowest throttle on a replica that is still being copied, including one set by Kafka's tools. Undefined: none. */
+  readonly throttleBytesPerSecond?: number | undefined
 }
 
 /** How the election of one partition ended. `error` has the code and the message of a failure. */
@@ -111,8 +123,8 @@ export class ClusterAdmin {
    * Moves the replicas of a partition to these nodes, the preferred leader first. Without `replicas`, gives up the move under way. Resolves
    * when the move has begun.
    */
-  async reassign(topic: string, partition: number, replicas: readonly number[] | undefined, options: ClusterCall = {}): Promise<void> {
-    const wanted = { topic, partition, replicas: [...(replicas ?? [])] }
+  async reassign(topic: string, partition: number, replicas: readonly number[] | undefined, options: MoveOptions = {}): Promise<void> {
+    const wanted = { topic, partition, replicas: [...(replicas ?? [])], throttleBytesPerSecond: rateOf(options) }
     const attempts = new Attempts(options)
     const error = await this.#change(attempts, async (asOfVersion) => {
       return (await this.#client.call('reassign', { partitions: [wanted], asOfVersion }, attempts)).partitions[0]?.error
@@ -126,12 +138,12 @@ export class ClusterAdmin {
   }
 
   /** Moves all replicas off a node, which gets no new ones. Resolves when that has begun. */
-  drainNode(nodeId: number, options: ClusterCall = {}): Promise<void> {
+  drainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
     return this.#alterNode(nodeId, NodeAction.DRAIN, options)
   }
 
   /** Lets a drained node get replicas again. */
-  undrainNode(nodeId: number, options: ClusterCall = {}): Promise<void> {
+  undrainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
     return this.#alterNode(nodeId, NodeAction.UNDRAIN, options)
   }
 
@@ -140,10 +152,11 @@ export class ClusterAdmin {
     return this.#alterNode(nodeId, NodeAction.REMOVE, options)
   }
 
-  async #alterNode(nodeId: number, action: NodeAction, options: ClusterCall): Promise<void> {
+  async #alterNode(nodeId: number, action: NodeAction, options: MoveOptions): Promise<void> {
+    const wanted = { nodeId, action, throttleBytesPerSecond: rateOf(options) }
     const attempts = new Attempts(options)
     const error = await this.#change(attempts, async (asOfVersion) => {
-      return (await this.#client.call('alterNodes', { nodes: [{ nodeId, action }], asOfVersion }, attempts)).nodes[0]?.error
+      return (await this.#client.call('alterNodes', { nodes: [wanted], asOfVersion }, attempts)).nodes[0]?.error
     })
     const isRemoved = action === NodeAction.REMOVE && attempts.mayExplain(error, 'UNKNOWN_NODE')
     if (!isRemoved) attempts.throwIf(error)
@@ -153,4 +166,13 @@ export class ClusterAdmin {
   #change(attempts: Attempts, change: (asOfVersion: number) => Promise<ErrorDetail | undefined>): Promise<ErrorDetail | undefined> {
     return changePresent(this.#client, attempts, () => presentVersion(this.#client, attempts.signal), change)
   }
+}
+
+/** On the wire, 0 removes the throttle. */
+function rateOf({ throttle }: MoveOptions): number | undefined {
+  if (throttle === undefined) return undefined
+  if (throttle === 'off') return 0
+  const rate = parseSize(throttle, 'throttle')
+  if (rate < 1) throw new TidemarkError('INVALID_CONFIG', "throttle must be at least 1 byte per second; 'off' removes it")
+  return rate
 }

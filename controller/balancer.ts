@@ -10,7 +10,7 @@ import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Log } from '../runtime/runtime.ts'
 import { drainReplicas, fillNodes, preferLeaders } from './metadata/balancing.ts'
 import type { MetadataDelta, MetadataImage } from './metadata/image.ts'
-import { fenceNodes } from './metadata/node-states.ts'
+import { endFillThrottle, fenceNodes, hasFillThrottle } from './metadata/node-states.ts'
 import { raiseInternal } from './metadata/raise-internal.ts'
 import type { NodeSessions } from './node-sessions.ts'
 
@@ -89,13 +89,15 @@ export class Balancer {
   }
 
   #fill(image: MetadataImage): MetadataRecord[] {
+    // A throttle is removed only here, so its node counts as being filled, also for a controller that has just taken over.
+    for (const node of image.nodes.values()) if (hasFillThrottle(node)) this.#filling.add(node.nodeId)
     if (this.#filling.size === 0) return []
     // Only while nodes are being filled: replicas of internal topics that an operator takes away later stay away.
     const raised = raiseInternal(image)
     if (raised.length > 0) return raised
     const { records, filled } = fillNodes(image, this.#filling)
     for (const nodeId of filled) this.#filling.delete(nodeId)
-    return records
+    return [...records, ...filled.flatMap((nodeId) => endFillThrottle(image.nodes.get(nodeId)))]
   }
 }
 

@@ -11,6 +11,7 @@ import type { Runtime, Timer } from '../runtime/runtime.ts'
 import { RequestBatcher } from './request-batcher.ts'
 import { Balancer } from './balancer.ts'
 import { FirstReleaseNodes } from './first-release-nodes.ts'
+import { FollowerTimes } from './follower-times.ts'
 import { alterAccess } from './metadata/access.ts'
 import { alterNodes } from './metadata/alter-nodes.ts'
 import { alterPartitions } from './metadata/alter-partitions.ts'
@@ -29,7 +30,7 @@ import type { Leadership, MetadataLog, Unfollow } from './metadata-log.ts'
 import { MetadataView } from './metadata-view.ts'
 import { NodeClocks } from './node-clocks.ts'
 import { NodeSessions } from './node-sessions.ts'
-import { withRegistered } from './quorum-changes.ts'
+import { describeObservers, withRegistered } from './quorum-changes.ts'
 import type * as requests from './requests.ts'
 import { RequestQueue } from './request-queue.ts'
 
@@ -58,6 +59,7 @@ export class Controller implements requests.ControllerCalls {
   #formerLeaderId = -1
   readonly #sessions: NodeSessions
   readonly #clocks: NodeClocks
+  readonly #observerTimes: FollowerTimes
   readonly #firstReleaseNodes = new FirstReleaseNodes()
   readonly #balancer: Balancer
   readonly #watch: Timer
@@ -77,6 +79,7 @@ export class Controller implements requests.ControllerCalls {
     })
     this.#sessions = new NodeSessions(parts.runtime.clock, parts.sessionTimeoutMs)
     this.#clocks = new NodeClocks(parts.runtime.clock)
+    this.#observerTimes = new FollowerTimes(parts.runtime.clock)
     this.#balancer = new Balancer(this.#sessions, parts.runtime.log)
     this.#unfollow = [
       log.follow(0, {
@@ -163,6 +166,7 @@ export class Controller implements requests.ControllerCalls {
     // Noted at once: by the request's turn the node might count as silent.
     if (this.leadership.isActive && isOfRun(this.image, request)) {
       this.#sessions.heard(nodeId, nodeEpoch, metadataVersion)
+      this.#observerTimes.heard(nodeId, metadataVersion, this.image.version)
       this.#clocks.heard(nodeId, request.clockMs)
       this.#firstReleaseNodes.observe(request)
     }
@@ -191,7 +195,8 @@ export class Controller implements requests.ControllerCalls {
 
   async describeQuorum(_request: requests.Empty): Promise<requests.DescribeQuorumResponse> {
     const quorum = this.#log.describeQuorum()
-    return { ...quorum, members: withRegistered(quorum.members, this.image) }
+    const observers = this.leadership.isActive ? describeObservers(this.image, quorum.members, this.#observerTimes) : []
+    return { ...quorum, members: withRegistered(quorum.members, this.image), observers }
   }
 
   async alterQuorum(request: requests.AlterQuorumRequest): Promise<requests.AlterQuorumResponse> {
@@ -259,6 +264,7 @@ export class Controller implements requests.ControllerCalls {
     this.#sessions.restart(this.image, this.#formerLeaderId)
     this.#formerLeaderId = -1
     this.#clocks.restart()
+    this.#observerTimes.clear()
     this.#balancer.restart(this.image)
     // If this node is deposed meanwhile, the next active controller names the cluster.
     this.bootstrap().catch(() => {})

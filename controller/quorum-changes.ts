@@ -1,11 +1,12 @@
 /** Describes the quorum and changes its members: one at a time, and a new one learns until it has caught up. */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Timers } from '../runtime/runtime.ts'
+import type { FollowerTimes } from './follower-times.ts'
 import type { MetadataImage } from './metadata/image.ts'
 import type { QuorumMembers } from './quorum-members.ts'
 import type { ConfChange } from './raft/messages.ts'
 import type { Status } from './raft/raw-node.ts'
-import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumMember, QuorumVoter } from './requests.ts'
+import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumMember, QuorumObserver, QuorumVoter } from './requests.ts'
 
 /** How long a call waits for a learner. The next call goes on from there. */
 const CATCH_UP_MS = 8000
@@ -21,21 +22,32 @@ export interface QuorumLog {
   changeMembers(type: ConfChange['type'], member: QuorumVoter): Promise<void>
 }
 
-export function describeQuorum({ status, members }: QuorumLog): DescribeQuorumResponse {
+export function describeQuorum({ status, members }: QuorumLog, times: FollowerTimes): DescribeQuorumResponse {
   const { leader, term, commit, confState, peers, id, role, lastIndex } = status
   const describe = (nodeIds: readonly number[], voter: boolean): QuorumMember[] =>
     members.describe(nodeIds).map((member) => {
       const isSelf = member.nodeId === id
       const peer = peers.find((known) => known.id === member.nodeId)
       const matchIndex = role !== 'leader' ? 0 : isSelf ? lastIndex : (peer?.match ?? 0)
-      return { ...member, voter, matchIndex, alive: isSelf || peer?.isAlive === true || member.nodeId === leader }
+      const ages = role !== 'leader' ? {} : isSelf ? { contactAgeMs: 0, caughtUpAgeMs: 0 } : times.agesOf(member.nodeId)
+      return { ...member, ...ages, voter, matchIndex, alive: isSelf || peer?.isAlive === true || member.nodeId === leader }
     })
   return {
     leaderId: leader === 0 ? -1 : leader,
     term,
     committedIndex: commit,
     members: [...describe(confState.voters, true), ...describe(confState.learners, false)],
+    observers: [],
   }
+}
+
+/** The registered nodes outside the quorum that have sent a heartbeat. `times` has the metadata versions that they reported. */
+export function describeObservers(image: MetadataImage, members: readonly QuorumVoter[], times: FollowerTimes): QuorumObserver[] {
+  return [...image.nodes.values()].flatMap(({ nodeId, directoryId }) => {
+    const version = times.positionOf(nodeId)
+    if (version === undefined || members.some((member) => member.nodeId === nodeId)) return []
+    return [{ nodeId, directoryId, lag: Math.max(0, image.version - version), ...times.agesOf(nodeId) }]
+  })
 }
 
 /** `members` with the addresses at which they registered, which are newer than those with which they were let in. */

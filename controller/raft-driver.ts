@@ -14,6 +14,7 @@ import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { isOutOfFiles, type Runtime, type Timer } from '../runtime/runtime.ts'
 import { Bootstrap } from './bootstrap.ts'
+import { FollowerTimes } from './follower-times.ts'
 import { MetadataPublisher } from './metadata-publisher.ts'
 import { decodeSnapshot } from './quorum-codec.ts'
 import type { QuorumMembers } from './quorum-members.ts'
@@ -60,7 +61,7 @@ const LEADER_MESSAGES: ReadonlySet<MessageType> = new Set(['append', 'heartbeat'
 const ANSWERS: ReadonlySet<MessageType> = new Set(['voteResponse', 'preVoteResponse', 'appendResponse', 'heartbeatResponse'])
 
 export interface RaftDriverOptions {
-  readonly runtime: Pick<Runtime, 'timers' | 'random' | 'log'>
+  readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
   readonly nodeId: number
   /** Of the disk that `store` is on. */
   readonly directoryId: string
@@ -109,6 +110,7 @@ export class RaftDriver implements QuorumReceiver {
   readonly raw: RawNode
   readonly members: QuorumMembers
   readonly addresses: MemberAddresses
+  readonly followerTimes: FollowerTimes
   readonly publisher: MetadataPublisher = new MetadataPublisher()
   readonly #options: RaftDriverOptions
   readonly #storage: MemoryStorage
@@ -136,6 +138,7 @@ export class RaftDriver implements QuorumReceiver {
   constructor(options: RaftDriverOptions, storage: MemoryStorage, members: QuorumMembers, generation: number) {
     const { electionTimeoutMs, heartbeatIntervalMs, nodeId, runtime } = options
     this.#options = options
+    this.followerTimes = new FollowerTimes(options.runtime.clock)
     this.#storage = storage
     this.#generation = generation
     this.members = members
@@ -213,6 +216,7 @@ export class RaftDriver implements QuorumReceiver {
         ),
       )
     else this.input(() => this.raw.step(message))
+    this.#noteContact(message.from)
   }
 
   unreachable(nodeId: number): void {
@@ -230,6 +234,13 @@ export class RaftDriver implements QuorumReceiver {
 
   snapshotSent(nodeId: number, isDelivered: boolean): void {
     this.input(() => this.raw.reportSnapshot(nodeId, isDelivered))
+  }
+
+  #noteContact(nodeId: number): void {
+    const { role, peers, lastIndex } = this.raw.status()
+    const peer = peers.find(({ id }) => id === nodeId)
+    if (role !== 'leader') this.followerTimes.clear()
+    else if (peer !== undefined) this.followerTimes.heard(nodeId, peer.match, lastIndex)
   }
 
   async close(): Promise<void> {

@@ -144,7 +144,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   }
 
   describeQuorum(): DescribeQuorumResponse {
-    return describeQuorum(this)
+    return describeQuorum(this, this.#driver.followerTimes)
   }
 
   alterQuorum(request: AlterQuorumRequest): Promise<void> {

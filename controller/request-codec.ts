@@ -190,11 +190,14 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
   alterNodes: {
     encodeRequest: ({ nodes, ...request }) => ({
       ...request,
-      nodes: nodes.map(({ nodeId, action }) => ({ nodeId, action: action === undefined ? NodeAction.UNSPECIFIED : NODE_ACTIONS[action] })),
+      nodes: nodes.map(({ action, ...node }) => ({
+        ...node,
+        action: action === undefined ? NodeAction.UNSPECIFIED : NODE_ACTIONS[action],
+      })),
     }),
     decodeRequest: ({ nodes, ...request }) => ({
       ...request,
-      nodes: nodes.map(({ nodeId, action }) => ({ nodeId, action: decodeName(NODE_ACTIONS, action) })),
+      nodes: nodes.map(({ action, ...node }) => ({ ...node, action: decodeName(NODE_ACTIONS, action) })),
     }),
     encodeResponse: ({ nodes }) => ({ nodes: nodes.map(encodeEntry) }),
     decodeResponse: ({ nodes }) => ({ nodes: nodes.map(decodeEntry) }),

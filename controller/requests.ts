@@ -328,6 +328,8 @@ export interface ReassignPartition {
   readonly partition: number
   /** The preferred leader first. Empty: gives up the move under way and goes back to where the replicas were. */
   readonly replicas: readonly number[]
+  /** Limits the copying of the new replicas. 0 removes the limit. Undefined: a move in progress keeps its limit. */
+  readonly throttleBytesPerSecond?: number | undefined
 }
 
 export interface ReassignResponse {
@@ -350,6 +352,8 @@ export interface Reassignment {
   readonly adding: readonly number[]
   readonly removing: readonly number[]
   readonly isr: readonly number[]
+  /** The lowest throttle on a replica that is still being copied. Undefined: none. */
+  readonly throttleBytesPerSecond?: number | undefined
 }
 
 export interface AlterNodesRequest extends AsOf {
@@ -365,6 +369,8 @@ export interface AlterNode {
    * - undefined: the request does not say, or in a way that this version does not know.
    */
   readonly action: 'drain' | 'undrain' | 'remove' | undefined
+  /** Limits the moves that drain the node or fill it again. 0 removes the limit. Undefined: a repeated action keeps its limit. */
+  readonly throttleBytesPerSecond?: number | undefined
 }
 
 export interface AlterNodesResponse {
@@ -384,6 +390,24 @@ export interface DescribeQuorumResponse {
   /** The Raft index up to which entries are committed. */
   readonly committedIndex: number
   readonly members: readonly QuorumMember[]
+  /** Empty unless the active controller answers. */
+  readonly observers: readonly QuorumObserver[]
+}
+
+/** Undefined: it has not happened in the leader's term, or the answering node is not the leader. */
+export interface FollowerAges {
+  /** Time since the leader last heard from the node. */
+  readonly contactAgeMs?: number | undefined
+  /** Time since the node last had the leader's whole log. */
+  readonly caughtUpAgeMs?: number | undefined
+}
+
+/** A node that follows the metadata log without being a member of the quorum. */
+export interface QuorumObserver extends FollowerAges {
+  readonly nodeId: number
+  readonly directoryId: string
+  /** Committed metadata batches that the node had not applied at its last heartbeat. */
+  readonly lag: number
 }
 
 /** A controller of the quorum: where it is reached, and the disk with which it votes. */
@@ -395,7 +419,7 @@ export interface QuorumVoter {
   readonly port: number
 }
 
-export interface QuorumMember extends QuorumVoter {
+export interface QuorumMember extends QuorumVoter, FollowerAges {
   /** False: it learns, and does not vote. */
   readonly voter: boolean
   /** Entries it has durably, as the leader knows; 0 when another node answers. */

@@ -137,6 +137,7 @@ export const KAFKA_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   OffsetDelete: [group('delete'), topic('read')],
   DescribeClientQuotas: [cluster('describe-configs')],
   AlterClientQuotas: [cluster('alter-configs')],
+  DescribeQuorum: [cluster('describe')],
   DescribeCluster: NOTHING,
   ConsumerGroupHeartbeat: [group('read'), topic('describe')],
   ConsumerGroupDescribe: [group('describe')],
@@ -145,4 +146,6 @@ export const KAFKA_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   ShareFetch: [group('read'), topic('read')],
   ShareAcknowledge: [group('read'), topic('read')],
   DescribeShareGroupOffsets: [group('describe'), topic('describe')],
+  AlterShareGroupOffsets: [group('read'), topic('read')],
+  DeleteShareGroupOffsets: [group('delete'), topic('read')],
 }

@@ -32,15 +32,21 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
           return { action: 'alter-configs', type: scope === 'cluster' && name !== '' ? 'node' : scope, name, details }
         }),
   reassign: ({ partitions }) =>
-    partitions.map(({ topic, partition, replicas }) => {
+    partitions.map(({ topic, partition, replicas, throttleBytesPerSecond }) => {
       return {
         action: 'reassign',
         type: 'topic',
         name: topic,
-        details: `partition ${partition} to nodes ${replicas.join(', ') || 'as before'}`,
+        details: `partition ${partition} to nodes ${replicas.join(', ') || 'as before'}${throttleBytesPerSecond === undefined ? '' : `, ${throttleText(throttleBytesPerSecond)}`}`,
       }
     }),
-  alterNodes: ({ nodes }) => nodes.map(({ nodeId, action = 'alter' }) => ({ action, type: 'node', name: String(nodeId) })),
+  alterNodes: ({ nodes }) =>
+    nodes.map(({ nodeId, action = 'alter', throttleBytesPerSecond }) => ({
+      action,
+      type: 'node',
+      name: String(nodeId),
+      ...(throttleBytesPerSecond !== undefined && { details: throttleText(throttleBytesPerSecond) }),
+    })),
   alterQuorum: ({ nodeId, action = 'alter' }) => [{ action, type: 'controller', name: String(nodeId) }],
   alterAccess: ({ records, removedUsers }) => [
     ...removedUsers.map((name) => ({ action: 'delete', type: 'user', name })),
@@ -148,4 +154,8 @@ function changeOfAccess({ entry, removed }: AccessRecord): Change | undefined {
 
 function ruleOf({ denied, operation, resourceType, resourceName, prefixed, host }: Acl): string {
   return `${denied ? 'deny' : 'allow'} ${operation} ${resourceType} ${resourceName}${prefixed ? '*' : ''} from ${host}`
+}
+
+function throttleText(bytesPerSecond: number): string {
+  return bytesPerSecond === 0 ? 'throttle removed' : `throttle ${bytesPerSecond} bytes per second`
 }

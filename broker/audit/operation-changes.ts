@@ -4,6 +4,7 @@ import type { Page, PageRequest } from '../dead-letters/page.ts'
 import type { PurgeResult } from '../operations/describe-queues.ts'
 import type { ResetOffsetsRequest } from '../operations/reset-offsets.ts'
 import type { QueueName, ResetQueueRequest } from '../operations/reset-queues.ts'
+import type { PartitionOutcome, TopicPositions } from '../operations/share-admin.ts'
 import type { ScheduleChange } from '../schedules/recurring.ts'
 import { afterFailure, type Change, type ChangeDescriber } from './audited.ts'
 
@@ -46,6 +47,14 @@ export const QUEUE_RESET: ChangeDescriber<ResetQueueRequest, unknown> = {
     const where = partitions.length === 0 ? '' : `, partitions ${partitions.join(', ')}`
     const details = `of ${topic}${where} to ${Object.values(target).join(' ')}`
     return isDryRun ? undefined : { action: 'reset-queue', type: 'group', name: group, details }
+  },
+}
+
+export const SHARE_OFFSET_RESET: ChangeDescriber<QueueName & TopicPositions, readonly PartitionOutcome[]> = {
+  requested: ({ group, topic }) => ({ action: 'reset-queue', type: 'group', name: group, details: `of ${topic}` }),
+  applied(requested, results) {
+    const partitions = results.flatMap(({ partition, error }) => (error === undefined ? [partition] : []))
+    return partitions.length === 0 ? undefined : { ...requested, details: `${requested.details}, partitions ${partitions.join(', ')}` }
   },
 }
 

@@ -1,4 +1,5 @@
 /** Passes on what operators change or ask about leaders, replicas, nodes and controllers. The active controller answers. */
+import { TidemarkError } from '../../protocol/errors.ts'
 import type {
   AlterNodesRequest,
   AlterNodesResponse,
@@ -47,6 +48,13 @@ export async function alterNodes(context: RequestContext, broker: Broker, reques
 export async function describeQuorum(context: RequestContext, broker: Broker, request: Empty): Promise<DescribeQuorumResponse> {
   context.access.check('describe', 'cluster', CLUSTER_NAME)
   return broker.controller.ask('describeQuorum', request, context)
+}
+
+/** Like `describeQuorum`, but rejects with `NOT_CONTROLLER` unless the leader answered. Only the leader knows the followers' progress. */
+export async function describeQuorumAtLeader(context: RequestContext, broker: Broker): Promise<DescribeQuorumResponse> {
+  const quorum = await describeQuorum(context, broker, {})
+  if (quorum.members.some(({ nodeId, matchIndex }) => nodeId === quorum.leaderId && matchIndex > 0)) return quorum
+  throw new TidemarkError('NOT_CONTROLLER', 'the controllers are electing a leader; try again', { outcome: 'failed', retryAfterMs: 100 })
 }
 
 /** Works while the node does not serve yet, like `describeQuorum`. */

@@ -3,13 +3,14 @@
  *
  * A long poll. It is answered at once when the leader has records that a follower lacks, when something is wrong, or when the follower's
  * log is not a prefix of the leader's; else when something is written. A request with `maxBytes` 0 only reports progress, and is answered
- * at once.
+ * at once. Records that a throttle holds back count as absent until the throttle lets them through.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { Broker } from '../broker.ts'
 import type { Partition } from '../partition.ts'
 import { agreedOf, divergenceOf, noteProgress } from '../replication/leader-rules.ts'
+import { ThrottledAnswer } from '../replication/throttled-answer.ts'
 import type { RequestContext } from './request-context.ts'
 
 /** How many bytes of records one answer may have. */
@@ -34,6 +35,8 @@ export interface ReplicaFetchPartition {
   readonly maxBytes: number
   /** The follower got damaged records from this offset before. */
   readonly suspect: boolean
+  /** The follower throttles this replica: the limit for all such partitions of the answer together. */
+  readonly throttledMaxBytes?: number | undefined
 }
 
 export interface ReplicaFetchRequest {
@@ -97,6 +100,7 @@ class ReplicaFetch {
   readonly #refused = new Map<ReplicaFetchPartition, TidemarkError>()
   #places: Partition[] = []
   #timer: Timer | undefined
+  #throttleTimer: Timer | undefined
   #isReading = false
   /** True when something was written while the logs were read. */
   #isStale = false
@@ -179,9 +183,11 @@ class ReplicaFetch {
     if (this.#isOver || this.#isReading) return
     this.#isReading = true
     this.#isStale = false
-    void this.#read().then((results) => {
+    const throttled = new ThrottledAnswer(this.#broker.partitions.throttles.leader, this.#request.nodeId)
+    void this.#read(throttled).then((results) => {
       this.#isReading = false
       if (this.#isOver) return
+      this.#wakeAfterThrottle(throttled.waitMs)
       const isNews = results.some(({ error, diverging, batches }) => error !== undefined || diverging !== undefined || batches.length > 0)
       if (isNews || this.#isDue) this.#answer({ error: undefined, partitions: this.#isDue ? results : results.filter(saysSomething) })
       else if (this.#isStale) this.#look()
@@ -189,18 +195,23 @@ class ReplicaFetch {
     })
   }
 
-  async #read(): Promise<ReplicaFetchResult[]> {
+  #wakeAfterThrottle(waitMs: number): void {
+    this.#throttleTimer?.cancel()
+    this.#throttleTimer = waitMs < WAIT_MAX_MS ? this.#broker.runtime.timers.after(waitMs, this.#wake) : undefined
+  }
+
+  async #read(throttled: ThrottledAnswer): Promise<ReplicaFetchResult[]> {
     const results: ReplicaFetchResult[] = []
     let budgetBytes = this.#maxBytes
     for (const entry of this.#request.partitions) {
-      const result = await this.#readOne(entry, budgetBytes)
+      const result = await this.#readOne(entry, budgetBytes, throttled)
       for (const batch of result.batches) budgetBytes -= batch.length
       results.push(result)
     }
     return results
   }
 
-  async #readOne(entry: ReplicaFetchPartition, budgetBytes: number): Promise<ReplicaFetchResult> {
+  async #readOne(entry: ReplicaFetchPartition, budgetBytes: number, throttled: ThrottledAnswer): Promise<ReplicaFetchResult> {
     const { topicId, partition: number } = entry
     const result = {
       topicId,
@@ -225,14 +236,18 @@ class ReplicaFetch {
       const diverging = divergenceOf(partition, entry)
       if (diverging !== undefined) return { ...known, diverging }
       log.checkOffset(entry.fetchOffset)
-      const maxBytes = Math.min(budgetBytes, entry.maxBytes || budgetBytes)
+      const wantedBytes = Math.min(budgetBytes, entry.maxBytes || budgetBytes)
       // Records are sent as soon as they are written: followers make them durable at the same time as this node.
-      if (maxBytes <= 0 || entry.fetchOffset >= log.writtenOffset) return known
+      if (wantedBytes <= 0 || entry.fetchOffset >= log.writtenOffset) return known
+      const limit = throttled.limitFor(partition, entry.throttledMaxBytes)
+      const maxBytes = Math.min(wantedBytes, limit?.bytes ?? wantedBytes)
+      if (maxBytes <= 0) return known
       const { fetchOffset, suspect } = entry
       const cached = suspect ? undefined : log.readCached(fetchOffset, maxBytes, log.writtenOffset)
       const batches = cached ?? (await log.read(fetchOffset, maxBytes, log.writtenOffset, suspect))
       // Another node may have begun to lead meanwhile, and what was read may have been cut off.
       partition.checkLeadership(entry.leaderEpoch)
+      limit?.charge(batches.reduce((sum, { length }) => sum + length, 0))
       return { ...known, batches, sparseBelow: log.compactor.sparseBelow, lateAppendMs: log.lateAppendMsAt(fetchOffset) }
     } catch (error) {
       return { ...result, logStartOffset, error: TidemarkError.from(error) }
@@ -258,6 +273,7 @@ class ReplicaFetch {
 
   #unpark(): void {
     this.#timer?.cancel()
+    this.#throttleTimer?.cancel()
     for (const partition of this.#places) partition.parkedReplicas.delete(this.#wake)
     this.#places = []
   }

@@ -19,6 +19,9 @@ const TIMEOUT_MS = 5000
 /** Partitions that are changed at the same time. */
 const CONCURRENCY = 100
 
+/** An explicit offset needs only the bounds of the log, which come with every answer. */
+const LATEST: OffsetTarget = { kind: 'latest' }
+
 export interface QueueName {
   readonly group: string
   readonly topic: string
@@ -36,40 +39,66 @@ export interface QueuePosition {
   readonly offset: number
 }
 
+/** A group's queue on one topic, which need not exist yet. */
+export interface FoundQueue extends QueueName {
+  readonly topicId: string
+  /** One for each partition that has state. */
+  readonly queues: readonly QueueSummary[]
+  /** Required of the caller for each change. */
+  readonly permissions: readonly Permission[]
+}
+
 /** Creates the queue if it does not exist. If some partitions fail, the outcome is indeterminate and the request can be repeated. */
 export async function resetQueue(context: RequestContext, broker: Broker, request: ResetQueueRequest): Promise<QueuePosition[]> {
-  const { group, topic } = request
-  const { topicId, partitionCount, queues } = await find(context, broker, request)
-  const partitions =
-    request.partitions.length === 0 ? Array.from({ length: partitionCount }, (_, at) => at) : [...new Set(request.partitions)]
-  const unknown = partitions.find((partition) => partition < 0 || partition >= partitionCount)
-  if (unknown !== undefined)
-    throw new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${unknown}`, { outcome: 'failed' })
-  const positions = await broker.router.retry(context, broker.router.failoverMs, () => resolveTarget(broker, request, partitions))
-  if (request.isDryRun) return positions
-  const wanted = new Set(partitions)
-  checkIdle(
-    request,
-    queues.filter(({ partition }) => wanted.has(partition)),
-  )
-  await changeEach(positions, ({ partition, offset }) => change(context, broker, topic, { group, topicId, partition }, offset))
+  const { topic, target } = request
+  const found = await findQueue(context, broker, request, permissionsOf(request))
+  const partitions = request.partitions.length === 0 ? [...Array(partitionCountOf(broker, topic)).keys()] : [...new Set(request.partitions)]
+  const targets = partitions.map((partition) => ({ partition, target }))
+  const positions = (await resolveTargets(context, broker, topic, targets)).map((position) => {
+    if (TidemarkError.is(position)) throw position
+    return position
+  })
+  if (!request.isDryRun) await resetPartitions(context, broker, found, positions)
   return positions
 }
 
+export async function resetPartitions(
+  context: RequestContext,
+  broker: Broker,
+  found: FoundQueue,
+  positions: readonly QueuePosition[],
+): Promise<void> {
+  const wanted = new Set(positions.map(({ partition }) => partition))
+  checkIdle(
+    found,
+    found.queues.filter(({ partition }) => wanted.has(partition)),
+  )
+  await changeEach(positions, ({ partition, offset }) => change(context, broker, found, partition, offset))
+}
+
 export async function deleteQueue(context: RequestContext, broker: Broker, name: QueueName): Promise<void> {
-  const { group, topic } = name
-  const { topicId, queues } = await find(context, broker, name)
-  if (queues.length === 0)
-    throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} has no queue on topic ${topic}`, { outcome: 'failed' })
+  const found = await findQueue(context, broker, name, permissionsOf(name))
+  if (found.queues.length === 0)
+    throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${name.group} has no queue on topic ${name.topic}`, { outcome: 'failed' })
+  await checkDeletable(broker, found)
+  await removeQueue(context, broker, found)
+}
+
+export async function checkDeletable(broker: Broker, found: FoundQueue): Promise<void> {
+  const { group, topic, topicId, queues } = found
+  checkAllNodesSupport(broker.view.image, 'queue-reset')
   // A worker would create the queue again, and process the whole topic once more.
   if (broker.view.image.pushes.get(group)?.topic === topic)
     throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${group}; delete the webhook first`, { outcome: 'failed' })
-  checkIdle(name, queues)
-  const places = queues.map(({ partition }) => ({ group, topicId, partition }))
-  await inBatches(places, async (place) => {
-    if ((await refresh(broker, topic, place)) > 0) throw inUse(name, 'has workers that wait for jobs')
+  checkIdle(found, queues)
+  await inBatches(queues, async ({ partition }) => {
+    if ((await refresh(broker, topic, { group, topicId, partition })) > 0) throw inUse(found, 'has workers that wait for jobs')
   })
-  await changeEach(places, (place) => change(context, broker, topic, place, undefined))
+}
+
+/** Call `checkDeletable` first. */
+export function removeQueue(context: RequestContext, broker: Broker, found: FoundQueue): Promise<void> {
+  return changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
 }
 
 function permissionsOf({ group, topic }: QueueName): readonly Permission[] {
@@ -79,43 +108,57 @@ function permissionsOf({ group, topic }: QueueName): readonly Permission[] {
   ]
 }
 
-async function find(
+export async function findQueue(
   { access }: RequestContext,
   broker: Broker,
   { group, topic }: QueueName,
-): Promise<{ readonly topicId: string; readonly partitionCount: number; readonly queues: readonly QueueSummary[] }> {
+  permissions: readonly Permission[],
+): Promise<FoundQueue> {
   broker.checkServing()
-  authorize(access, permissionsOf({ group, topic }))
+  authorize(access, permissions)
   validateGroupId(group)
   if (isInternalTopic(topic))
     throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal and has no queues`, { outcome: 'failed' })
   // With stale metadata, the newest partitions of the topic would be skipped.
   await broker.catchUp.requirePresent()
-  const metadata = broker.view.image.topics.get(topic)
-  if (metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
+  const topicId = broker.view.image.topics.get(topic)?.topicId
+  if (topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
   checkAllNodesSupport(broker.view.image, 'queue-reset')
-  const { topicId, partitions } = metadata
-  return { topicId, partitionCount: partitions.length, queues: await listQueues(broker, { group, topicId }, broker.router.failoverMs) }
+  return { group, topic, topicId, permissions, queues: await listQueues(broker, { group, topicId }, broker.router.failoverMs) }
 }
 
-async function resolveTarget(
+/** One result per target, in order: an error for an unknown partition or an offset out of range. Rejects if a leader does not respond. */
+export async function resolveTargets(
+  context: RequestContext,
   broker: Broker,
-  { topic, target }: ResetQueueRequest,
-  partitions: readonly number[],
-): Promise<QueuePosition[]> {
-  const positions = await askPositions(
-    broker,
-    partitions.map((partition) => ({ topic, partition, target })),
-  )
-  return positions.map((position, at) => {
-    if (TidemarkError.is(position)) throw position
-    const partition = partitions[at] as number
+  topic: string,
+  targets: readonly { readonly partition: number; readonly target: OffsetTarget }[],
+): Promise<(QueuePosition | TidemarkError)[]> {
+  const partitionCount = partitionCountOf(broker, topic)
+  const known = targets.filter(({ partition }) => partition >= 0 && partition < partitionCount)
+  const positions = await broker.router.retry(context, broker.router.failoverMs, async () => {
+    const questions = known.map(({ partition, target }) => ({ topic, partition, target: target.kind === 'offset' ? LATEST : target }))
+    const answers = (await askPositions(broker, questions)).map((position, at) => {
+      if (TidemarkError.is(position)) throw position
+      return [known[at], position] as const
+    })
+    return new Map(answers)
+  })
+  return targets.map((wanted) => {
+    const { partition, target } = wanted
+    const position = positions.get(wanted)
+    if (position === undefined)
+      return new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}`, { outcome: 'failed' })
     const { logStartOffset, highWatermark, found } = position
     const offset = target.kind === 'offset' ? target.offset : (found?.offset ?? highWatermark)
     if (offset >= logStartOffset && offset <= highWatermark) return { partition, offset }
     const message = `cannot reset to offset ${offset}: ${topic}-${partition} starts at ${logStartOffset} and ends at ${highWatermark}`
-    throw new TidemarkError('OFFSET_OUT_OF_RANGE', message, { outcome: 'failed' })
+    return new TidemarkError('OFFSET_OUT_OF_RANGE', message, { outcome: 'failed' })
   })
+}
+
+function partitionCountOf({ view }: Broker, topic: string): number {
+  return view.image.topics.get(topic)?.partitions.length ?? 0
 }
 
 /** Each coordinator checks again. Checking first keeps a refusal from leaving some partitions changed. */
@@ -132,14 +175,15 @@ function inUse({ group, topic }: QueueName, why: string): TidemarkError {
 async function change(
   context: RequestContext,
   broker: Broker,
-  topic: string,
-  place: QueuePlace,
+  { group, topic, topicId, permissions }: FoundQueue,
+  partition: number,
   offset: number | undefined,
 ): Promise<void> {
+  const place = { group, topicId, partition }
   const { router, queues } = broker
   await router.toLeader({ access: context.access }, await queues.coordinatorOf(place), {
     kind: 'idempotent',
-    permissions: permissionsOf({ group: place.group, topic }),
+    permissions,
     timeoutMs: TIMEOUT_MS,
     retryMs: router.failoverMs,
     local: () => queues.coordinator.reset(topic, place, offset),

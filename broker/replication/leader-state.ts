@@ -141,6 +141,11 @@ export class LeaderState {
     return this.#isInMaximalIsr(nodeId) || this.#elr.includes(nodeId)
   }
 
+  /** The high watermark waits for the replica, so slowing it down would slow down producers. */
+  awaits(nodeId: number): boolean {
+    return this.#isInMaximalIsr(nodeId) || this.#isJoining(nodeId)
+  }
+
   isReplica(nodeId: number): boolean {
     return this.#replicas.includes(nodeId)
   }

@@ -11,6 +11,7 @@ import { DamagedReplicas, type ReplicaName } from './damaged-replicas.ts'
 import { IsrChanger } from './isr-changer.ts'
 import type { IsrProposal } from './leader-state.ts'
 import { type ReplicaChannel, ReplicaFetchers } from './replica-fetcher.ts'
+import { createThrottles, type Throttles } from './throttle.ts'
 
 /** How often leaders look for replicas that have fallen behind, as a part of the time that these may be behind. */
 const REVIEW_PART = 0.25
@@ -30,6 +31,7 @@ export interface NodeReplicationParts {
 
 export class NodeReplication implements RegistryHost {
   readonly damage: DamagedReplicas
+  readonly throttles: Throttles
   readonly #parts: NodeReplicationParts
   readonly #fetchers: ReplicaFetchers
   readonly #changer: IsrChanger
@@ -47,12 +49,14 @@ export class NodeReplication implements RegistryHost {
     this.#changer = new IsrChanger({ controller, runtime, node })
     const refetch = ({ topicId, partition }: ReplicaName): Promise<void> => parts.partitions().refetch(topicId, partition)
     this.damage = new DamagedReplicas({ controller, runtime, view, node, refetch })
+    this.throttles = createThrottles({ nodeId, clock: runtime.clock, view })
     this.#fetchers = new ReplicaFetchers({
       nodeId,
       clusterId,
       nodeEpoch,
       runtime,
       channel,
+      throttle: this.throttles.follower,
       truncate: (partition, offset) => this.#truncate(partition, offset),
       reset: (partition, offset) => parts.partitions().reset(partition, offset),
     })

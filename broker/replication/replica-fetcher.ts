@@ -4,6 +4,9 @@
  * A fetcher has one fetch under way, a long poll over all partitions it follows. The next one goes out as soon as the answer is written to
  * the logs, so that what it tells the leader does not die with the process. Flushing takes longer, and the acknowledgements of the leader
  * wait for it. So a flush that ends while a fetch is parked is reported at once, by a request of its own that asks for no records.
+ *
+ * A throttled replica stays in the fetch with a limit on its bytes, which may be 0. Only the leader knows when the high watermark begins to
+ * wait for the replica, and it ignores the limit from then on.
  */
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -13,6 +16,7 @@ import type { ReplicaFetchResponseMessage, ReplicaFetchResultMessage } from '../
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Partition } from '../partition.ts'
 import { nextFetch, stepFor } from './follower-rules.ts'
+import type { Grant, Throttle } from './throttle.ts'
 
 const WAIT_MS = 500
 const ANSWER_BYTES = 8 * 1024 * 1024
@@ -36,6 +40,7 @@ export interface FollowerNode {
   readonly nodeEpoch: () => number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
   readonly channel: ReplicaChannel
+  readonly throttle: Pick<Throttle, 'grant'>
   /** Truncates the log of a partition. */
   truncate(partition: Partition, offset: number): Promise<void>
   /** Sets the log of a partition aside, and begins a new one at `offset`. */
@@ -129,6 +134,15 @@ interface Followed {
   reportedOffset: number
 }
 
+interface PendingFetch {
+  readonly correlationId: number
+  /** Where each log ended when the fetch was sent. */
+  readonly asked: ReadonlyMap<Partition, number>
+  readonly askedMs: number
+  /** Of the throttled replicas, by `keyOf`. */
+  readonly grants: ReadonlyMap<string, Grant>
+}
+
 /** Follows one leader. */
 export class ReplicaFetcher {
   readonly #leaderId: number
@@ -144,8 +158,7 @@ export class ReplicaFetcher {
   #silenceMs = SILENCE_MS
   readonly #pace = new LinkPace(ANSWER_BYTES)
   #correlationId = 0
-  /** The fetch under way, and where each log ended when it was sent. */
-  #fetch: { readonly correlationId: number; readonly asked: ReadonlyMap<Partition, number>; readonly askedMs: number } | undefined
+  #fetch: PendingFetch | undefined
   /** The correlation id of the report under way. */
   #reportId: number | undefined
   #isRestartDue = false
@@ -234,13 +247,26 @@ export class ReplicaFetcher {
     const stream = this.#openStream()
     const correlationId = ++this.#correlationId
     const asked = new Map(ready.map(({ partition }) => [partition, partition.log.logEndOffset]))
-    this.#fetch = { correlationId, asked, askedMs: now }
-    stream.send(this.#requestOf(correlationId, ready, { maxWaitMs: WAIT_MS, maxBytes: this.#pace.bytes }))
+    const grants = this.#grantsFor(ready)
+    this.#fetch = { correlationId, asked, askedMs: now, grants }
+    // The fetch returns in time to ask again for a replica that has to wait for its throttle.
+    const maxWaitMs = [...grants.values()].reduce((least, { waitMs }) => Math.min(least, waitMs || least), WAIT_MS)
+    stream.send(this.#requestOf(correlationId, ready, { maxWaitMs, maxBytes: this.#pace.bytes }, grants))
     this.#silence?.cancel()
     this.#silence = this.#node.runtime.timers.after(this.#silenceMs, () => {
       this.#silenceMs = Math.min(2 * this.#silenceMs, SILENCE_MAX_MS)
       this.#broken(new TidemarkError('REQUEST_TIMED_OUT', `node ${this.#leaderId} does not answer`))
     })
+  }
+
+  #grantsFor(followed: readonly Followed[]): Map<string, Grant> {
+    const { nodeId, throttle } = this.#node
+    const grants = new Map<string, Grant>()
+    for (const { partition } of followed) {
+      const grant = partition.metadata.isr.includes(nodeId) ? undefined : throttle.grant(partition, this.#leaderId)
+      if (grant !== undefined) grants.set(keyOf(partition), grant)
+    }
+    return grants
   }
 
   #report(): void {
@@ -252,13 +278,20 @@ export class ReplicaFetcher {
     this.#stream.send(this.#requestOf(this.#reportId, news, { maxWaitMs: 0, maxBytes: 0 }))
   }
 
-  #requestOf(correlationId: number, followed: readonly Followed[], limits: { maxWaitMs: number; maxBytes: number }): ReplicaFetchRequest {
+  #requestOf(
+    correlationId: number,
+    followed: readonly Followed[],
+    limits: { maxWaitMs: number; maxBytes: number },
+    grants?: PendingFetch['grants'],
+  ): ReplicaFetchRequest {
     const { nodeId, clusterId, nodeEpoch } = this.#node
     const partitions = followed.map((one) => {
       const { topicId, partition, leaderEpoch, log } = one.partition
       one.reportedOffset = log.flushedOffset
       this.#unreported.delete(one)
-      return nextFetch(log, { topicId, partition, leaderEpoch, suspect: one.isSuspect }, PARTITION_BYTES)
+      const entry = nextFetch(log, { topicId, partition, leaderEpoch, suspect: one.isSuspect }, PARTITION_BYTES)
+      const grant = grants?.size ? grants.get(keyOf(entry)) : undefined
+      return grant === undefined ? entry : { ...entry, throttledMaxBytes: Math.min(grant.bytes, ANSWER_BYTES) }
     })
     return { correlationId, clusterId: clusterId(), nodeId, nodeEpoch: nodeEpoch(), minBytes: 1, ...limits, partitions }
   }
@@ -286,11 +319,12 @@ export class ReplicaFetcher {
       return
     }
     if (response.correlationId !== this.#fetch?.correlationId) return
-    const { asked, askedMs } = this.#fetch
+    const { asked, askedMs, grants } = this.#fetch
     this.#fetch = undefined
     this.#silence?.cancel()
     const nowMs = this.#node.runtime.clock.monotonic()
-    const bytes = response.partitions.reduce((sum, { batches }) => sum + batches.reduce((all, { length }) => all + length, 0), 0)
+    const bytes = response.partitions.reduce((sum, { batches }) => sum + bytesOf(batches), 0)
+    if (grants.size > 0) for (const result of response.partitions) grants.get(keyOf(result))?.charge(bytesOf(result.batches))
     this.#pace.answered({ bytes, askedMs, nowMs, mayHaveWaited: false })
     this.#silenceMs = Math.max(SILENCE_MS, 2 * (nowMs - askedMs))
     this.#take(response, asked)
@@ -398,6 +432,10 @@ export class ReplicaFetcher {
 /** All appended records are written to the file. */
 function isWritten({ partition: { log } }: Followed): boolean {
   return log.writtenOffset === log.logEndOffset
+}
+
+function bytesOf(batches: readonly Buffer[]): number {
+  return batches.reduce((sum, { length }) => sum + length, 0)
 }
 
 function keyOf({ topicId, partition }: { readonly topicId: string; readonly partition: number }): string {

@@ -6,6 +6,7 @@ import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { checkUnchanged, existingNode, targetReplicas } from './lookup.ts'
 import { setDraining } from './node-states.ts'
+import { nextMoveThrottle } from './throttles.ts'
 
 export function alterNodes(image: MetadataImage, request: AlterNodesRequest): Decision<AlterNodesResponse> {
   const records: MetadataRecord[] = []
@@ -29,15 +30,23 @@ export function alterNodes(image: MetadataImage, request: AlterNodesRequest): De
   return { records, response: { nodes } }
 }
 
-function alterNode(image: MetadataImage, { nodeId, action }: AlterNode, drained: readonly number[]): MetadataRecord[] {
+function alterNode(
+  image: MetadataImage,
+  { nodeId, action, throttleBytesPerSecond }: AlterNode,
+  drained: readonly number[],
+): MetadataRecord[] {
   const node = existingNode(image, nodeId)
+  const record = (draining: boolean): MetadataRecord => {
+    const current = node.draining === draining ? node.moveThrottle : undefined
+    return setDraining({ ...node, moveThrottle: nextMoveThrottle(image, current, throttleBytesPerSecond) }, draining)
+  }
   switch (action) {
     case 'drain':
       if (!node.draining) checkPlaces(image, nodeId, drained)
-      return [setDraining(node, true)]
+      return [record(true)]
     case 'undrain':
       // Recorded also for a node that is not drained: an earlier request to drain it comes too late from here on.
-      return [setDraining(node, false)]
+      return [record(false)]
     case 'remove':
       // A node that shuts down in order is fenced only a session later, and is gone before that.
       if (!node.fenced && !node.shuttingDown) throw new TidemarkError('NODE_IN_USE', `node ${nodeId} is alive; stop it first`)

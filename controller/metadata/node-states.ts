@@ -113,9 +113,18 @@ export function setDraining(node: NodeMetadata, draining: boolean): MetadataReco
   return stateRecord({ ...node, draining }, node)
 }
 
-function stateRecord({ nodeId, nodeEpoch, draining }: NodeMetadata, state: LeadingState): MetadataRecord {
+/** Removes the throttle of a node that has been filled, so that it does not slow down later moves to the node. */
+export function endFillThrottle(node: NodeMetadata | undefined): MetadataRecord[] {
+  return node === undefined || !hasFillThrottle(node) ? [] : [stateRecord({ ...node, moveThrottle: undefined }, node)]
+}
+
+export function hasFillThrottle({ draining, moveThrottle }: NodeMetadata): boolean {
+  return !draining && moveThrottle !== undefined
+}
+
+function stateRecord({ nodeId, nodeEpoch, draining, moveThrottle }: NodeMetadata, state: LeadingState): MetadataRecord {
   const { fenced, shuttingDown, diskMissingBytes } = state
-  return { record: { $case: 'nodeState', value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes } } }
+  return { record: { $case: 'nodeState', value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, moveThrottle } } }
 }
 
 function without(ids: readonly number[], gone: readonly number[]): number[] {

@@ -42,6 +42,8 @@ export interface WantedChange {
   readonly isr?: readonly number[]
   readonly addingReplicas?: readonly number[]
   readonly removingReplicas?: readonly number[]
+  /** The throttle of the move from now on, if the property is present. It is dropped when the move ends. */
+  readonly moveThrottle?: number | undefined
   /** Replicas that do not count as complete any more, neither in sync nor eligible. */
   readonly distrusted?: readonly number[]
   /** Begins a leader epoch: what replicas said before that they have does not count any more. */
@@ -104,6 +106,7 @@ class PartitionDraft {
   readonly #topic: TopicMetadata
   readonly #distrusted: readonly number[]
   readonly #startsEpoch: boolean
+  readonly #moveThrottle: number | undefined
   #replicas: readonly number[]
   #isr: readonly number[]
   #elr: readonly number[] = []
@@ -116,6 +119,7 @@ class PartitionDraft {
     this.#before = before
     this.#distrusted = wanted.distrusted ?? []
     this.#startsEpoch = wanted.startsEpoch ?? false
+    this.#moveThrottle = 'moveThrottle' in wanted ? wanted.moveThrottle : before.moveThrottle
     this.#replicas = wanted.replicas ?? before.replicas
     this.#isr = (wanted.isr ?? before.isr).filter((id) => this.#replicas.includes(id) && !this.#distrusted.includes(id))
     this.#adding = wanted.addingReplicas ?? before.addingReplicas
@@ -193,6 +197,7 @@ class PartitionDraft {
       elr: this.#elr,
       addingReplicas: this.#adding,
       removingReplicas: this.#removing,
+      moveThrottle: this.#adding.length > 0 ? this.#moveThrottle : undefined,
       lastKnownLeader: this.#leader >= 0 ? -1 : lastLeader,
     }
     return !isNoted && isSame(before, after) ? undefined : partitionRecord(topicId, partition, after)
@@ -220,6 +225,7 @@ function isSame(a: PartitionState, b: PartitionState): boolean {
   return (
     a.leader === b.leader &&
     a.leaderEpoch === b.leaderEpoch &&
+    a.moveThrottle === b.moveThrottle &&
     a.lastKnownLeader === b.lastKnownLeader &&
     isSameList(a.replicas, b.replicas) &&
     isSameList(a.isr, b.isr) &&

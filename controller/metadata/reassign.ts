@@ -18,6 +18,7 @@ import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, PartitionMetadata, TopicMetadata } from './image.ts'
 import { anyTopic, checkUnchanged, existingPartition, isMoving, minInsyncOf, targetReplicas } from './lookup.ts'
 import { changePartition, nodeStates, type WantedChange } from './partition-change.ts'
+import { nextMoveThrottle, reassignmentRateOf } from './throttles.ts'
 
 export function reassign(image: MetadataImage, request: ReassignRequest): Decision<ReassignResponse> {
   const records: MetadataRecord[] = []
@@ -40,13 +41,14 @@ export function reassign(image: MetadataImage, request: ReassignRequest): Decisi
         else if (!isMoving(before))
           throw new TidemarkError('NO_REASSIGNMENT_IN_PROGRESS', `${keyOf(wanted)} is not being moved, there is nothing to give up`)
         const target = wanted.replicas.length > 0 ? wanted.replicas : originalReplicas(before)
+        const moveThrottle = nextMoveThrottle(image, before.moveThrottle, wanted.throttleBytesPerSecond)
         const lowered = lowerMinIsr(present, anyTopic(present, wanted.topic), wanted.partition, target)
         if (lowered.length > 0) present = applyBatch(present, present.version, { records: lowered }).image
         const topic = anyTopic(present, wanted.topic)
         const record = changePartition(
           topic,
           wanted.partition,
-          { ...moveTo(existingPartition(topic, wanted.partition), target), isNoted: true },
+          { ...moveTo(existingPartition(topic, wanted.partition), target), moveThrottle, isNoted: true },
           nodes,
         )
         records.push(...lowered, ...(record === undefined ? [] : [record]))
@@ -60,16 +62,17 @@ export function reassign(image: MetadataImage, request: ReassignRequest): Decisi
 
 export function listReassignments(image: MetadataImage): ListReassignmentsResponse {
   const topics = [...image.topics.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
-  const partitions = topics.flatMap(({ name, partitions }) =>
-    partitions.flatMap((state, partition) =>
+  const partitions = topics.flatMap((topic) =>
+    topic.partitions.flatMap((state, partition) =>
       isMoving(state)
         ? {
-            topic: name,
+            topic: topic.name,
             partition,
             replicas: state.replicas,
             adding: state.addingReplicas,
             removing: state.removingReplicas,
             isr: state.isr,
+            throttleBytesPerSecond: reassignmentRateOf(image, topic, partition),
           }
         : [],
     ),

@@ -3,6 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { connect } from '../../client/index.ts'
 import { ClusterProcess } from '../../scripts/cluster-process.ts'
 import { type Finished, NO_CONTEXTS, runCli } from './support.ts'
 
@@ -88,6 +89,23 @@ describe('tidemark cluster', () => {
   it('offsets: asks every leader', async () => {
     const offsets = await rows('offsets', 'orders')
     expect(offsets.map(({ partition }) => partition)).toEqual([0, 1, 2])
+  })
+
+  it('--throttle: limits a move, shows in the list of moves, and refuses a rate of 0', async () => {
+    const run = async (...words: string[]): Promise<string> => {
+      const { code, stderr } = await tidemark('cluster', ...words, '--yes', ...bootstrap)
+      return `${code} ${stderr}`
+    }
+    await using tm = await connect(cluster.addresses)
+    await tm.admin.createTopic('slow', { partitions: 1, replicas: 1 })
+    for (const value of ['a', 'b', 'c']) await tm.producer().send('slow', { value: value.repeat(10_000) })
+    const other = ((await tm.admin.describeTopic('slow')).partitions[0]?.leader ?? 0) === 1 ? '2' : '1'
+    expect(await run('reassign', 'move', 'slow', '0', other, '--throttle', '10/s')).toMatch(/^0 .*throttled to 10B\/s/)
+    expect(await rows('cluster', 'reassign')).toMatchObject([{ topic: 'slow', adding: other, throttle: 10 }])
+    expect(await run('drain', '3', '--throttle', '0')).toMatch(/^2 .*--throttle must be at least 1/)
+    await run('reassign', 'move', 'slow', '0', other, '--throttle', 'off')
+    await expect.poll(() => tm.admin.cluster.reassignments()).toEqual([])
+    await tm.admin.deleteTopic('slow')
   })
 
   it('remove-node: a node that is alive keeps its place, and its vote', async () => {

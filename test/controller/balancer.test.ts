@@ -1,7 +1,9 @@
 /** The controller over a log, with time that passes: who is silent is fenced, who comes is filled, who comes back leads again. */
 import { expect, it } from 'vitest'
+import { versionWithLevel } from '../../controller/metadata/feature-levels.ts'
 import { Controller } from '../../controller/controller.ts'
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
+import { listReassignments } from '../../controller/metadata/reassign.ts'
 import { MemoryStore } from './memory-store.ts'
 import { createRequest, HeldStore, partsOf, requestOf, settle } from './fixtures.ts'
 import { openSingleVoterLog } from './single-voter-log.ts'
@@ -33,7 +35,7 @@ async function start(store: MemoryStore = new MemoryStore()) {
   await controller.bootstrap()
   const epochs = new Map<number, number>()
   const join = async (nodeId: number): Promise<void> => {
-    epochs.set(nodeId, (await controller.registerNode(requestOf(nodeId))).nodeEpoch)
+    epochs.set(nodeId, (await controller.registerNode(requestOf(nodeId, { version: versionWithLevel('0.1.0') }))).nodeEpoch)
     await beat(nodeId)
   }
   const beat = async (nodeId: number): Promise<void> => {
@@ -59,12 +61,15 @@ async function start(store: MemoryStore = new MemoryStore()) {
       }
     }
   }
+  /** The throttles of all moves that `pass` has seen. */
+  const throttles = new Set<number | undefined>()
   const pass = async (rounds: number, silent: readonly number[] = []): Promise<void> => {
     for (let at = 0; at < rounds; at++) {
       nowMs += SESSION_MS / 10
       for (const nodeId of epochs.keys()) if (!silent.includes(nodeId)) await beat(nodeId)
       round()
       await settle()
+      for (const move of listReassignments(controller.image).partitions) throttles.add(move.throttleBytesPerSecond)
       await catchUp()
     }
   }
@@ -82,8 +87,28 @@ async function start(store: MemoryStore = new MemoryStore()) {
   const partitions = (): readonly PartitionMetadata[] => controller.image.topics.get('orders')?.partitions ?? []
   const counts = (): Record<string, number> =>
     Object.fromEntries([...epochs.keys()].map((nodeId) => [nodeId, partitions().filter(({ leader }) => leader === nodeId).length]))
-  return { controller, join, pass, passUnanswered, counts, partitions }
+  return { controller, join, pass, passUnanswered, counts, partitions, throttles }
 }
+
+it('throttles every move of a drain and of the following fill, and removes the throttle when the node is filled', async () => {
+  const { controller, join, pass, counts, throttles } = await start()
+  for (const nodeId of [1, 2]) await join(nodeId)
+  // More partitions on each node than are moved at a time.
+  await controller.createTopics({ topics: [{ name: 'orders', partitions: 40, replicas: 1, configs: {} }], validateOnly: false })
+  await pass(2)
+  await controller.alterNodes({ nodes: [{ nodeId: 2, action: 'drain', throttleBytesPerSecond: 1000 }] })
+  await pass(5)
+  expect([counts(), [...throttles]]).toEqual([{ 1: 40, 2: 0 }, [1000]])
+  await controller.alterNodes({ nodes: [{ nodeId: 2, action: 'undrain', throttleBytesPerSecond: 2000 }] })
+  await pass(6)
+  expect([counts(), [...throttles]]).toEqual([{ 1: 20, 2: 20 }, [1000, 2000]])
+  expect(controller.image.nodes.get(2)?.moveThrottle).toBeUndefined()
+
+  await controller.alterNodes({ nodes: [{ nodeId: 1, action: 'undrain', throttleBytesPerSecond: 3000 }] })
+  await pass(2)
+  expect(controller.image.nodes.get(1)?.moveThrottle, 'a node that needs no replicas').toBeUndefined()
+  await controller.close()
+})
 
 it('balances leaders over nodes that join, and over those that come back', async () => {
   const { controller, join, pass, counts } = await start()

@@ -2,6 +2,7 @@
 import type { Broker } from '../../broker.ts'
 import type { KafkaApiCounters } from '../../counters.ts'
 import { histogramLines } from './histogram.ts'
+import { throttleLines } from './throttle-metrics.ts'
 
 interface Family {
   readonly name: string
@@ -31,7 +32,7 @@ function gauge(name: string, help: string, value: string): string[] {
 }
 
 /** An API is named once a client has used it; there are a few dozen. */
-export function renderProtocolMetrics({ portStats, counters, certificate }: Broker): string {
+export function renderProtocolMetrics({ portStats, counters, certificate, partitions }: Broker): string {
   const connections = 'tidemark_node_protocol_connections'
   const lines = [`# HELP ${connections} Open connections by what they speak`, `# TYPE ${connections} gauge`]
   for (const [protocol, count] of Object.entries(portStats().protocols)) lines.push(`${connections}{protocol="${protocol}"} ${count}`)
@@ -43,6 +44,7 @@ export function renderProtocolMetrics({ portStats, counters, certificate }: Brok
     lines.push(...gauge('tidemark_node_certificate_warnings', 'Certificate warnings listed in /healthz', String(shown.warnings.length)))
     lines.push(...gauge('tidemark_node_tls_connections', 'Open connections with TLS, of all', String(portStats().tlsCount)))
   }
+  lines.push(...throttleLines(partitions.throttles))
   const apis = [...counters.kafka]
   if (apis.length === 0) return `${lines.join('\n')}\n`
   for (const { name, help, read } of FAMILIES) {

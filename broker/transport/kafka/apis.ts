@@ -6,6 +6,7 @@
  */
 import type { Call, Pending } from './connection.ts'
 import { KAFKA_CODE } from './errors.ts'
+import { featuresOf } from './features.ts'
 import { handleCreateAcls, handleDeleteAcls, handleDescribeAcls } from './handlers/acls.ts'
 import { handleAlterConfigs, handleDescribeConfigs, handleIncrementalAlterConfigs } from './handlers/configs.ts'
 import { handleConsumerGroupDescribe, handleConsumerGroupHeartbeat } from './handlers/consumer-groups.ts'
@@ -15,6 +16,8 @@ import { handleDeleteGroups, handleDescribeGroups, handleListGroups } from './ha
 import { handleOffsetCommit, handleOffsetDelete, handleOffsetFetch } from './handlers/group-offsets.ts'
 import { handleHeartbeat, handleJoinGroup, handleLeaveGroup, handleSyncGroup } from './handlers/groups.ts'
 import {
+  handleAlterShareGroupOffsets,
+  handleDeleteShareGroupOffsets,
   handleDescribeShareGroupOffsets,
   handleShareAcknowledge,
   handleShareFetch,
@@ -28,6 +31,7 @@ import { handleListOffsets, handleOffsetForLeaderEpoch } from './handlers/offset
 import { handleAlterUserScramCredentials, handleDescribeUserScramCredentials } from './handlers/passwords.ts'
 import { handleProduce } from './handlers/produce.ts'
 import { handleInitProducerId } from './handlers/producer-id.ts'
+import { handleDescribeQuorum } from './handlers/quorum.ts'
 import { handleAlterClientQuotas, handleDescribeClientQuotas } from './handlers/quotas.ts'
 import { handleSaslAuthenticate, handleSaslHandshake } from './handlers/sasl.ts'
 import { handleCreatePartitions, handleCreateTopics, handleDeleteTopics } from './handlers/topics.ts'
@@ -61,9 +65,19 @@ import {
   OFFSET_FETCH,
   SYNC_GROUP,
 } from './schemas/groups.ts'
-import { API_VERSIONS, DESCRIBE_CLUSTER, FIND_COORDINATOR, METADATA, SASL_AUTHENTICATE, SASL_HANDSHAKE } from './schemas/metadata.ts'
+import {
+  API_VERSIONS,
+  DESCRIBE_CLUSTER,
+  DESCRIBE_QUORUM,
+  FIND_COORDINATOR,
+  METADATA,
+  SASL_AUTHENTICATE,
+  SASL_HANDSHAKE,
+} from './schemas/metadata.ts'
 import { ALTER_CLIENT_QUOTAS, DESCRIBE_CLIENT_QUOTAS } from './schemas/quotas.ts'
 import {
+  ALTER_SHARE_GROUP_OFFSETS,
+  DELETE_SHARE_GROUP_OFFSETS,
   DESCRIBE_SHARE_GROUP_OFFSETS,
   SHARE_ACKNOWLEDGE,
   SHARE_FETCH,
@@ -147,6 +161,7 @@ export const APIS: readonly Api[] = [
   api('AlterClientQuotas', ALTER_CLIENT_QUOTAS, [0, 1], handleAlterClientQuotas),
   api('DescribeUserScramCredentials', DESCRIBE_USER_SCRAM_CREDENTIALS, [0, 0], handleDescribeUserScramCredentials),
   api('AlterUserScramCredentials', ALTER_USER_SCRAM_CREDENTIALS, [0, 0], handleAlterUserScramCredentials),
+  api('DescribeQuorum', DESCRIBE_QUORUM, [0, 2], handleDescribeQuorum),
   api('DescribeCluster', DESCRIBE_CLUSTER, [0, 1], handleDescribeCluster),
   api('ConsumerGroupHeartbeat', CONSUMER_GROUP_HEARTBEAT, [0, 1], handleConsumerGroupHeartbeat),
   api('ConsumerGroupDescribe', CONSUMER_GROUP_DESCRIBE, [0, 1], handleConsumerGroupDescribe),
@@ -155,6 +170,8 @@ export const APIS: readonly Api[] = [
   api('ShareFetch', SHARE_FETCH, [1, 2], handleShareFetch),
   api('ShareAcknowledge', SHARE_ACKNOWLEDGE, [1, 2], handleShareAcknowledge),
   api('DescribeShareGroupOffsets', DESCRIBE_SHARE_GROUP_OFFSETS, [0, 1], handleDescribeShareGroupOffsets),
+  api('AlterShareGroupOffsets', ALTER_SHARE_GROUP_OFFSETS, [0, 0], handleAlterShareGroupOffsets),
+  api('DeleteShareGroupOffsets', DELETE_SHARE_GROUP_OFFSETS, [0, 0], handleDeleteShareGroupOffsets),
 ]
 
 export const APIS_BY_KEY: ReadonlyMap<number, Api> = new Map(APIS.map((one) => [one.schema.key, one]))
@@ -170,12 +187,12 @@ const SAYS_NAME = 3
 const SOFTWARE = /^[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?$/
 
 async function handleApiVersions(
-  { version }: Call,
+  { broker, version }: Call,
   { clientSoftwareName, clientSoftwareVersion }: Message<typeof API_VERSIONS.request>,
 ): Promise<Draft<typeof API_VERSIONS.response>> {
   const isNamed = SOFTWARE.test(clientSoftwareName) && SOFTWARE.test(clientSoftwareVersion)
   if (version >= SAYS_NAME && !isNamed) return { errorCode: KAFKA_CODE.invalidRequest, apiKeys: [] }
-  return { errorCode: KAFKA_CODE.none, apiKeys: APIS.map(rangeOf) }
+  return { errorCode: KAFKA_CODE.none, apiKeys: APIS.map(rangeOf), ...featuresOf(broker.view.image) }
 }
 
 export function isServed({ versions: [first, last] }: Api, version: number): boolean {

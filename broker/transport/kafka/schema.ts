@@ -19,6 +19,7 @@ interface Scalars {
   bool: boolean
   int8: number
   int16: number
+  uint16: number
   int32: number
   /** A safe integer. */
   int64: number
@@ -281,6 +282,7 @@ const SCALARS: Readonly<Record<keyof Scalars, ScalarKind>> = {
   },
   int8: { bytesMin: () => 1, fallback: 0, read: (reader) => reader.int8(), write: (writer, value: number) => writer.int8(value) },
   int16: { bytesMin: () => 2, fallback: 0, read: (reader) => reader.int16(), write: (writer, value: number) => writer.int16(value) },
+  uint16: { bytesMin: () => 2, fallback: 0, read: (reader) => reader.uint16(), write: (writer, value: number) => writer.uint16(value) },
   int32: { bytesMin: () => 4, fallback: 0, read: (reader) => reader.int32(), write: (writer, value: number) => writer.int32(value) },
   int64: { bytesMin: () => 8, fallback: 0, read: (reader) => reader.int64(), write: (writer, value: number) => writer.int64(value) },
   float64: { bytesMin: () => 8, fallback: 0, read: (reader) => reader.float64(), write: (writer, value: number) => writer.float64(value) },

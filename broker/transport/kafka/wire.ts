@@ -40,6 +40,10 @@ export class WireReader {
     return this.#buffer.readInt16BE(this.#skip(2))
   }
 
+  uint16(): number {
+    return this.#buffer.readUInt16BE(this.#skip(2))
+  }
+
   int32(): number {
     return this.#buffer.readInt32BE(this.#skip(4))
   }
@@ -158,6 +162,11 @@ export class WireWriter {
   int16(value: number): void {
     const at = this.#room(2)
     this.#buffer.writeInt16BE(value, at)
+  }
+
+  uint16(value: number): void {
+    const at = this.#room(2)
+    this.#buffer.writeUInt16BE(value, at)
   }
 
   int32(value: number): void {

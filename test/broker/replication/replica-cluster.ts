@@ -115,12 +115,12 @@ export class ReplicaCluster {
 
   /** Starts all nodes and makes the topic, with one partition on each of them. */
   async begin(configs: Readonly<Record<string, string>> = { 'min.insync.replicas': '2' }): Promise<void> {
-    this.#commit(nameCluster(this.image, idOf(1)).records)
+    this.commit(nameCluster(this.image, idOf(1)).records)
     for (const node of this.nodes) await this.start(node)
     const request = { topics: [{ name: TOPIC, partitions: 1, replicas: this.nodes.length, configs: { ...configs } }], validateOnly: false }
     const { records, response } = createTopics(this.image, request, createContext())
     expect(response.topics[0]?.error).toBeUndefined()
-    this.#commit(records)
+    this.commit(records)
     this.deliverAll()
     await this.time.advance(200)
     // A slow disk may have taken longer.
@@ -154,7 +154,7 @@ export class ReplicaCluster {
       requestOf(nodeId, { cleanShutdownEpoch: dataDir.owner.cleanShutdownEpoch }),
       () => false,
     )
-    this.#commit(records)
+    this.commit(records)
     dataDir.owner.nodeEpoch = response.nodeEpoch
     const view = new MetadataView(this.time)
     const running: Running = {
@@ -197,7 +197,7 @@ export class ReplicaCluster {
       replicaFetch(createRequestContext(), source, request, (answer) => done(encodeReplicaFetchAnswer(request.correlationId, answer))),
     )
     this.deliver(node)
-    this.#commit(unfenceNode(this.image, this.image.nodes.get(nodeId) as NodeMetadata))
+    this.commit(unfenceNode(this.image, this.image.nodes.get(nodeId) as NodeMetadata))
     this.deliver(node)
   }
 
@@ -216,14 +216,14 @@ export class ReplicaCluster {
   }
 
   fence(node: Node): void {
-    this.#commit(fenceNodes(this.image, [node.nodeId]))
+    this.commit(fenceNodes(this.image, [node.nodeId]))
   }
 
   /** The node, which has never stopped, is heard of again. */
   unfence(node: Node): void {
     const known = this.image.nodes.get(node.nodeId)
     if (node.running?.isReady !== true || known?.fenced !== true || known.nodeEpoch !== node.running.nodeEpoch) return
-    this.#commit(unfenceNode(this.image, known))
+    this.commit(unfenceNode(this.image, known))
   }
 
   /** The node hears of the next `count` decisions of the controller. */
@@ -327,13 +327,14 @@ export class ReplicaCluster {
     const isLost = (): boolean => node.running !== running || this.chance() < this.lossiness
     if (isLost()) throw new TidemarkError('UNAVAILABLE', 'the request is lost')
     const { records, response } = alterPartitions(this.image, request)
-    this.#commit(records)
+    this.commit(records)
     await later()
     if (isLost()) throw new TidemarkError('UNAVAILABLE', 'the answer is lost')
     return response
   }
 
-  #commit(records: readonly MetadataRecord[]): void {
+  /** Applies a decision of the controller. Nodes learn of it through `deliver`. */
+  commit(records: readonly MetadataRecord[]): void {
     if (records.length === 0) return
     const batch = { records: [...records] }
     this.image = applyBatch(this.image, this.image.version, batch).image

@@ -22,7 +22,7 @@ function followed(partition: number): { readonly partition: Partition; readonly 
     topicId: 'AAAAAAAAAAAAAAAAAAAAAA',
     partition,
     leaderEpoch: 0,
-    metadata: { leader: 2 },
+    metadata: { leader: 2, isr: [2, 1] },
     isChanging: false,
     log,
     toldHighWatermark() {},
@@ -37,6 +37,7 @@ function follower(time: VirtualTime, open: FollowerNode['channel']['open']): Fol
     nodeEpoch: () => 1,
     runtime: { clock: time, timers: time, random: { float: chanceOf(1), bytes: Buffer.alloc }, log: silentLog },
     channel: { open },
+    throttle: { grant: () => undefined },
     truncate: () => Promise.resolve(),
     reset: () => Promise.resolve(),
   }

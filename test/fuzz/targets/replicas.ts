@@ -2,6 +2,7 @@
 import type { Partition } from '../../../broker/partition.ts'
 import { PartitionRegistry } from '../../../broker/partition-registry.ts'
 import { ReplicaFetcher, type ReplicaStreamEvents } from '../../../broker/replication/replica-fetcher.ts'
+import { createThrottles } from '../../../broker/replication/throttle.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../../controller/metadata/image.ts'
 import { patchBatch } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -73,6 +74,7 @@ class Follower {
   constructor(world: TestWorld, dataDir: DataDir) {
     const { runtime } = world
     this.#world = world
+    const throttles = createThrottles({ nodeId: FOLLOWER, clock: runtime.clock, view: { image: IMAGE } })
     this.#fetcher = new ReplicaFetcher(LEADER, {
       nodeId: FOLLOWER,
       clusterId: () => 'c',
@@ -84,6 +86,7 @@ class Follower {
           return { send: (request) => void this.requests.push(request), close() {} }
         },
       },
+      throttle: throttles.follower,
       truncate: (partition, offset) => this.#registry.truncate(partition, offset),
       reset: (partition, offset) => this.#registry.reset(partition, offset),
     })
@@ -95,6 +98,7 @@ class Follower {
         nodeId: FOLLOWER,
         clock: runtime.clock,
         replicaLagMaxMs: 1000,
+        throttles,
         isEligible: () => true,
         hasRoom: () => true,
         addressOf: () => undefined,

@@ -25,7 +25,7 @@ const READ_ONLY = words(`
   DeadLetters/ListDeadLetters, Push/ListSubscriptions, Schedules/ListSchedules, Schedules/PreviewSchedule, GET /topics/{topic}/records,
   Fetch, ListOffsets, OffsetFetch, FindCoordinator, DescribeGroups, ListGroups, SaslHandshake, SaslAuthenticate, ApiVersions,
   OffsetForLeaderEpoch, DescribeAcls, DescribeConfigs, DescribeLogDirs, ListPartitionReassignments, DescribeClientQuotas,
-  DescribeUserScramCredentials, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets`)
+  DescribeUserScramCredentials, DescribeQuorum, DescribeCluster, ConsumerGroupDescribe, ShareGroupDescribe, DescribeShareGroupOffsets`)
 
 /** Producing, consuming and working on queues are not administration. */
 const DATA_PLANE = words(`
@@ -114,6 +114,8 @@ function kafkaSteps(replicas: readonly number[]): Step[] {
   const quota = { entity: [{ entityType: 'user', entityName: 'bob' }], ops: [{ key: 'producer_byte_rate', value: 1000, remove: false }] }
   const topic = { name: 'k', numPartitions: 1, replicationFactor: -1, assignments: [], configs: [] }
   const orders = [{ name: 'orders', partitions: [{ partitionIndex: 0, offset: 0, replicas }] }]
+  const shared = { groupId: 'sharers', topics: [{ topicName: 'orders', partitions: [{ partitionIndex: 0, startOffset: 0 }] }] }
+  const resetShared: Step = ['AlterShareGroupOffsets', shared, 'reset-queue group sharers', { group: 'sharers' }]
   return [
     ['CreateTopics', { topics: [topic], timeoutMs }, 'create topic k'],
     ['Metadata', { topics: [{ name: 'k-auto', topicId: '' }], allowAutoTopicCreation: true }, 'create topic k-auto'],
@@ -126,6 +128,10 @@ function kafkaSteps(replicas: readonly number[]): Step[] {
     ['OffsetDelete', { groupId: 'readers', topics: orders }, 'delete-offsets group readers', GROUP],
     RESET,
     ['DeleteGroups', { groupsNames: ['readers'] }, 'delete group readers', GROUP],
+    resetShared,
+    ['DeleteShareGroupOffsets', shared, 'delete-queue group sharers', { group: 'sharers' }],
+    resetShared,
+    ['DeleteGroups', { groupsNames: ['sharers'] }, 'delete group sharers', { group: 'sharers' }],
     ['CreateAcls', { creations: [acl] }, 'create rule User:bob'],
     ['DeleteAcls', { filters: [filter] }, 'delete rule User:bob'],
     ['AlterClientQuotas', { entries: [quota], validateOnly: false }, 'alter quota user bob'],

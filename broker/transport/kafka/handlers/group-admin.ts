@@ -3,8 +3,9 @@
  */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { CONSUMER_PROTOCOL, writeAssignment, writeSubscription } from '../../../groups/consumer-protocol.ts'
+import { deleteGroupsOfAnyType } from '../../../operations/delete-any-group.ts'
 import { describeGroups, type GroupDescription, type MemberDescription } from '../../../operations/describe-groups.ts'
-import { deleteGroups, type GroupStateName, listGroups } from '../../../operations/groups.ts'
+import { type GroupStateName, listGroups } from '../../../operations/groups.ts'
 import { isLoadingQueues, listShareGroups } from '../../../operations/list-share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { Call } from '../connection.ts'
@@ -118,11 +119,7 @@ export async function handleDeleteGroups(
 ): Promise<Draft<typeof DELETE_GROUPS.response>> {
   try {
     await broker.lazyGroups.load()
-    const results = await deleteGroups(
-      context,
-      broker,
-      groupsNames.map((group) => ({ group, asOfVersion: undefined })),
-    )
+    const results = await deleteGroupsOfAnyType(context, broker, groupsNames)
     return { results: results.map(({ group, error }) => ({ groupId: group, errorCode: error ? groupCodeOf(error) : KAFKA_CODE.none })) }
   } catch (error) {
     return { results: groupsNames.map((groupId) => ({ groupId, errorCode: groupCodeOf(error) })) }

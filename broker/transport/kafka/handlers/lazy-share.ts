@@ -3,6 +3,8 @@ import type { Broker } from '../../../broker.ts'
 import type { Call, Pending } from '../connection.ts'
 import type { Draft, Message, Schema } from '../schema.ts'
 import type {
+  ALTER_SHARE_GROUP_OFFSETS,
+  DELETE_SHARE_GROUP_OFFSETS,
   DESCRIBE_SHARE_GROUP_OFFSETS,
   SHARE_ACKNOWLEDGE,
   SHARE_FETCH,
@@ -32,6 +34,14 @@ export const handleShareGroupDescribe: Handle<typeof SHARE_GROUP_DESCRIBE> = (ca
 
 export const handleDescribeShareGroupOffsets: Handle<typeof DESCRIBE_SHARE_GROUP_OFFSETS> = (call, request) => ({
   response: groups(call.broker).then((handlers) => handlers.handleDescribeShareGroupOffsets(call, request)),
+})
+
+export const handleAlterShareGroupOffsets: Handle<typeof ALTER_SHARE_GROUP_OFFSETS> = (call, request) => ({
+  response: groups(call.broker).then((handlers) => handlers.handleAlterShareGroupOffsets(call, request)),
+})
+
+export const handleDeleteShareGroupOffsets: Handle<typeof DELETE_SHARE_GROUP_OFFSETS> = (call, request) => ({
+  response: groups(call.broker).then((handlers) => handlers.handleDeleteShareGroupOffsets(call, request)),
 })
 
 export const handleShareAcknowledge: Handle<typeof SHARE_ACKNOWLEDGE> = (call, request) => ({

@@ -1,13 +1,20 @@
-/** Members of share groups, and how far these have come: ShareGroupHeartbeat, ShareGroupDescribe and DescribeShareGroupOffsets. */
+/** Membership and offsets of share groups: ShareGroupHeartbeat, ShareGroupDescribe, and Describe-, Alter- and DeleteShareGroupOffsets. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { describeQueues, type QueueDescription } from '../../../operations/describe-queues.ts'
 import type { AssignedPartitions } from '../../../operations/heartbeat.ts'
+import { alterShareOffsets, deleteShareOffsets } from '../../../operations/share-admin.ts'
 import { describeShareGroups, type ShareGroupDescription, shareHeartbeat } from '../../../operations/share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, outcomeOf } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'
-import type { DESCRIBE_SHARE_GROUP_OFFSETS, SHARE_GROUP_DESCRIBE, SHARE_GROUP_HEARTBEAT } from '../schemas/share.ts'
+import type {
+  ALTER_SHARE_GROUP_OFFSETS,
+  DELETE_SHARE_GROUP_OFFSETS,
+  DESCRIBE_SHARE_GROUP_OFFSETS,
+  SHARE_GROUP_DESCRIBE,
+  SHARE_GROUP_HEARTBEAT,
+} from '../schemas/share.ts'
 import { clientHostOf, STATES } from './group-admin.ts'
 
 /** The member epoch of who leaves. */
@@ -124,6 +131,44 @@ function positionOf(queue: QueueDescription | undefined): { readonly startOffset
   if (queue === undefined) return { startOffset: -1, lag: -1 }
   const { startOffset, ready, delayed, leased, dead, error } = queue
   return { startOffset, lag: error === undefined ? ready + delayed + leased + dead : -1 }
+}
+
+export async function handleAlterShareGroupOffsets(
+  { broker, context }: Call,
+  { groupId, topics }: Message<typeof ALTER_SHARE_GROUP_OFFSETS.request>,
+): Promise<Draft<typeof ALTER_SHARE_GROUP_OFFSETS.response>> {
+  try {
+    const wanted = topics.map(({ topicName, partitions }) => ({
+      topic: topicName,
+      positions: partitions.map(({ partitionIndex, startOffset }) => ({ partition: partitionIndex, offset: startOffset })),
+    }))
+    const results = await alterShareOffsets(context, broker, { group: groupId, topics: wanted })
+    return {
+      ...outcomeOf(undefined),
+      responses: results.map(({ topic, topicId = NO_ID, partitions }) => ({
+        topicName: topic,
+        topicId,
+        partitions: partitions.map(({ partition, error }) => ({ partitionIndex: partition, ...outcomeOf(error, 'group') })),
+      })),
+    }
+  } catch (error) {
+    return { ...outcomeOf(TidemarkError.from(error), 'group'), responses: [] }
+  }
+}
+
+export async function handleDeleteShareGroupOffsets(
+  { broker, context }: Call,
+  { groupId, topics }: Message<typeof DELETE_SHARE_GROUP_OFFSETS.request>,
+): Promise<Draft<typeof DELETE_SHARE_GROUP_OFFSETS.response>> {
+  try {
+    const results = await deleteShareOffsets(context, broker, { group: groupId, topics: topics.map(({ topicName }) => topicName) })
+    return {
+      ...outcomeOf(undefined),
+      responses: results.map(({ topic, topicId = NO_ID, error }) => ({ topicName: topic, topicId, ...outcomeOf(error, 'group') })),
+    }
+  } catch (error) {
+    return { ...outcomeOf(TidemarkError.from(error), 'group'), responses: [] }
+  }
 }
 
 function topicOf({ topic, topicId, partitions }: AssignedPartitions) {

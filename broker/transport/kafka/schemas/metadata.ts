@@ -97,3 +97,41 @@ export const FIND_COORDINATOR = {
     coordinators: ['4+', { key: 'string', nodeId: 'int32', host: 'string', port: 'int32', errorCode: 'int16', errorMessage: 'string?' }],
   },
 } as const
+
+const QUORUM_REPLICAS = [
+  {
+    replicaId: 'int32',
+    replicaDirectoryId: 'uuid 2+',
+    logEndOffset: 'int64',
+    lastFetchTimestamp: 'int64 1+ = -1',
+    lastCaughtUpTimestamp: 'int64 1+ = -1',
+  },
+] as const
+
+export const DESCRIBE_QUORUM = {
+  key: 55,
+  flexible: 0,
+  request: { topics: [{ topicName: 'string', partitions: [{ partitionIndex: 'int32' }] }] },
+  response: {
+    errorCode: 'int16',
+    errorMessage: 'string? 2+',
+    topics: [
+      {
+        topicName: 'string',
+        partitions: [
+          {
+            partitionIndex: 'int32',
+            errorCode: 'int16',
+            errorMessage: 'string? 2+',
+            leaderId: 'int32',
+            leaderEpoch: 'int32',
+            highWatermark: 'int64',
+            currentVoters: QUORUM_REPLICAS,
+            observers: QUORUM_REPLICAS,
+          },
+        ],
+      },
+    ],
+    nodes: ['2+ = []', { nodeId: 'int32', listeners: [{ name: 'string', host: 'string', port: 'uint16' }] }],
+  },
+} as const

@@ -79,6 +79,24 @@ export const DESCRIBE_SHARE_GROUP_OFFSETS = {
   },
 } as const
 
+export const ALTER_SHARE_GROUP_OFFSETS = {
+  key: 91,
+  flexible: 0,
+  request: { groupId: 'string', topics: [{ topicName: 'string', partitions: [{ partitionIndex: 'int32', startOffset: 'int64' }] }] },
+  response: {
+    throttleTimeMs: 'int32 = 0',
+    ...ERROR,
+    responses: [{ topicName: 'string', topicId: 'uuid', partitions: [{ partitionIndex: 'int32', ...ERROR }] }],
+  },
+} as const
+
+export const DELETE_SHARE_GROUP_OFFSETS = {
+  key: 92,
+  flexible: 0,
+  request: { groupId: 'string', topics: [{ topicName: 'string' }] },
+  response: { throttleTimeMs: 'int32 = 0', ...ERROR, responses: [{ topicName: 'string', topicId: 'uuid', ...ERROR }] },
+} as const
+
 const ACKNOWLEDGEMENTS = [{ firstOffset: 'int64', lastOffset: 'int64', acknowledgeTypes: ['int8'] }] as const
 const ACKNOWLEDGED = [{ topicId: 'uuid', partitions: [{ partitionIndex: 'int32', acknowledgementBatches: ACKNOWLEDGEMENTS }] }] as const
 const LEADER = { leaderId: 'int32', leaderEpoch: 'int32' } as const

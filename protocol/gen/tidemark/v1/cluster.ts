@@ -429,6 +429,8 @@ export interface ReassignPartition {
   partition: number;
   /** The preferred leader first. Empty: gives up the move under way and goes back to where the replicas were. */
   replicas: number[];
+  /** Limits the copying of the new replicas, until the move ends. 0 removes the limit. Unset: a move in progress keeps its limit. */
+  throttleBytesPerSecond?: number | undefined;
 }
 
 /** Whether each move has begun. */
@@ -460,6 +462,8 @@ export interface Reassignment {
   adding: number[];
   removing: number[];
   isr: number[];
+  /** The lowest throttle on a replica that is still being copied, whether it was set for the move, a node or the topic. Unset: none. */
+  throttleBytesPerSecond?: number | undefined;
 }
 
 /** Nodes to empty, to fill again or to remove. */
@@ -473,6 +477,8 @@ export interface AlterNodesRequest {
 export interface AlterNode {
   nodeId: number;
   action: NodeAction;
+  /** Limits the moves that drain the node or fill it again. 0 removes the limit. Unset: a repeated action keeps its limit. */
+  throttleBytesPerSecond?: number | undefined;
 }
 
 /** What became of each. */
@@ -498,6 +504,19 @@ export interface DescribeQuorumResponse {
   /** Raft index up to which entries are committed. */
   committedIndex: number;
   members: QuorumMember[];
+  /** Nodes that follow the metadata log without being members. Empty unless the active controller answers. */
+  observers: QuorumObserver[];
+}
+
+/** A node without the controller role, as of its last heartbeat. */
+export interface QuorumObserver {
+  nodeId: number;
+  directoryId: string;
+  /** Committed metadata batches that the node has not applied. */
+  lag: number;
+  /** As in QuorumMember. */
+  contactAgeMs?: number | undefined;
+  caughtUpAgeMs?: number | undefined;
 }
 
 /** A controller of the quorum. */
@@ -512,6 +531,12 @@ export interface QuorumMember {
   matchIndex: number;
   /** False: the leader has not heard of it for an election timeout. */
   alive: boolean;
+  /** Time since the leader last heard from the member. Unset: not in this term, or another node answers. */
+  contactAgeMs?:
+    | number
+    | undefined;
+  /** Time since the member last had the leader's whole log. Unset: not in this term, or another node answers. */
+  caughtUpAgeMs?: number | undefined;
 }
 
 /** A controller to add or to remove. */
@@ -3691,7 +3716,7 @@ export const ReassignRequest: MessageFns<ReassignRequest> = {
 };
 
 function createBaseReassignPartition(): ReassignPartition {
-  return { topic: "", partition: 0, replicas: [] };
+  return { topic: "", partition: 0, replicas: [], throttleBytesPerSecond: undefined };
 }
 
 export const ReassignPartition: MessageFns<ReassignPartition> = {
@@ -3708,6 +3733,9 @@ export const ReassignPartition: MessageFns<ReassignPartition> = {
         writer.int32(v);
       }
       writer.join();
+    }
+    if (message.throttleBytesPerSecond !== undefined) {
+      writer.uint32(32).uint64(message.throttleBytesPerSecond);
     }
     return writer;
   },
@@ -3759,6 +3787,14 @@ export const ReassignPartition: MessageFns<ReassignPartition> = {
 
             break;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.throttleBytesPerSecond = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -3779,6 +3815,7 @@ export const ReassignPartition: MessageFns<ReassignPartition> = {
     message.topic = object.topic ?? "";
     message.partition = object.partition ?? 0;
     message.replicas = object.replicas?.map((e) => e) || [];
+    message.throttleBytesPerSecond = object.throttleBytesPerSecond ?? undefined;
     return message;
   },
 };
@@ -4018,7 +4055,15 @@ export const ListReassignmentsResponse: MessageFns<ListReassignmentsResponse> = 
 };
 
 function createBaseReassignment(): Reassignment {
-  return { topic: "", partition: 0, replicas: [], adding: [], removing: [], isr: [] };
+  return {
+    topic: "",
+    partition: 0,
+    replicas: [],
+    adding: [],
+    removing: [],
+    isr: [],
+    throttleBytesPerSecond: undefined,
+  };
 }
 
 export const Reassignment: MessageFns<Reassignment> = {
@@ -4056,6 +4101,9 @@ export const Reassignment: MessageFns<Reassignment> = {
         writer.int32(v);
       }
       writer.join();
+    }
+    if (message.throttleBytesPerSecond !== undefined) {
+      writer.uint32(56).uint64(message.throttleBytesPerSecond);
     }
     return writer;
   },
@@ -4161,6 +4209,14 @@ export const Reassignment: MessageFns<Reassignment> = {
 
             break;
           }
+          case 7: {
+            if (tag !== 56) {
+              break;
+            }
+
+            message.throttleBytesPerSecond = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4184,6 +4240,7 @@ export const Reassignment: MessageFns<Reassignment> = {
     message.adding = object.adding?.map((e) => e) || [];
     message.removing = object.removing?.map((e) => e) || [];
     message.isr = object.isr?.map((e) => e) || [];
+    message.throttleBytesPerSecond = object.throttleBytesPerSecond ?? undefined;
     return message;
   },
 };
@@ -4256,7 +4313,7 @@ export const AlterNodesRequest: MessageFns<AlterNodesRequest> = {
 };
 
 function createBaseAlterNode(): AlterNode {
-  return { nodeId: 0, action: 0 };
+  return { nodeId: 0, action: 0, throttleBytesPerSecond: undefined };
 }
 
 export const AlterNode: MessageFns<AlterNode> = {
@@ -4266,6 +4323,9 @@ export const AlterNode: MessageFns<AlterNode> = {
     }
     if (message.action !== 0) {
       writer.uint32(16).int32(message.action);
+    }
+    if (message.throttleBytesPerSecond !== undefined) {
+      writer.uint32(24).uint64(message.throttleBytesPerSecond);
     }
     return writer;
   },
@@ -4299,6 +4359,14 @@ export const AlterNode: MessageFns<AlterNode> = {
             message.action = reader.int32() as any;
             continue;
           }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.throttleBytesPerSecond = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4318,6 +4386,7 @@ export const AlterNode: MessageFns<AlterNode> = {
     const message = createBaseAlterNode();
     message.nodeId = object.nodeId ?? 0;
     message.action = object.action ?? 0;
+    message.throttleBytesPerSecond = object.throttleBytesPerSecond ?? undefined;
     return message;
   },
 };
@@ -4490,7 +4559,7 @@ export const DescribeQuorumRequest: MessageFns<DescribeQuorumRequest> = {
 };
 
 function createBaseDescribeQuorumResponse(): DescribeQuorumResponse {
-  return { leaderId: 0, term: 0, committedIndex: 0, members: [] };
+  return { leaderId: 0, term: 0, committedIndex: 0, members: [], observers: [] };
 }
 
 export const DescribeQuorumResponse: MessageFns<DescribeQuorumResponse> = {
@@ -4506,6 +4575,9 @@ export const DescribeQuorumResponse: MessageFns<DescribeQuorumResponse> = {
     }
     for (const v of message.members) {
       QuorumMember.encode(v!, writer.uint32(34).fork()).join();
+    }
+    for (const v of message.observers) {
+      QuorumObserver.encode(v!, writer.uint32(42).fork()).join();
     }
     return writer;
   },
@@ -4555,6 +4627,14 @@ export const DescribeQuorumResponse: MessageFns<DescribeQuorumResponse> = {
             message.members.push(QuorumMember.decode(reader, reader.uint32()));
             continue;
           }
+          case 5: {
+            if (tag !== 42) {
+              break;
+            }
+
+            message.observers.push(QuorumObserver.decode(reader, reader.uint32()));
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4576,12 +4656,126 @@ export const DescribeQuorumResponse: MessageFns<DescribeQuorumResponse> = {
     message.term = object.term ?? 0;
     message.committedIndex = object.committedIndex ?? 0;
     message.members = object.members?.map((e) => QuorumMember.fromPartial(e)) || [];
+    message.observers = object.observers?.map((e) => QuorumObserver.fromPartial(e)) || [];
+    return message;
+  },
+};
+
+function createBaseQuorumObserver(): QuorumObserver {
+  return { nodeId: 0, directoryId: "", lag: 0, contactAgeMs: undefined, caughtUpAgeMs: undefined };
+}
+
+export const QuorumObserver: MessageFns<QuorumObserver> = {
+  encode(message: QuorumObserver, writer: BinaryWriter = new BinaryWriter()): BinaryWriter {
+    if (message.nodeId !== 0) {
+      writer.uint32(8).int32(message.nodeId);
+    }
+    if (message.directoryId !== "") {
+      writer.uint32(18).string(message.directoryId);
+    }
+    if (message.lag !== 0) {
+      writer.uint32(24).uint64(message.lag);
+    }
+    if (message.contactAgeMs !== undefined) {
+      writer.uint32(32).uint64(message.contactAgeMs);
+    }
+    if (message.caughtUpAgeMs !== undefined) {
+      writer.uint32(40).uint64(message.caughtUpAgeMs);
+    }
+    return writer;
+  },
+
+  decode(input: BinaryReader | Uint8Array, length?: number): QuorumObserver {
+    const reader = input instanceof BinaryReader ? input : new BinaryReader(input);
+    const previousRecursionDepth = (reader as any).__tsProtoDecodeDepth ?? 0;
+    if (previousRecursionDepth >= 100) {
+      throw new globalThis.Error("protobuf decode recursion limit exceeded");
+    }
+    (reader as any).__tsProtoDecodeDepth = previousRecursionDepth + 1;
+    try {
+      const end = length === undefined ? reader.len : reader.pos + length;
+      const message = createBaseQuorumObserver();
+      while (reader.pos < end) {
+        const tag = reader.uint32();
+        switch (tag >>> 3) {
+          case 1: {
+            if (tag !== 8) {
+              break;
+            }
+
+            message.nodeId = reader.int32();
+            continue;
+          }
+          case 2: {
+            if (tag !== 18) {
+              break;
+            }
+
+            message.directoryId = reader.string();
+            continue;
+          }
+          case 3: {
+            if (tag !== 24) {
+              break;
+            }
+
+            message.lag = longToNumber(reader.uint64());
+            continue;
+          }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.contactAgeMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.caughtUpAgeMs = longToNumber(reader.uint64());
+            continue;
+          }
+        }
+        if ((tag & 7) === 4 || tag === 0) {
+          break;
+        }
+        reader.skip(tag & 7);
+      }
+      return message;
+    } finally {
+      (reader as any).__tsProtoDecodeDepth = previousRecursionDepth;
+    }
+  },
+
+  create<I extends Exact<DeepPartial<QuorumObserver>, I>>(base?: I): QuorumObserver {
+    return QuorumObserver.fromPartial(base ?? ({} as any));
+  },
+  fromPartial<I extends Exact<DeepPartial<QuorumObserver>, I>>(object: I): QuorumObserver {
+    const message = createBaseQuorumObserver();
+    message.nodeId = object.nodeId ?? 0;
+    message.directoryId = object.directoryId ?? "";
+    message.lag = object.lag ?? 0;
+    message.contactAgeMs = object.contactAgeMs ?? undefined;
+    message.caughtUpAgeMs = object.caughtUpAgeMs ?? undefined;
     return message;
   },
 };
 
 function createBaseQuorumMember(): QuorumMember {
-  return { nodeId: 0, directoryId: "", host: "", port: 0, voter: false, matchIndex: 0, alive: false };
+  return {
+    nodeId: 0,
+    directoryId: "",
+    host: "",
+    port: 0,
+    voter: false,
+    matchIndex: 0,
+    alive: false,
+    contactAgeMs: undefined,
+    caughtUpAgeMs: undefined,
+  };
 }
 
 export const QuorumMember: MessageFns<QuorumMember> = {
@@ -4606,6 +4800,12 @@ export const QuorumMember: MessageFns<QuorumMember> = {
     }
     if (message.alive !== false) {
       writer.uint32(56).bool(message.alive);
+    }
+    if (message.contactAgeMs !== undefined) {
+      writer.uint32(64).uint64(message.contactAgeMs);
+    }
+    if (message.caughtUpAgeMs !== undefined) {
+      writer.uint32(72).uint64(message.caughtUpAgeMs);
     }
     return writer;
   },
@@ -4679,6 +4879,22 @@ export const QuorumMember: MessageFns<QuorumMember> = {
             message.alive = reader.bool();
             continue;
           }
+          case 8: {
+            if (tag !== 64) {
+              break;
+            }
+
+            message.contactAgeMs = longToNumber(reader.uint64());
+            continue;
+          }
+          case 9: {
+            if (tag !== 72) {
+              break;
+            }
+
+            message.caughtUpAgeMs = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -4703,6 +4919,8 @@ export const QuorumMember: MessageFns<QuorumMember> = {
     message.voter = object.voter ?? false;
     message.matchIndex = object.matchIndex ?? 0;
     message.alive = object.alive ?? false;
+    message.contactAgeMs = object.contactAgeMs ?? undefined;
+    message.caughtUpAgeMs = object.caughtUpAgeMs ?? undefined;
     return message;
   },
 };

@@ -41,6 +41,11 @@ export interface ReplicaFetchPartition {
   maxBytes: number;
   /** What came from this offset before was damaged: the leader reads it from its disk, and looks whether that is at fault. */
   suspect: boolean;
+  /**
+   * Set while the follower throttles this replica: how many bytes the answer may have for all such partitions together. 0: none. The
+   * leader ignores it for a replica that the high watermark waits for.
+   */
+  throttledMaxBytes?: number | undefined;
 }
 
 /** What the leader has for the follower. */
@@ -244,6 +249,7 @@ function createBaseReplicaFetchPartition(): ReplicaFetchPartition {
     logStartOffset: 0,
     maxBytes: 0,
     suspect: false,
+    throttledMaxBytes: undefined,
   };
 }
 
@@ -275,6 +281,9 @@ export const ReplicaFetchPartition: MessageFns<ReplicaFetchPartition> = {
     }
     if (message.suspect !== false) {
       writer.uint32(72).bool(message.suspect);
+    }
+    if (message.throttledMaxBytes !== undefined) {
+      writer.uint32(80).uint32(message.throttledMaxBytes);
     }
     return writer;
   },
@@ -364,6 +373,14 @@ export const ReplicaFetchPartition: MessageFns<ReplicaFetchPartition> = {
             message.suspect = reader.bool();
             continue;
           }
+          case 10: {
+            if (tag !== 80) {
+              break;
+            }
+
+            message.throttledMaxBytes = reader.uint32();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -390,6 +407,7 @@ export const ReplicaFetchPartition: MessageFns<ReplicaFetchPartition> = {
     message.logStartOffset = object.logStartOffset ?? 0;
     message.maxBytes = object.maxBytes ?? 0;
     message.suspect = object.suspect ?? false;
+    message.throttledMaxBytes = object.throttledMaxBytes ?? undefined;
     return message;
   },
 };

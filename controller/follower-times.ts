@@ -1,0 +1,43 @@
+/** When the leader of the metadata log last heard from each follower, and when each was last caught up. Kept in memory only. */
+import type { Clock } from '../runtime/runtime.ts'
+import type { FollowerAges } from './requests.ts'
+
+interface Contact {
+  readonly atMs: number
+  readonly position: number
+  readonly leaderEnd: number
+  readonly caughtUpAtMs: number | undefined
+}
+
+export class FollowerTimes {
+  readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #contacts = new Map<number, Contact>()
+
+  constructor(clock: Pick<Clock, 'monotonic'>) {
+    this.#clock = clock
+  }
+
+  /** A follower that has reached the log end of its previous contact was caught up at that time, even if the log has grown since. */
+  heard(nodeId: number, position: number, leaderEnd: number): void {
+    const atMs = this.#clock.monotonic()
+    const previous = this.#contacts.get(nodeId)
+    const earlierMs = previous !== undefined && position >= previous.leaderEnd ? previous.atMs : previous?.caughtUpAtMs
+    this.#contacts.set(nodeId, { atMs, position, leaderEnd, caughtUpAtMs: position >= leaderEnd ? atMs : earlierMs })
+  }
+
+  /** Undefined if the follower has not been heard from. */
+  positionOf(nodeId: number): number | undefined {
+    return this.#contacts.get(nodeId)?.position
+  }
+
+  agesOf(nodeId: number): FollowerAges {
+    const contact = this.#contacts.get(nodeId)
+    const ageOf = (atMs: number | undefined) => (atMs === undefined ? undefined : Math.ceil(this.#clock.monotonic() - atMs))
+    return { contactAgeMs: ageOf(contact?.atMs), caughtUpAgeMs: ageOf(contact?.caughtUpAtMs) }
+  }
+
+  /** Call this on becoming the leader: contacts of an earlier term are out of date. */
+  clear(): void {
+    this.#contacts.clear()
+  }
+}
