@@ -1,11 +1,12 @@
 /**
  * Unmodified Kafka clients against real nodes.
  *
- *   node scripts/run.mjs scripts/kafka-clients/main.ts [client…] [--one] [--secure] [--three] [--quick]
+ *   node scripts/run.mjs scripts/kafka-clients/main.ts [client…] [--one] [--secure] [--three] [--tools] [--quick]
  *
  * Installs the clients, drives each against one node, against one where they have to log in over TLS, then against three of which one is
- * killed, and prints a table. `--one`, `--secure` and `--three` do parts of it; `--quick` is what `.ci/run` does. Ends with 1 when anything is not as expected. A client whose tools the machine does not have
- * is named and left out.
+ * killed, and prints a table. With the Java client, it also runs Kafka's cluster tools against three nodes. `--one`, `--secure`, `--three`
+ * and `--tools` select these parts; `--quick` is what `.ci/run` does. Exits with status 1 when anything is not as expected. A client whose
+ * toolchain is not installed is reported and skipped.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -15,6 +16,7 @@ import type { ConnectOptions } from '../../client/index.ts'
 import { ClusterProcess } from '../cluster-process.ts'
 import { flagsOf, knownOf } from '../flags.ts'
 import { NodeProcess } from '../node-process.ts'
+import { driveClusterTools } from './cluster-tools.ts'
 import { CLIENTS } from './clients.ts'
 import type { KafkaClient } from './contract.ts'
 import { Drive, type Outcomes, type Stage, STAGES } from './drive.ts'
@@ -25,7 +27,13 @@ import { startSecureNode } from './secure-node.ts'
 
 const { values: flags, positionals } = flagsOf({
   allowPositionals: true,
-  options: { one: { type: 'boolean' }, secure: { type: 'boolean' }, three: { type: 'boolean' }, quick: { type: 'boolean' } },
+  options: {
+    one: { type: 'boolean' },
+    secure: { type: 'boolean' },
+    three: { type: 'boolean' },
+    tools: { type: 'boolean' },
+    quick: { type: 'boolean' },
+  },
 })
 
 /** What `--quick` drives, and which of them with a log-in, and while a node is killed. */
@@ -59,10 +67,11 @@ process.on('exit', () => {
 const table = new Table({ head: ['client', 'version', 'nodes', ...STAGES], style: { head: [], border: [] } })
 const differences: string[] = []
 const clients = await Promise.all(chosen().map(prepare))
-const isAll = !flags.one && !flags.secure && !flags.three
+const isAll = !flags.one && !flags.secure && !flags.three && !flags.tools
 if (isAll || flags.one) await driveAll(ONE, [await NodeProcess.start(join(directory, 'one'))], clients)
 if (isAll || flags.secure) await driveSecure(clients.filter(logsIn))
 if (isAll || flags.three) await driveAll(THREE, (await ClusterProcess.start(join(directory, 'three'))).nodes, clients.filter(isKilled))
+if (isAll || flags.tools) await driveTools()
 console.log(table.toString())
 for (const difference of differences) console.log(difference)
 if (differences.length > 0) process.exitCode = 1
@@ -88,15 +97,28 @@ async function prepare(client: KafkaClient): Promise<Client> {
   }
 }
 
+/** The command that starts a class of Kafka's jars: that of the Java client without its main class. */
+function javaCommand(driven: readonly Client[]): readonly string[] | undefined {
+  const program = driven.find(({ client }) => client.name === 'java')?.program
+  return program === undefined || program instanceof Error ? undefined : program.slice(0, -1)
+}
+
+async function driveTools(): Promise<void> {
+  const java = javaCommand(clients)
+  if (java === undefined) return
+  const difference = await driveClusterTools(java, join(directory, 'tools'), (started) => nodes.push(...started))
+  if (difference === undefined) console.error("Kafka's cluster tools, three nodes: ok")
+  else tellDifference(`Kafka's cluster tools, three nodes: ${difference}`)
+}
+
 async function driveSecure(driven: readonly Client[]): Promise<void> {
   if (driven.length === 0) return
   const own = join(directory, 'secure')
   const secure = await startSecureNode(own)
   nodes.push(secure.node)
-  const java = driven.find(({ client }) => client.name === 'java')?.program
-  if (java !== undefined && !(java instanceof Error)) {
-    // The last word is the name of the program.
-    const difference = await driveJavaTools(java.slice(0, -1), secure, own)
+  const java = javaCommand(driven)
+  if (java !== undefined) {
+    const difference = await driveJavaTools(java, secure, own)
     if (difference !== undefined) tellDifference(`Kafka's tools, ${SECURE}: ${difference}`)
   }
   const withLogIn = driven.map(({ client, program }) => {
