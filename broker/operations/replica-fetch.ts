@@ -189,7 +189,7 @@ class ReplicaFetch {
       if (this.#isOver) return
       this.#wakeAfterThrottle(throttled.waitMs)
       const isNews = results.some(({ error, diverging, batches }) => error !== undefined || diverging !== undefined || batches.length > 0)
-      if (isNews || this.#isDue) this.#answer({ error: undefined, partitions: this.#isDue ? results : results.filter(saysSomething) })
+      if (isNews || this.#isDue) this.#answer({ error: undefined, partitions: this.#isDue ? results : this.#withChanges(results) })
       else if (this.#isStale) this.#look()
       else this.#park()
     })
@@ -252,6 +252,12 @@ class ReplicaFetch {
     } catch (error) {
       return { ...result, logStartOffset, error: TidemarkError.from(error) }
     }
+  }
+
+  /** A new log start is no reason to end the wait, but it has to be included: while other partitions are busy, no fetch ever times out. */
+  #withChanges(results: readonly ReplicaFetchResult[]): ReplicaFetchResult[] {
+    const asked = this.#request.partitions
+    return results.filter((result, at) => saysSomething(result) || result.logStartOffset > (asked[at]?.logStartOffset ?? 0))
   }
 
   #park(): void {

@@ -14,6 +14,26 @@ it('records whose deletion was answered do not come back with the next leader', 
     expect(s.replicaOn(s.leader).log.logStartOffset).toBe(6)
   }))
 
+it('followers of an idle partition learn its new log start while other partitions of its leader are busy', () =>
+  play({}, async (s) => {
+    await s.send(10)
+    s.acceptLoss()
+    // Every node leads one partition, so no replica fetch ever waits until its timeout.
+    await s.cluster.run(s.admin.createTopic('busy', { partitions: 3, replicas: 3 }))
+    const producer = s.cluster.openClient('busy').tm.producer()
+    const writeFor = async (rounds: number): Promise<void> => {
+      for (let round = 0; round < rounds; round++) {
+        await s.cluster.run(Promise.all([0, 1, 2].map((partition) => producer.send('busy', { value: 'x', partition }))))
+        await s.advance(50)
+      }
+    }
+    await writeFor(3)
+    const deletion = s.admin.deleteRecords(TOPIC, 0, 6n)
+    await writeFor(20)
+    expect(s.followers.map((node) => s.replicaOn(node).log.logStartOffset)).toEqual([6, 6])
+    expect(await s.cluster.run(deletion)).toBe(6n)
+  }))
+
 describe('a leader that does not know yet what was committed', () => {
   /** Asks once one of the nodes leads, all of them just started, and a while before it can hear from the others what they have. */
   const askedEarly = <T>(ask: (s: Scenario) => Promise<T>, expected: T): Promise<void> =>
