@@ -4,6 +4,7 @@ import type { ClusterDescription, Tidemark, TopicDescription } from '../client/i
 import { formatAddress } from '../protocol/addresses.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { durationOf } from './arguments.ts'
+import { addClusterConfig } from './cluster-config.ts'
 import { addNodeVerbs, stateOf } from './cluster-nodes.ts'
 import { addPartitionVerbs } from './cluster-partitions.ts'
 import { type GlobalOptions, withClient } from './context.ts'
@@ -30,6 +31,7 @@ export function addCluster(program: Command): void {
     .description('whether everything works; ends with 10 when not')
     .option('--wait <duration>', 'wait so long for it')
     .action((flags: { wait?: string }, command: Command) => health(flags.wait, command.optsWithGlobals()))
+  addClusterConfig(cluster)
   addNodeVerbs(cluster)
   addPartitionVerbs(cluster)
 }

@@ -9,7 +9,7 @@ import {
 import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
 import type { PartitionLogDescription } from '../protocol/gen/tidemark/v1/log.ts'
 import { parseTime, type Time } from '../protocol/times.ts'
-import { Attempts } from './changes.ts'
+import { Attempts, changePresent, presentVersion } from './changes.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
 import { askOffsets, askPartitions, LATEST, toOffset } from './consumer/positions.ts'
@@ -68,7 +68,7 @@ export interface TopicDescription {
   readonly replicas: number
   /** The largest record batch that the topic takes, after compression. */
   readonly maxMessageBytes: number
-  /** The settings that differ from their default, as text. */
+  /** The topic's own settings and an implicit `min.insync.replicas`, as text. `describeConfigs` includes the cluster-wide defaults. */
   readonly configs: Readonly<Record<string, string>>
   /** The partitions by number, from 0 on. */
   readonly partitions: readonly PartitionDescription[]
@@ -243,6 +243,30 @@ export class Admin {
     const attempts = new Attempts(options)
     const request = { resources: [wanted], validateOnly: options.validateOnly ?? false }
     const error = await changeTopic(this.#client, resource.name, attempts, async (asOfVersion) => {
+      return (await this.#client.call('alterConfigs', { ...request, asOfVersion }, attempts)).resources[0]?.error
+    })
+    attempts.throwIf(error)
+  }
+
+  /** Lists the cluster-wide topic defaults and replication throttles. With `nodeId`, lists the throttles of that node. */
+  describeClusterConfigs(options: AdminCall & { readonly nodeId?: number } = {}): Promise<ConfigEntry[]> {
+    return this.#configs(ConfigScope.CLUSTER, String(options.nodeId ?? ''), options)
+  }
+
+  /**
+   * Changes cluster-wide topic defaults and replication throttles atomically. With `nodeId`, changes the throttles of that node. A default
+   * applies at once to every topic that does not override it. Throws `INVALID_CONFIG`, or `UPGRADE_REQUIRED` during a rolling upgrade.
+   */
+  async alterClusterConfigs(
+    change: { readonly set?: Readonly<Record<string, string>>; readonly reset?: readonly string[] },
+    options: AdminCall & { readonly nodeId?: number; readonly validateOnly?: boolean } = {},
+  ): Promise<void> {
+    const resource = { scope: ConfigScope.CLUSTER, name: String(options.nodeId ?? '') }
+    const wanted = { resource, set: { ...change.set }, reset: [...(change.reset ?? [])] }
+    const attempts = new Attempts(options)
+    const request = { resources: [wanted], validateOnly: options.validateOnly ?? false }
+    const look = (): Promise<number> => presentVersion(this.#client, attempts.signal)
+    const error = await changePresent(this.#client, attempts, look, async (asOfVersion) => {
       return (await this.#client.call('alterConfigs', { ...request, asOfVersion }, attempts)).resources[0]?.error
     })
     attempts.throwIf(error)

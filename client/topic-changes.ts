@@ -17,15 +17,15 @@ import { topicsNow } from './topic-metadata.ts'
 
 /** The options of a new topic. */
 export interface CreateTopicOptions {
-  /** How many partitions the topic has. Default: the `default_partitions` of the cluster, 1 unless it was changed. */
+  /** How many partitions the topic has. Default: the cluster's `num.partitions` or `default_partitions`, otherwise 1. */
   readonly partitions?: number
-  /** How many replicas each partition has. Default: the `default_replicas` of the cluster, 3 if it has three nodes and otherwise 1. */
+  /** How many replicas each partition has. Default: the cluster's `default.replication.factor` or `default_replicas`, otherwise 3 if it has three nodes, else 1. */
   readonly replicas?: number
-  /** What an acknowledgement means. Default `fsync`. */
+  /** What an acknowledgement means. Default: that of the cluster, initially `fsync`. */
   readonly durability?: Durability
-  /** The hash that picks the partition of a key. It cannot change later. Default `murmur3`. */
+  /** The hash that picks the partition of a key. It cannot change later. Default: that of the cluster, initially `murmur3`. */
   readonly partitioner?: PartitionerName
-  /** How long records are kept, and how large a partition may grow before its oldest records are deleted. Default: 7 days, and any size. */
+  /** How long records are kept, and how large a partition may grow before its oldest records are deleted. Default: that of the cluster, initially 7 days and any size. */
   readonly retention?: Duration | { readonly age?: Duration; readonly bytes?: Size }
   /** Any other settings by name, such as `{ 'cleanup.policy': 'compact' }`. */
   readonly configs?: Readonly<Record<string, string>>

@@ -55,12 +55,12 @@ export const KEPT_SETTINGS: Readonly<Record<string, KeptSetting>> = {
   'message.downconversion.enable': {
     kind: 'boolean',
     defaultText: undefined,
-    note: 'Ignored, as removed in Kafka 4: batches are never converted.',
+    note: 'Removed in Kafka 4, and ignored: batches are never converted.',
   },
   'message.format.version': {
     kind: 'string',
     defaultText: undefined,
-    note: 'Ignored, as removed in Kafka 4: batches always have format 2.',
+    note: 'Removed in Kafka 4, and ignored: batches always have format 2.',
   },
   'message.timestamp.difference.max.ms': {
     kind: 'long',

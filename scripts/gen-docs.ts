@@ -9,7 +9,9 @@ import { environmentName } from '../broker/config.ts'
 import { NODE_SETTINGS } from '../broker/node-settings.ts'
 import { APIS } from '../broker/transport/kafka/apis.ts'
 import { type AllowedType, allowedValues } from '../protocol/allowed-values.ts'
+import { brokerNameOf, CLUSTER_SETTINGS } from '../protocol/cluster-config.ts'
 import { ERRORS } from '../protocol/errors.ts'
+import { KEPT_SETTINGS } from '../protocol/kept-settings.ts'
 import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
 import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from './figures.ts'
 import { CLIENTS } from './kafka-clients/clients.ts'
@@ -124,7 +126,79 @@ function configurationPage(): string {
     '|---|---|---|---|',
     ...topicRows,
     '',
+    ...clusterDefaultsSection(),
+    ...kafkaSettingsSection(),
   ].join('\n')
+}
+
+function clusterDefaultsSection(): string[] {
+  const names = Object.keys(TOPIC_SETTINGS).flatMap((key) => {
+    const name = brokerNameOf(key) ?? key
+    return name === key ? [] : [`| \`${key}\` | \`${name}\` |`]
+  })
+  return [
+    '## Cluster-wide defaults',
+    '',
+    'A topic takes each setting from the first of these that has it: the topic itself, the cluster-wide default, the built-in default above.',
+    'A change applies at once to existing topics too, so **a shorter default retention deletes records**.',
+    '',
+    '```sh',
+    'tidemark cluster config -c retention.ms=30d -c partitioner=murmur2   # without options: show all',
+    'tidemark cluster config --reset retention.ms',
+    'kafka-configs.sh --bootstrap-server 127.0.0.1:9092 --alter --entity-type brokers --entity-default --add-config log.retention.ms=-1',
+    '```',
+    '',
+    'The library has `admin.alterClusterConfigs({ set, reset })` and `admin.describeClusterConfigs()`. They need `alter-configs` and',
+    '`describe-configs` on the cluster, and changes are audited. The first change raises the [feature level](compatibility.md#feature-levels)',
+    'to 3, after which older nodes cannot join.',
+    '',
+    '- Internal topics ignore the defaults. [Dead-letter topics](dead-letters.md#the-dead-letter-topic), meaning all topics named',
+    '  `<topic>.<group>.dead`, take only `min.insync.replicas` and a `retention.ms` above 7 days.',
+    '- `partitioner` applies only to new topics. Topics created by Kafka clients get `murmur2` unless the request names a partitioner.',
+    '- A default `min.insync.replicas` replaces the implicit 2 of topics with three replicas. Topics created by earlier versions have that 2 as',
+    '  their own setting. To make one follow the default, run `tidemark topic alter NAME --reset min.insync.replicas`. Without a default, the',
+    '  reset leaves it at 2.',
+    '- Defaults are the same on all nodes, so a value for one broker (`--entity-name`) is refused. The exceptions are stored and ignored:',
+    "  Kafka's tuning settings, such as `num.io.threads`, and a `log.cleanup.policy` that includes the cluster's policy.",
+    '',
+    'These settings are changed in the same way. The rates can also be set for one node, with `--node ID`.',
+    '',
+    '| key | meaning |',
+    '|---|---|',
+    ...Object.entries(CLUSTER_SETTINGS).map(([key, { text }]) => `| \`${key}\` | ${text} |`),
+    '',
+    "Kafka's tools show the defaults under their broker names. Both names are accepted everywhere.",
+    '',
+    '| topic setting | broker name |',
+    '|---|---|',
+    ...names,
+    '',
+  ]
+}
+
+function kafkaSettingsSection(): string[] {
+  const kept = Object.entries(KEPT_SETTINGS)
+  const tuning = kept.flatMap(([key, { note }]) => (note === undefined ? [`\`${key}\``] : []))
+  return [
+    '## Kafka topic settings',
+    '',
+    "The topic settings of Apache Kafka 3 and 4 are accepted with Kafka's ranges and syntax, and are described as given. The",
+    '[ranges above](#settings-of-a-topic) are those of the effective value: a value that Kafka accepts outside a range acts as the nearest',
+    'limit. For example, `max.message.bytes=104857600` acts as 64 MiB, `segment.bytes=1024` as 64 KiB, and `segment.ms=1` as 100 ms. Errors name',
+    'the effective limit. As in Kafka, a request above `limits.request_bytes` closes the connection.',
+    '',
+    'Short times take effect at the next `retention_check` or `compaction_check`: `retention.ms=0` deletes committed records then.',
+    '',
+    'As in Kafka 4, the effective `min.insync.replicas` is at most the number of replicas. That number includes replicas that a reassignment is',
+    'adding, so moving a partition with fewer replicas than the setting blocks its writes until the new replicas are in sync.',
+    '',
+    '| key | behaviour |',
+    '|---|---|',
+    ...kept.flatMap(([key, { note }]) => (note === undefined ? [] : [`| \`${key}\` | ${note.replace(' * ', ' `*` ')} |`])),
+    '',
+    `These are stored and have no effect: ${tuning.join(', ')}.`,
+    '',
+  ]
 }
 
 function figuresOfLongRuns(): string {

@@ -72,6 +72,7 @@ class ImageDraft {
   /** Changed settings of groups, by their name. */
   readonly #groupConfigs = new Map<string, Readonly<Record<string, string>>>()
   #clusterConfigs: MetadataImage['clusterConfigs']
+  #clusterConfigsVersion: number
   #nodeConfigs: MetadataImage['nodeConfigs']
   #hasNewDefaults = false
 
@@ -81,6 +82,7 @@ class ImageDraft {
     this.#featureLevel = base.featureLevel
     this.#nextProducerId = base.nextProducerId
     this.#clusterConfigs = base.clusterConfigs
+    this.#clusterConfigsVersion = base.clusterConfigsVersion
     this.#nodeConfigs = base.nodeConfigs
   }
 
@@ -118,7 +120,7 @@ class ImageDraft {
       case 'groupConfig':
         return this.#setGroupConfig(record.value)
       case 'nodeConfig':
-        return this.#setNodeConfig(record.value)
+        return this.#setNodeConfig(record.value, version)
       case 'push':
         return this.#setPush(record.value)
       default:
@@ -158,6 +160,7 @@ class ImageDraft {
       access: this.#accessNow(),
       groupConfigs: this.#groupConfigsNow(),
       clusterConfigs: this.#clusterConfigs,
+      clusterConfigsVersion: this.#clusterConfigsVersion,
       nodeConfigs: this.#nodeConfigs,
       pushes: this.#pushes ?? this.#base.pushes,
     }
@@ -287,9 +290,10 @@ class ImageDraft {
     this.#groupConfigs.set(group, withValue(this.#groupConfigs.get(group) ?? this.#base.groupConfigs.get(group), key, value))
   }
 
-  #setNodeConfig({ nodeId, key, value }: NodeConfigRecord): void {
+  #setNodeConfig({ nodeId, key, value }: NodeConfigRecord, version: number): void {
     if (nodeId === undefined) {
       this.#clusterConfigs = withValue(this.#clusterConfigs, key, value)
+      this.#clusterConfigsVersion = version
       this.#hasNewDefaults ||= isTopicDefault(key)
     } else this.#replaceNodeConfigs(nodeId, withValue(this.#nodeConfigs.get(nodeId), key, value))
   }

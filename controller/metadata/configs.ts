@@ -45,7 +45,7 @@ export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest)
     if (both !== undefined) throw new TidemarkError('INVALID_REQUEST', `${both} is both set and reset`)
     if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), wanted)
     checkLengths(wanted.set)
-    return scope === 'group' ? alterGroupConfig(image, wanted) : alterNodeConfig(image, name, wanted)
+    return scope === 'group' ? alterGroupConfig(image, wanted) : alterNodeConfig(image, name, wanted, request.asOfVersion)
   }
   const resources = request.resources.map((wanted) =>
     decideEntry<AlterConfigResult>(

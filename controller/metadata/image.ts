@@ -110,6 +110,8 @@ export interface MetadataImage {
   readonly groupConfigs: SharedMap<Readonly<Record<string, string>>>
   /** The cluster-wide values of the settings in `protocol/cluster-config.ts`, as written. */
   readonly clusterConfigs: Readonly<Record<string, string>>
+  /** The version in which `clusterConfigs` changed last; 0: never. */
+  readonly clusterConfigsVersion: number
   /** By node id, the values that override `clusterConfigs`. */
   readonly nodeConfigs: ReadonlyMap<number, Readonly<Record<string, string>>>
   /** Push subscriptions by their names. */
@@ -158,6 +160,7 @@ export const EMPTY_IMAGE: MetadataImage = Object.freeze({
   access: SharedMap.empty<AccessEntry>(),
   groupConfigs: SharedMap.empty<Readonly<Record<string, string>>>(),
   clusterConfigs: {},
+  clusterConfigsVersion: 0,
   nodeConfigs: new Map(),
   pushes: new Map(),
 })

@@ -6,7 +6,7 @@ import { isCompacted, isRetentionLimited, parseTopicConfig } from '../../protoco
 import type { AlterConfig } from '../requests.ts'
 import { checkAllNodesSupport } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
-import { existingNode } from './lookup.ts'
+import { checkUnchanged, existingNode } from './lookup.ts'
 
 type Configs = Pick<MetadataImage, 'clusterConfigs' | 'nodeConfigs'>
 
@@ -41,8 +41,15 @@ export function storedConfigs({ clusterConfigs, nodeConfigs }: Configs, nodeId: 
   return nodeId === undefined ? clusterConfigs : (nodeConfigs.get(nodeId) ?? {})
 }
 
-export function alterNodeConfig(image: MetadataImage, name: string, { set, reset }: AlterConfig): MetadataRecord[] {
+export function alterNodeConfig(
+  image: MetadataImage,
+  name: string,
+  { set, reset }: AlterConfig,
+  asOfVersion: number | undefined,
+): MetadataRecord[] {
   const nodeId = nodeIdOf(name)
+  // A delayed request must not overwrite a later change: a shorter retention would delete records.
+  if (nodeId === undefined) checkUnchanged('a cluster-wide setting', image.clusterConfigsVersion, asOfVersion)
   checkClusterConfig(set)
   for (const key of reset) checkClusterKey(key)
   for (const [key, text] of Object.entries(set)) {

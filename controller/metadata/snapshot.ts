@@ -23,14 +23,19 @@ export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
   records.push(...pushRecords(image.pushes), ...nodeConfigRecords(image))
   const { forgottenVersion, versions } = image.removedTopics
   const topics = [...versions].map(([name, removed]) => ({ name, version: removed }))
-  return { version, records, removedTopics: { forgottenVersion, topics } }
+  return { version, records, removedTopics: { forgottenVersion, topics }, clusterConfigsVersion: image.clusterConfigsVersion || undefined }
 }
 
-export function imageFromSnapshot({ version, records, removedTopics: removed }: MetadataSnapshot): MetadataImage {
+export function imageFromSnapshot({
+  version,
+  records,
+  removedTopics: removed,
+  clusterConfigsVersion = 0,
+}: MetadataSnapshot): MetadataImage {
   const { forgottenVersion, topics } = removed ?? { forgottenVersion: version, topics: [] }
   const removedTopics = { forgottenVersion, versions: new Map(topics.map((topic) => [topic.name, topic.version])) }
   const image = records.length === 0 ? EMPTY_IMAGE : applyBatch(EMPTY_IMAGE, 0, { records: [...records] }).image
-  return { ...image, version, removedTopics }
+  return { ...image, version, removedTopics, clusterConfigsVersion }
 }
 
 /** What changed from one image to a later one of the same log, where a snapshot stands for the records in between. */

@@ -239,6 +239,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.MetadataSnapshot": "What all batches below `version` amount to, as records that make the same image from an empty one.",
  "tidemark.v1.MetadataSnapshot.version": "Number of batches that it stands for.",
  "tidemark.v1.MetadataSnapshot.removed_topics": "Absent: whoever wrote the snapshot did not know.",
+ "tidemark.v1.MetadataSnapshot.cluster_configs_version": "The metadata version in which a cluster-wide setting changed last. Absent: none has.",
  "tidemark.v1.RemovedTopics": "Topics that were deleted lately: a request to create one of them that comes late does not bring it back.",
  "tidemark.v1.RemovedTopics.forgotten_version": "Of deletions up to this metadata version nothing is known any more.",
  "tidemark.v1.RemovedTopics.topics": "The oldest first.",

@@ -7,6 +7,18 @@ import { useNode } from './node.ts'
 
 const { cli, env, json, createTopic, node } = useNode()
 
+describe('cluster config', () => {
+  it('validates, sets, shows and resets a default', async () => {
+    const change = ['cluster', 'config', '-c', 'log.retention.ms=30d']
+    const builtIn = { key: 'retention.ms', value: '7d', source: 'default' }
+    expect(await cli([...change, '--dry-run'])).toMatchObject({ code: 0, stdout: '' })
+    expect(await json('cluster', 'config')).toContainEqual(builtIn)
+    expect(await json(...change)).toEqual([{ key: 'retention.ms', value: '30d', source: 'cluster' }])
+    expect(await cli([...change, '--node', '1'])).toMatchObject({ code: 2, stderr: expect.stringContaining('for node 1 alone') })
+    expect(await json('cluster', 'config', '--reset', 'retention.ms')).toEqual([])
+  })
+})
+
 describe('topic', () => {
   it('creates, describes, changes, grows, lists and deletes', async () => {
     expect(await json('topic', 'create', 'life', '-p', '2', '-c', 'retention.ms=1d')).toMatchObject([{ topic: 'life', partitions: 2 }])

@@ -42,7 +42,11 @@ export interface MetadataSnapshot {
   version: number;
   records: MetadataRecord[];
   /** Absent: whoever wrote the snapshot did not know. */
-  removedTopics?: RemovedTopics | undefined;
+  removedTopics?:
+    | RemovedTopics
+    | undefined;
+  /** The metadata version in which a cluster-wide setting changed last. Absent: none has. */
+  clusterConfigsVersion?: number | undefined;
 }
 
 /** Topics that were deleted lately: a request to create one of them that comes late does not bring it back. */
@@ -661,7 +665,7 @@ export const MetadataBatch: MessageFns<MetadataBatch> = {
 };
 
 function createBaseMetadataSnapshot(): MetadataSnapshot {
-  return { version: 0, records: [], removedTopics: undefined };
+  return { version: 0, records: [], removedTopics: undefined, clusterConfigsVersion: undefined };
 }
 
 export const MetadataSnapshot: MessageFns<MetadataSnapshot> = {
@@ -674,6 +678,9 @@ export const MetadataSnapshot: MessageFns<MetadataSnapshot> = {
     }
     if (message.removedTopics !== undefined) {
       RemovedTopics.encode(message.removedTopics, writer.uint32(26).fork()).join();
+    }
+    if (message.clusterConfigsVersion !== undefined) {
+      writer.uint32(32).uint64(message.clusterConfigsVersion);
     }
     return writer;
   },
@@ -715,6 +722,14 @@ export const MetadataSnapshot: MessageFns<MetadataSnapshot> = {
             message.removedTopics = RemovedTopics.decode(reader, reader.uint32());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.clusterConfigsVersion = longToNumber(reader.uint64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -737,6 +752,7 @@ export const MetadataSnapshot: MessageFns<MetadataSnapshot> = {
     message.removedTopics = (object.removedTopics !== undefined && object.removedTopics !== null)
       ? RemovedTopics.fromPartial(object.removedTopics)
       : undefined;
+    message.clusterConfigsVersion = object.clusterConfigsVersion ?? undefined;
     return message;
   },
 };

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { describeTopicConfigs, fromKafkaValue, toKafkaValue } from '../../../../broker/transport/kafka/topic-configs.ts'
-import { parseTopicConfig, TOPIC_SETTINGS } from '../../../../protocol/topic-config.ts'
+import { checkTopicConfig, DEFAULT_TOPIC_CONFIG, parseTopicConfig, TOPIC_SETTINGS } from '../../../../protocol/topic-config.ts'
+import { KAFKA_SETTINGS } from '../../../protocol/kafka-topic-settings.ts'
 
 describe('settings for Kafka', () => {
   it.each([
@@ -14,6 +15,31 @@ describe('settings for Kafka', () => {
   ])('%s: %s is %s there, and comes back from both forms', (key, own, kafkas) => {
     expect(toKafkaValue(key, own)).toBe(kafkas)
     expect([own, kafkas].map((value) => fromKafkaValue(key, value))).toEqual([own, own])
+  })
+
+  it.each(KAFKA_SETTINGS.map((setting) => [setting[0], setting] as const))(
+    '%s is accepted, takes effect and is described as given (%#)',
+    (_, [key, value, effect, described = value]) => {
+      // As stored for a Kafka client, and for the library.
+      for (const own of [{ [key]: fromKafkaValue(key, value) }, { [key]: value }]) {
+        checkTopicConfig(own)
+        expect(parseTopicConfig(own)).toEqual({ ...DEFAULT_TOPIC_CONFIG, ...effect })
+        const config = describeTopicConfigs({ own, cluster: {}, builtIn: {} }).find(({ name }) => name === key)
+        expect(config).toMatchObject({ value: described, configSource: 1 })
+      }
+    },
+  )
+
+  it.each([
+    ['retention.ms', '9223372036854775808'],
+    ['retention.ms', '-2'],
+    ['segment.ms', '0'],
+    ['max.message.bytes', '2147483648'],
+    ['cleanup.policy', 'compact,'],
+    ['min.cleanable.dirty.ratio', '1e1'],
+    ['min.cleanable.dirty.ratio', 'NaN'],
+  ])('%s=%s is refused', (key, value) => {
+    expect(() => checkTopicConfig({ [key]: fromKafkaValue(key, value) })).toThrow(key)
   })
 
   it('mean the same when every value is sent back as it was described', () => {
