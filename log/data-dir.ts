@@ -5,7 +5,7 @@
  * <data>/lock.<n>                    who uses it
  * <data>/meta.properties.json        cluster id, node id, directory id, number of starts
  * <data>/clean-shutdown              only between a clean stop and the next start
- * <data>/topics/<topic>-<partition>/ one log each
+ * <data>/topics/<topic>-<partition>/ one log each; see `directory-names.ts` for topics that differ only in case
  * ```
  */
 import { TidemarkError } from '../protocol/errors.ts'
@@ -17,6 +17,7 @@ import { ownTime, type SharedTime } from '../runtime/shared-time.ts'
 import { BackgroundSync } from './background-sync.ts'
 import { guarded, inGroups, makeDurableDirectory } from './data-dir-files.ts'
 import { DirectoryHealth } from './directory-health.ts'
+import { DirectoryNames } from './directory-names.ts'
 import { DirectoryOwner } from './directory-owner.ts'
 import { asideName, DELETED_SUFFIX, partitionDirectoryName } from './file-names.ts'
 import { FilePool, LogFiles, openMaxOf } from './file-pool.ts'
@@ -79,14 +80,15 @@ export class DataDir {
   readonly #trash: Trash
   readonly #health: DirectoryHealth
   readonly #logs = new Map<string, PartitionLog>()
-  /** Names of the directories whose logs are open or being opened. */
+  readonly #names: DirectoryNames
+  /** The logs that are open or being opened, as `<topic>-<partition>`. */
   readonly #claimed = new Set<string>()
   readonly #background: BackgroundSync
   readonly #noteDamage: (log: PartitionLog, error: TidemarkError) => void
   #hadLogs = false
   #closing: Promise<void> | undefined
 
-  private constructor(path: string, options: DataDirOptions, lock: DirectoryLock, owner: DirectoryOwner) {
+  private constructor(path: string, options: DataDirOptions, lock: DirectoryLock, owner: DirectoryOwner, entries: readonly string[]) {
     const { runtime } = options
     this.path = path
     this.owner = owner
@@ -94,6 +96,7 @@ export class DataDir {
     this.#time = options.time ?? ownTime(runtime.clock)
     this.#lock = lock
     this.#pool = new FilePool(runtime.files, options.openFilesMax)
+    this.#names = new DirectoryNames(runtime.files, `${path}/${TOPICS_DIRECTORY}`, entries)
     this.#background = new BackgroundSync(runtime)
     this.#noteDamage = options.damaged ?? (() => {})
     this.#tailCache = new TailCache(options.tailCacheBytes)
@@ -113,8 +116,10 @@ export class DataDir {
     try {
       return await guarded(path, async () => {
         const openFilesMax = await openMaxOf(files, options.openFilesMax)
-        const dataDir = new DataDir(path, { ...options, openFilesMax }, lock, await DirectoryOwner.open(path, options.runtime))
-        await dataDir.#sweep()
+        const owner = await DirectoryOwner.open(path, options.runtime)
+        const entries = await files.list(`${path}/${TOPICS_DIRECTORY}`)
+        const dataDir = new DataDir(path, { ...options, openFilesMax }, lock, owner, entries)
+        await dataDir.#sweep(entries)
         return dataDir
       })
     } catch (error) {
@@ -152,7 +157,7 @@ export class DataDir {
     invariant(!this.#claimed.has(name), 'a log is opened once')
     this.#claimed.add(name)
     try {
-      const log = await guarded(this.#directoryOf(name), () => this.#openLog(name, options, segmentParts), this.#health)
+      const log = await guarded(this.#directoryOf(name), () => this.#openLog(options, segmentParts), this.#health)
       this.#logs.set(name, log)
       return log
     } catch (error) {
@@ -197,10 +202,12 @@ export class DataDir {
     return { files: this.#runtime.files, pool: new LogFiles(this.#pool), indexes: this.#indexes }
   }
 
-  async #openLog(name: string, options: LogOptions, segmentParts: SegmentParts): Promise<PartitionLog> {
+  async #openLog(options: LogOptions, segmentParts: SegmentParts): Promise<PartitionLog> {
     const { topic, topicId, partition, config } = options
-    const directory = this.#directoryOf(name)
-    await claimPartitionDirectory(this.#runtime, directory, options)
+    const directory = await this.#names.use(topic, partition, async ({ path, owner }) => {
+      await claimPartitionDirectory(this.#runtime, path, await owner(), options)
+      return path
+    })
     const { files, log } = this.#runtime
     if (options.beginAt !== undefined) await beginAt(segmentParts, directory, options.beginAt)
     const isClean = this.owner.wasCleanShutdown
@@ -234,13 +241,15 @@ export class DataDir {
       await log.abandon()
     }
     const topics = `${this.path}/${TOPICS_DIRECTORY}`
-    const aside = `${topics}/${asideName(name, encodeUuid(this.#runtime.random.bytes(6)), DELETED_SUFFIX)}`
+    const label = encodeUuid(this.#runtime.random.bytes(6))
     const delayMs = this.#health.isFull ? 0 : (log?.config.fileDeleteDelayMs ?? DELETE_DELAY_DEFAULT_MS)
     try {
-      await guarded(topics, async () => {
-        await this.#trash.remove(`${topics}/${name}`, aside, delayMs)
-        await this.#runtime.files.syncDirectory(topics)
-      })
+      await guarded(topics, () =>
+        this.#names.use(topic, partition, async (location) => {
+          await this.#trash.remove(location.path, `${topics}/${asideName(location.name, label, DELETED_SUFFIX)}`, delayMs)
+          await this.#runtime.files.syncDirectory(topics)
+        }),
+      )
     } finally {
       this.#claimed.delete(name)
     }
@@ -274,10 +283,10 @@ export class DataDir {
   }
 
   /** Removes what the last process had deleted, but not removed yet. */
-  async #sweep(): Promise<void> {
+  async #sweep(entries: readonly string[]): Promise<void> {
     const { files } = this.#runtime
     const topics = `${this.path}/${TOPICS_DIRECTORY}`
-    for (const name of await files.list(topics)) {
+    for (const name of entries) {
       if (name.endsWith(DELETED_SUFFIX)) await this.#trash.removeNow(`${topics}/${name}`)
       else this.#hadLogs = true
     }

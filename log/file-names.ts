@@ -1,4 +1,5 @@
 /** The names of the files of a partition. */
+import { createHash } from 'node:crypto'
 
 export const LOG_SUFFIX = '.log'
 export const OFFSET_INDEX_SUFFIX = '.index'
@@ -59,4 +60,13 @@ export function segmentOfName(name: string, suffix: string): SegmentId | undefin
 
 export function partitionDirectoryName(topic: string, partition: number): string {
   return `${topic}-${partition}`
+}
+
+/** Occurs in no topic name, so an alternate directory name is never the plain name of another partition. */
+export const ALTERNATE_MARK = '~'
+
+/** A directory name that differs from that of every other partition even if case is ignored. */
+export function alternateDirectoryName(topic: string, partition: number): string {
+  const digest = createHash('sha256').update(topic).digest('hex').slice(0, 16)
+  return `${topic.slice(0, ASIDE_NAME_MAX_LENGTH).toLowerCase()}${ALTERNATE_MARK}${digest}-${partition}`
 }

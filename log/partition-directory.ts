@@ -22,10 +22,14 @@ interface Surroundings {
 
 /**
  * Creates the directory durably, or checks that it is the right one. When the topic was deleted and created again while this node was away,
- * the directory of the old topic is kept under another name. Throws `DATA_DIR_INVALID` or `CORRUPT_LOG`; then nothing was changed.
+ * the directory of the old topic is kept under another name. `present` is the current owner. Throws `DATA_DIR_INVALID`; then nothing was changed.
  */
-export async function claimPartitionDirectory({ files, log }: Surroundings, directory: string, wanted: PresentLog): Promise<void> {
-  const present = await readPartitionFile(files, directory)
+export async function claimPartitionDirectory(
+  { files, log }: Surroundings,
+  directory: string,
+  present: PresentLog | undefined,
+  wanted: PresentLog,
+): Promise<void> {
   if (present?.topicId === wanted.topicId && present.partition === wanted.partition) return
   if (present !== undefined) {
     const aside = strayPath(directory, present)

@@ -1,0 +1,76 @@
+/**
+ * Chooses the directory of a partition, also on file systems that ignore case (the default on macOS and Windows).
+ *
+ * A partition uses `<topic>-<partition>`. If that path already leads to the directory of a topic whose name differs only in case, the
+ * partition gets an alternate name, and keeps it until it is deleted. A case-sensitive file system never needs an alternate name.
+ */
+import { TidemarkError } from '../protocol/errors.ts'
+import type { Files } from '../runtime/runtime.ts'
+import { ALTERNATE_MARK, alternateDirectoryName, partitionDirectoryName } from './file-names.ts'
+import { type PresentLog, readPartitionFile } from './partition-directory.ts'
+
+export interface Location {
+  readonly name: string
+  readonly path: string
+  /** The content of the directory's `partition.json`. Rejects with `CORRUPT_LOG` if that file is damaged. */
+  readonly owner: () => Promise<PresentLog | undefined>
+}
+
+export class DirectoryNames {
+  readonly #files: Files
+  readonly #root: string
+  /** Alternate names that may exist on disk. */
+  readonly #alternates: Set<string>
+  /** The last operation on each group of colliding names, by lower-case name. */
+  readonly #pending = new Map<string, Promise<unknown>>()
+
+  /** `names`: the entries of `root`. */
+  constructor(files: Files, root: string, names: readonly string[]) {
+    this.#files = files
+    this.#root = root
+    this.#alternates = new Set(names.filter((name) => name.includes(ALTERNATE_MARK)))
+  }
+
+  /** Runs `work`, which may create or remove the directory, while no other work runs on a name that could collide with it. */
+  async use<Result>(topic: string, partition: number, work: (location: Location) => Promise<Result>): Promise<Result> {
+    const key = partitionDirectoryName(topic, partition).toLowerCase()
+    const run = async (): Promise<Result> => work(await this.#locate(topic, partition))
+    const result = this.#pending.get(key)?.then(run, run) ?? run()
+    this.#pending.set(key, result)
+    try {
+      return await result
+    } finally {
+      if (this.#pending.get(key) === result) this.#pending.delete(key)
+    }
+  }
+
+  async #locate(topic: string, partition: number): Promise<Location> {
+    if (this.#alternates.size > 0) {
+      const alternate = this.#locationOf(alternateDirectoryName(topic, partition))
+      if (this.#alternates.has(alternate.name) && (await this.#files.stat(alternate.path)) !== undefined) return alternate
+      this.#alternates.delete(alternate.name)
+    }
+    const plain = this.#locationOf(partitionDirectoryName(topic, partition))
+    if (!(await this.#belongsToCaseVariant(plain, topic))) return plain
+    const alternate = this.#locationOf(alternateDirectoryName(topic, partition))
+    this.#alternates.add(alternate.name)
+    return alternate
+  }
+
+  async #belongsToCaseVariant({ name, owner }: Location, topic: string): Promise<boolean> {
+    try {
+      const other = (await owner())?.topic ?? topic
+      return other !== topic && other.toLowerCase() === topic.toLowerCase()
+    } catch (error) {
+      if (!TidemarkError.is(error) || error.code !== 'CORRUPT_LOG') throw error
+      // File systems that ignore case still preserve it, so the listing identifies the owner of a damaged directory.
+      return !(await this.#files.list(this.#root)).includes(name)
+    }
+  }
+
+  #locationOf(name: string): Location {
+    const path = `${this.#root}/${name}`
+    let owner: Promise<PresentLog | undefined> | undefined
+    return { name, path, owner: () => (owner ??= readPartitionFile(this.#files, path)) }
+  }
+}
