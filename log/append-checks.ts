@@ -1,35 +1,36 @@
 /** The rules a batch must meet before a log takes it, from a producer or from a leader. */
 import {
+  AT,
   BATCH_HEADER_BYTES,
-  codecOf,
   isChecksumRight,
-  readAttributes,
   readBaseOffset,
   readBaseSequence,
-  readBaseTimestamp,
+  readBatchSize,
   readLastOffsetDelta,
   readLeaderEpoch,
   readMaxTimestamp,
   readProducerEpoch,
   readProducerId,
+  readRoundedInt64,
   validateProducedBatch,
-  validateRecords,
 } from '../protocol/batch-header.ts'
-import { compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCodec, loadedCodec } from '../protocol/compression.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { isoOf, spanOf, unitMistake } from '../protocol/times.ts'
 import { isCompacted, type TopicConfig } from '../protocol/topic-config.ts'
 import { formatDuration } from '../protocol/units.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
-import type { ProducerBatch } from './producer-state.ts'
+import type { AppendDecompressor } from './append-decompressor.ts'
 import { follows } from './batch-walk.ts'
+import type { ProducerBatch } from './producer-state.ts'
 
-/** Loading a codec takes about this long. */
-const CODEC_LOADED_MS = 20
+interface CheckParts {
+  readonly time: SharedTime
+  readonly decompressor: AppendDecompressor
+}
 
 /** Checks a batch from a producer. Throws `RECORD_TOO_LARGE`, or what is wrong with the batch itself. */
-export function checkBatch(batch: Buffer, topic: string, config: TopicConfig, time: SharedTime): void {
-  const { maxMessageBytes, timestampType } = config
+export function checkBatch(batch: Buffer, topic: string, config: TopicConfig, { time, decompressor }: CheckParts): void {
+  const { maxMessageBytes, maxDecompressedBytes, timestampType } = config
   if (batch.length > maxMessageBytes) {
     throw new TidemarkError(
       'RECORD_TOO_LARGE',
@@ -39,24 +40,43 @@ export function checkBatch(batch: Buffer, topic: string, config: TopicConfig, ti
       },
     )
   }
-  const needsKeys = isCompacted(config)
-  validateProducedBatch(batch, { needsKeys })
-  if (needsKeys) checkCompressedKeys(batch)
-  if (timestampType === 'create') checkTimestamps(batch, topic, config, time)
+  const earliestMs = validateProducedBatch(batch, {
+    needsKeys: isCompacted(config),
+    decompress: () => decompressor.recordsOf(batch, topic, maxDecompressedBytes),
+  })
+  if (timestampType !== 'create') return
+  checkNotTooOld(earliestMs, topic, config, time)
+  checkNotTooNew(readMaxTimestamp(batch), topic, config, time)
 }
 
-/** Throws `INVALID_TIMESTAMP` for a timestamp that can only be a mistake: in another unit, or too far in the future. */
-function checkTimestamps(batch: Buffer, topic: string, config: TopicConfig, time: SharedTime): void {
-  const latestMs = readMaxTimestamp(batch)
-  const mistake = unitMistake(readBaseTimestamp(batch))
+/** Throws `INVALID_TIMESTAMP` for a timestamp that is not in milliseconds, or outside the range that the topic accepts. */
+export function checkTimestamp(timestampMs: number, topic: string, config: TopicConfig, time: SharedTime): void {
+  const mistake = unitMistake(timestampMs)
   if (mistake !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', mistake, { outcome: 'failed' })
-  checkTimestamp(latestMs, topic, config, time)
+  checkNotTooOld(timestampMs, topic, config, time)
+  checkNotTooNew(timestampMs, topic, config, time)
 }
 
-/** The same for one timestamp. */
-export function checkTimestamp(latestMs: number, topic: string, { timestampAfterMaxMs }: TopicConfig, time: SharedTime): void {
-  const mistake = unitMistake(latestMs)
-  if (mistake !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', mistake, { outcome: 'failed' })
+/** Throws `INVALID_TIMESTAMP` if the header has a timestamp in seconds or microseconds. Leaves a damaged batch to `checkBatch`. */
+export function checkTimestampUnit(batch: Buffer): void {
+  if (batch.length < BATCH_HEADER_BYTES) return
+  const mistake = unitMistake(readRoundedInt64(batch, AT.baseTimestamp)) ?? unitMistake(readRoundedInt64(batch, AT.maxTimestamp))
+  if (mistake !== undefined && readBatchSize(batch) === batch.length && isChecksumRight(batch))
+    throw new TidemarkError('INVALID_TIMESTAMP', mistake, { outcome: 'failed' })
+}
+
+function checkNotTooOld(earliestMs: number, topic: string, { timestampBeforeMaxMs }: TopicConfig, time: SharedTime): void {
+  if (timestampBeforeMaxMs === Number.POSITIVE_INFINITY) return
+  const nowMs = time.atLeast() ?? time.atMost()
+  if (earliestMs >= nowMs - timestampBeforeMaxMs) return
+  throw new TidemarkError(
+    'INVALID_TIMESTAMP',
+    `timestamp ${isoOf(earliestMs)} is ${spanOf(nowMs - earliestMs)} old, and ${topic} accepts at most ${formatDuration(timestampBeforeMaxMs)} (message.timestamp.before.max.ms)`,
+    { outcome: 'failed' },
+  )
+}
+
+function checkNotTooNew(latestMs: number, topic: string, { timestampAfterMaxMs }: TopicConfig, time: SharedTime): void {
   const nowMs = time.atMost()
   if (latestMs <= nowMs + timestampAfterMaxMs) return
   const [here, whose] = time.isShared
@@ -67,25 +87,6 @@ export function checkTimestamp(latestMs: number, topic: string, { timestampAfter
     `timestamp ${isoOf(latestMs)} is ${spanOf(latestMs - nowMs)} ahead of ${here} (${isoOf(nowMs)}), and ${topic} takes at most ${formatDuration(timestampAfterMaxMs)} (message.timestamp.after.max.ms): ${whose}, or the record was given a time to come`,
     { outcome: 'failed' },
   )
-}
-
-/**
- * Checks that every record of a compressed batch has a key. Only for compacted topics does an append decompress anything. It does so
- * synchronously, because appends keep their order: a MiB of records takes 1 to 2 ms with zstd, 4 to 10 with snappy and gzip, 10 to 20 with
- * lz4. Loading a codec for the first time takes longer than an append may, so the producer is told to send the batch again.
- */
-function checkCompressedKeys(batch: Buffer): void {
-  const number = codecOf(readAttributes(batch))
-  if (number === 0) return
-  const name = compressionOfNumber(number)
-  const codec = loadedCodec(name)
-  if (codec === undefined) {
-    // Loading fails only when a package is missing. The answer then stays the same.
-    loadCodec(name).catch(() => {})
-    throw new TidemarkError('BUSY', `${name} is being loaded`, { retryAfterMs: CODEC_LOADED_MS, outcome: 'failed' })
-  }
-  const plain = codec.decompress(batch.subarray(BATCH_HEADER_BYTES), DECOMPRESSED_BYTES_MAX_DEFAULT)
-  validateRecords(batch, { buffer: plain, position: 0, end: plain.length }, true)
 }
 
 /** Undefined for a producer without idempotence. */

@@ -51,7 +51,7 @@ export async function findCleanable(
 async function isTooYoung(segment: Segment, { minCompactionLagMs, indexIntervalBytes }: Lag, nowMs: number): Promise<boolean> {
   if (minCompactionLagMs === 0) return false
   if (segment.maxTimestamp === undefined) await segment.indexes(indexIntervalBytes)
-  return nowMs - (segment.maxTimestamp ?? nowMs) < minCompactionLagMs
+  return nowMs - Math.max(segment.maxTimestamp ?? nowMs, segment.lateAppendMs) < minCompactionLagMs
 }
 
 /** The share of bytes that were written since the last compaction; 0 when there is nothing to do. */

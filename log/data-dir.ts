@@ -14,6 +14,7 @@ import type { TopicConfig } from '../protocol/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { DirectoryLock, Files, Runtime } from '../runtime/runtime.ts'
 import { ownTime, type SharedTime } from '../runtime/shared-time.ts'
+import { AppendDecompressor } from './append-decompressor.ts'
 import { BackgroundSync } from './background-sync.ts'
 import { guarded, inGroups, makeDurableDirectory } from './data-dir-files.ts'
 import { DirectoryHealth } from './directory-health.ts'
@@ -78,6 +79,7 @@ export class DataDir {
   readonly #indexes = new IndexCache(INDEX_CACHE_BYTES)
   readonly #tailCache: TailCache
   readonly #trash: Trash
+  readonly #decompressor: AppendDecompressor
   readonly #health: DirectoryHealth
   readonly #logs = new Map<string, PartitionLog>()
   readonly #names: DirectoryNames
@@ -101,6 +103,7 @@ export class DataDir {
     this.#noteDamage = options.damaged ?? (() => {})
     this.#tailCache = new TailCache(options.tailCacheBytes)
     this.#trash = new Trash(runtime.files, runtime.timers, runtime.log)
+    this.#decompressor = new AppendDecompressor(runtime.timers)
     this.#health = new DirectoryHealth(path, runtime, options.diskMinFreeBytes, (error) => {
       for (const log of this.#logs.values()) log.storageFailed(error)
     })
@@ -220,6 +223,7 @@ export class DataDir {
       ...segmentParts,
       runtime: this.#runtime,
       time: this.#time,
+      decompressor: this.#decompressor,
       health: this.#health,
       tail: this.#tailCache.createTail(),
       trash: this.#trash,

@@ -16,7 +16,6 @@ import {
   readLastOffset,
   readLastOffsetDelta,
   readLeaderEpoch,
-  readMaxTimestamp,
   stampAppendTime,
 } from '../protocol/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -26,6 +25,7 @@ import { invariant } from '../runtime/invariant.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import { checkBatch, checkFollows, producerOf } from './append-checks.ts'
+import type { AppendDecompressor } from './append-decompressor.ts'
 import type { Wanted } from './batch-walk.ts'
 import { LogCompactor } from './compaction.ts'
 import { asStorageError, type DirectoryHealth } from './directory-health.ts'
@@ -36,7 +36,7 @@ import type { ProducerState } from './producer-state.ts'
 import type { RecoveredLog } from './recovery.ts'
 import { LogRetention } from './retention.ts'
 import { type ScrubPlace, type ScrubStep, scrubStep } from './scrub.ts'
-import type { SegmentParts } from './segment.ts'
+import { isLate, type SegmentParts } from './segment.ts'
 import type { LogTail } from './tail-cache.ts'
 import { findMaxTimestamp, findTimestamp, type OffsetRange, type TimedOffset } from './time-lookup.ts'
 import type { Trash } from './trash.ts'
@@ -53,6 +53,7 @@ export interface LogIdentity {
 export interface LogParts extends SegmentParts {
   readonly runtime: Runtime
   readonly time: SharedTime
+  readonly decompressor: AppendDecompressor
   readonly health: DirectoryHealth
   readonly tail: LogTail
   readonly trash: Trash
@@ -86,9 +87,6 @@ export interface LogDescription {
   readonly sizeBytes: number
   readonly segmentCount: number
 }
-
-/** A record is late when it is this much older than the append. */
-const LATE_MS = 60_000
 
 export class PartitionLog {
   readonly topic: string
@@ -191,6 +189,11 @@ export class PartitionLog {
     return this.#ended === undefined && this.#segments.isCheckpointDue
   }
 
+  /** Whether the sequence of the producer's next batch can be verified. */
+  knowsProducer(producerId: number): boolean {
+    return this.#producers.knows(producerId)
+  }
+
   setListener(listener: LogListener): void {
     this.#listener = listener
   }
@@ -216,7 +219,7 @@ export class PartitionLog {
   append(batch: Buffer, options: { readonly leaderEpoch: number }): Appended {
     if (this.#ended !== undefined) throw this.#ended
     this.#writer.checkWritable()
-    checkBatch(batch, this.topic, this.#config, this.#parts.time)
+    checkBatch(batch, this.topic, this.#config, this.#parts)
     const nowMs = this.#parts.time.atMost()
     const producer = producerOf(batch)
     const seen = producer && this.#producers.check(producer)
@@ -227,7 +230,7 @@ export class PartitionLog {
     patchBatch(batch, 0, baseOffset, options.leaderEpoch)
     const isAppendTime = this.#config.timestampType === 'append'
     if (isAppendTime) stampAppendTime(batch, 0, nowMs)
-    if (nowMs - readMaxTimestamp(batch) > LATE_MS) this.#lateAppendMs = nowMs
+    if (isLate(batch, nowMs)) this.#lateAppendMs = nowMs
     this.#epochs.assign(options.leaderEpoch, baseOffset)
     if (producer !== undefined) this.#producers.update(producer, baseOffset, nowMs, this.#writer.writtenOffset)
     this.#logEndOffset = endOffset

@@ -53,6 +53,10 @@ export class ProducerState {
     return this.#producers.size
   }
 
+  knows(producerId: number): boolean {
+    return this.#producers.has(producerId)
+  }
+
   /** Returns the offsets of the first copy when the batch is a duplicate, undefined when it may be appended. Throws when it may not. */
   check(batch: ProducerBatch): { readonly baseOffset: number; readonly lastOffset: number } | undefined {
     const producer = this.#producers.get(batch.producerId)

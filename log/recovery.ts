@@ -19,7 +19,7 @@ import { LEADER_EPOCHS_FILE, offsetName, SNAPSHOT_SUFFIX } from './file-names.ts
 import { LeaderEpochs } from './leader-epochs.ts'
 import { OffsetIndex } from './offset-index.ts'
 import { ProducerState } from './producer-state.ts'
-import type { Segment, SegmentParts } from './segment.ts'
+import { isLate, type Segment, type SegmentParts } from './segment.ts'
 import { checkBegin, checkEnd, damaged, findSegments, readCheckpoint, withoutCheckpoint } from './segment-files.ts'
 import { TimeIndex } from './time-index.ts'
 
@@ -203,6 +203,8 @@ async function recoverSegment(
       expected = readLastOffset(batch) + 1
       replay.apply(batch)
       segment.noteBatch(batch, position, options.indexIntervalBytes, options.nowMs)
+      // Only the checkpoint has the time of a late append. Without this, retention would delete old timestamps at once.
+      if (isLate(batch, options.nowMs)) segment.lateAppendMs = Math.max(segment.lateAppendMs, options.nowMs)
       return true
     },
     (batches) => writeAgain(segment, batches),

@@ -48,6 +48,13 @@ const READ_ENDS_MAX = 16
 /** Sees a whole batch, in a view that is valid until it returns. False ends the walk before this batch. */
 export type BatchVisitor = (batch: Buffer, position: number) => boolean | undefined
 
+const LATE_MS = 60_000
+
+/** Whether the records of a batch are much older than its append. Retention counts their age from the append. */
+export function isLate(batch: Buffer, appendMs: number): boolean {
+  return appendMs - readMaxTimestamp(batch) > LATE_MS
+}
+
 export class Segment {
   readonly directory: string
   readonly baseOffset: number

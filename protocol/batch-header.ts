@@ -63,6 +63,12 @@ const RECORD_MIN_BYTES = 7
 /** Of a record that its producer gave no time. Kafka's clients send such records; ours never do. */
 const NO_TIMESTAMP = -1
 
+/** The range of a JavaScript `Date`, before and after 1970. */
+const TIMESTAMP_MAX = 8.64e15
+
+/** A header of two bytes takes about 250 once decoded. Readers allow more, because a dead letter adds headers to those of its record. */
+const PRODUCED_HEADERS_MAX = 100_000
+
 /** Sequences and offset deltas are 31-bit. */
 const INT31_MAX = 0x7fffffff
 
@@ -152,6 +158,11 @@ export function hasNodeProducerId(batch: Buffer): boolean {
   return batch.length >= BATCH_HEADER_BYTES && batch.readInt32BE(AT.producerId) >= NODE_PRODUCER_ID_MIN / 0x1_0000_0000
 }
 
+/** Whether the batch has a producer id in the range of clients. Safe for bytes that have not been validated. */
+export function hasClientProducerId(batch: Buffer): boolean {
+  return batch.length >= BATCH_HEADER_BYTES && batch.readInt32BE(AT.producerId) >= 0 && !hasNodeProducerId(batch)
+}
+
 export function readProducerEpoch(buffer: Buffer, at = 0): number {
   return buffer.readInt16BE(at + AT.producerEpoch)
 }
@@ -196,14 +207,20 @@ export function isChecksumRight(buffer: Buffer, at = 0): boolean {
   return crc32c(buffer, at + AT.attributes, at + readBatchSize(buffer, at)) === buffer.readUInt32BE(at + AT.crc)
 }
 
+export interface ProducedBatchRules {
+  /** Every record must have a key. */
+  readonly needsKeys?: boolean
+  /** Returns the records of a compressed batch. Without it they are not validated. */
+  readonly decompress?: (batch: Buffer) => Buffer
+}
+
 /**
- * Checks one batch as a producer sent it: `buffer` is exactly the batch. With `needsKeys`, every record must have a key. Throws
- * `CORRUPT_BATCH`, `INVALID_RECORD`, `INVALID_TIMESTAMP` or `UNSUPPORTED_COMPRESSION` with the rule that is broken.
+ * Validates one batch as a producer sent it, including its records, so that no client can store what consumers cannot read. `buffer` is
+ * exactly the batch. Throws `CORRUPT_BATCH`, `INVALID_RECORD`, `INVALID_TIMESTAMP` or `UNSUPPORTED_COMPRESSION` with the broken rule.
  *
- * The records of an uncompressed batch are checked too, so that no client can store what consumers would choke on. Compressed records are
- * trusted to their checksum. A latest timestamp that is earlier than that of a record is put right.
+ * Returns the earliest timestamp of a record, or infinity if none has one.
  */
-export function validateProducedBatch(buffer: Buffer, { needsKeys = false }: { readonly needsKeys?: boolean } = {}): void {
+export function validateProducedBatch(buffer: Buffer, { needsKeys = false, decompress }: ProducedBatchRules = {}): number {
   if (buffer.length < BATCH_HEADER_BYTES)
     throw corrupt(`a batch of ${buffer.length} bytes is shorter than its header (${BATCH_HEADER_BYTES})`)
   const claimedBytes = readBatchSize(buffer)
@@ -217,7 +234,10 @@ export function validateProducedBatch(buffer: Buffer, { needsKeys = false }: { r
   validateTimestamps(buffer)
   validateProducer(buffer)
   if (codecOf(readAttributes(buffer)) === 0)
-    validateRecords(buffer, { buffer, position: BATCH_HEADER_BYTES, end: buffer.length }, needsKeys)
+    return validateRecords(buffer, { buffer, position: BATCH_HEADER_BYTES, end: buffer.length }, needsKeys)
+  if (decompress === undefined) return Number.POSITIVE_INFINITY
+  const records = decompress(buffer)
+  return validateRecords(buffer, { buffer: records, position: 0, end: records.length }, needsKeys)
 }
 
 function validateAttributes(attributes: number): void {
@@ -242,10 +262,8 @@ function validateCounts(buffer: Buffer): void {
 }
 
 function validateTimestamps(buffer: Buffer): void {
-  const maxTimestamp = readMaxTimestamp(buffer)
-  const baseTimestamp = readBaseTimestamp(buffer)
-  if (maxTimestamp < NO_TIMESTAMP || baseTimestamp < NO_TIMESTAMP)
-    throw new TidemarkError('INVALID_TIMESTAMP', `timestamp ${Math.min(maxTimestamp, baseTimestamp)} lies before 1970`)
+  for (const at of [AT.baseTimestamp, AT.maxTimestamp])
+    if (Math.abs(readRoundedInt64(buffer, at)) > TIMESTAMP_MAX) throw impossibleTimestamp('a record', buffer.readBigInt64BE(at))
 }
 
 function validateProducer(buffer: Buffer): void {
@@ -262,20 +280,22 @@ function validateProducer(buffer: Buffer): void {
  * `INVALID_RECORD` with the record that breaks the rule.
  *
  * Some Kafka clients claim a latest timestamp that is earlier than that of a record. Whoever looks for a time would pass over such a
- * batch, so its header gets the right one.
+ * batch, so its header gets the right one. Returns the earliest timestamp.
  */
-export function validateRecords(batch: Buffer, cursor: Cursor, needsKeys: boolean): void {
+function validateRecords(batch: Buffer, cursor: Cursor, needsKeys: boolean): number {
   const recordCount = readRecordCount(batch)
   const baseTimestamp = readBaseTimestamp(batch)
   const claimedMaxTimestamp = readMaxTimestamp(batch)
   let maxTimestamp = claimedMaxTimestamp
+  let minTimestamp = Number.POSITIVE_INFINITY
   for (let index = 0; index < recordCount; index++) {
     const length = readVarint(cursor)
     const recordEnd = cursor.position + length
     if (length < 0 || recordEnd > cursor.end) throw corrupt(`record ${index} claims ${length} bytes, more than the batch has left`)
     cursor.position++
     const timestamp = baseTimestamp + readVarint(cursor)
-    if (timestamp < NO_TIMESTAMP || timestamp > Number.MAX_SAFE_INTEGER) throw impossibleTimestamp(index, timestamp)
+    if (Math.abs(timestamp) > TIMESTAMP_MAX) throw impossibleTimestamp(`record ${index}`, timestamp)
+    if (timestamp < minTimestamp && timestamp !== NO_TIMESTAMP) minTimestamp = timestamp
     if (timestamp > maxTimestamp) maxTimestamp = timestamp
     const offsetDelta = readVarint(cursor)
     if (offsetDelta !== index) throw corrupt(`record ${index} has the offset delta ${offsetDelta}`)
@@ -283,12 +303,15 @@ export function validateRecords(batch: Buffer, cursor: Cursor, needsKeys: boolea
     skipBytes(cursor, recordEnd, index)
     const headerCount = readVarint(cursor)
     if (headerCount !== 0) skipHeaders(cursor, recordEnd, headerCount, index)
+    if (headerCount > PRODUCED_HEADERS_MAX && !hasNodeProducerId(batch)) throw tooManyHeaders(index, headerCount)
     if (cursor.position !== recordEnd) throw corrupt(`record ${index} does not end where it says`)
   }
   if (cursor.position !== cursor.end) throw corrupt(`${cursor.end - cursor.position} bytes are left after the last record`)
-  if (maxTimestamp === claimedMaxTimestamp) return
-  writeInt64(batch, maxTimestamp, AT.maxTimestamp)
-  renewChecksum(batch, 0)
+  if (maxTimestamp !== claimedMaxTimestamp) {
+    writeInt64(batch, maxTimestamp, AT.maxTimestamp)
+    renewChecksum(batch, 0)
+  }
+  return minTimestamp
 }
 
 function skipHeaders(cursor: Cursor, recordEnd: number, count: number, index: number): void {
@@ -308,10 +331,14 @@ function skipBytes(cursor: Cursor, recordEnd: number, index: number): number {
   return length
 }
 
-function impossibleTimestamp(index: number, timestamp: number): TidemarkError {
-  return new TidemarkError('INVALID_TIMESTAMP', `record ${index} has the timestamp ${timestamp}, which lies before 1970 or beyond 2^53`, {
-    outcome: 'failed',
-  })
+function impossibleTimestamp(record: string, timestamp: number | bigint): TidemarkError {
+  const message = `${record} has the timestamp ${timestamp}, more than 270,000 years from 1970; timestamps are in milliseconds`
+  return new TidemarkError('INVALID_TIMESTAMP', message, { outcome: 'failed' })
+}
+
+function tooManyHeaders(index: number, count: number): TidemarkError {
+  const message = `record ${index} has ${count} headers, at most ${PRODUCED_HEADERS_MAX} are allowed`
+  return new TidemarkError('INVALID_RECORD', message, { outcome: 'failed' })
 }
 
 function keyless(index: number): TidemarkError {
@@ -390,10 +417,15 @@ export function sequenceAfter(sequence: number, count: number): number {
 
 /** Throws `CORRUPT_BATCH` when the number passes 2^53 - 1 either way. */
 function readInt64(buffer: Buffer, at: number): number {
-  const value = buffer.readInt32BE(at) * 0x1_0000_0000 + buffer.readUInt32BE(at + 4)
+  const value = readRoundedInt64(buffer, at)
   if (value > OFFSET_MAX || value < -OFFSET_MAX)
     throw new TidemarkError('CORRUPT_BATCH', `the 64-bit number at byte ${at} passes 2^53`, { outcome: 'failed' })
   return value
+}
+
+/** Exact up to 2^53. */
+export function readRoundedInt64(buffer: Buffer, at: number): number {
+  return buffer.readInt32BE(at) * 0x1_0000_0000 + buffer.readUInt32BE(at + 4)
 }
 
 export function writeInt64(buffer: Buffer, value: number, at: number): void {

@@ -4,12 +4,14 @@
  * Every batch is appended before `produce` returns, in the order of the request. So the requests of one stream reach a partition in the
  * order in which they were sent.
  */
+import { checkTimestampUnit } from '../../log/append-checks.ts'
 import { hasNodeProducerId } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic } from '../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
 import type { Partition } from '../partition.ts'
+import type { FirstBatches } from './first-batches.ts'
 import type { RequestContext } from './request-context.ts'
 
 export type Acks = 'all' | 'leader' | 'none'
@@ -39,6 +41,10 @@ export interface ProduceRequest {
   readonly hasWaited?: boolean
   /** This node has built the batches, so they may have a producer id that is reserved for nodes. No transport sets it. */
   readonly isFromNode?: boolean
+  /** Timestamps that look like seconds or microseconds are stored as they are, as in Kafka. */
+  readonly allowsAnyTimeUnit?: boolean
+  /** Of the connection, for producers that pipeline batches before their first acknowledgement. */
+  readonly firstBatches?: FirstBatches
 }
 
 export interface ProduceResult {
@@ -108,7 +114,7 @@ function appendOne(
   context: RequestContext,
   broker: Broker,
   entry: ProducePartition,
-  { acks, hasWaited = false, isFromNode = false }: ProduceRequest,
+  { acks, hasWaited = false, isFromNode = false, allowsAnyTimeUnit = false, firstBatches }: ProduceRequest,
   deadlineMs: number,
   settle: (result: ProduceResult) => void,
 ): void {
@@ -125,6 +131,8 @@ function appendOne(
     partition.checkLeadership(entry.leaderEpoch)
     if (acks === 'all') partition.checkEnoughReplicas()
     checkEnd(partition, entry)
+    if (!allowsAnyTimeUnit && partition.config.timestampType === 'create') checkTimestampUnit(entry.batch)
+    firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
     const appended = partition.append(entry.batch)
     broker.counters.producedBytes += bytes
@@ -149,6 +157,7 @@ function appendOne(
     partition.when(acks === 'all' ? 'committed' : 'durable', appended.lastOffset + 1, deadlineMs, acknowledge)
   } catch (error) {
     release?.()
+    firstBatches?.refused(entry)
     settle(failedResult(entry, TidemarkError.from(error)))
   }
 }

@@ -140,6 +140,16 @@ describe('compaction', () => {
     expect(await offsets()).toEqual([4, 5, 6, 7, 8, 9, 10, 11])
   })
 
+  it('counts the lag of records with old timestamps from their append', async () => {
+    const { log, world } = await openFresh(compactedConfig({ segmentBytes: 300, minCompactionLagMs: 5000 }))
+    for (let n = 0; n < 3; n++) await putKeyed(log, [['a', `${n}${BIG}`]], { timestampMs: 1000 })
+    await compact(log, world)
+    expect(await recordsOf(log)).toHaveLength(3)
+    world.time.advance(5000)
+    await compact(log, world)
+    expect(await recordsOf(log)).toHaveLength(2)
+  })
+
   it('merges what is left of small segments into larger ones', async () => {
     const { log, world } = await openFresh()
     for (let n = 0; n < 30; n++) await putKeyed(log, [[`k${n % 4}`, `${n}${'x'.repeat(100)}`]])

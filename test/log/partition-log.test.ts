@@ -3,7 +3,7 @@ import { patchBatch, readBaseOffset, readLeaderEpoch, readMaxTimestamp } from '.
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
-import { batchOf, configOf, contentOf, createWorld, NOW, openDir, openOrders, PARTITION, put, readWhole } from './support.ts'
+import { batchOf, configOf, contentOf, crashed, createWorld, NOW, openDir, openOrders, PARTITION, put, readWhole } from './support.ts'
 
 const BIG = 'x'.repeat(700)
 
@@ -73,8 +73,7 @@ describe('appending', () => {
   })
 
   it.each([
-    ['seconds', Math.floor(NOW / 1000), /is in seconds since 1970 \(20\d\d-.*Z\), and records have milliseconds: \d{13}$/],
-    ['microseconds', NOW * 1000, /is in microseconds since 1970 \(20\d\d-/],
+    ['microseconds', NOW * 1000, /ahead of the clock of the node/],
     [
       'a time to come',
       NOW + 8 * 86_400_000,
@@ -429,6 +428,19 @@ describe('retention', () => {
     expect(await reopened.applyRetention(1)).toBe(0)
     time.nowMs += 10_001
     expect(await reopened.applyRetention(1)).toBe(1)
+  })
+
+  it('keeps records with old timestamps after a crash before the next checkpoint', async () => {
+    const config = configOf({ retentionMs: 100_000 })
+    const world = createWorld()
+    const log = await openOrders(await openDir(world), config)
+    for (let n = 0; n < 6; n++) await put(log, BIG, { timestampMs: Math.floor(NOW / 1000) })
+    const recovered = await openOrders(await openDir(crashed(world)), config)
+    world.time.nowMs += 100_000
+    expect(await recovered.applyRetention(6)).toBe(0)
+    world.time.nowMs += 1
+    await recovered.applyRetention(6)
+    expect(recovered.logStartOffset).toBe(6)
   })
 
   it.each([

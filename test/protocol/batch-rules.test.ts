@@ -101,12 +101,12 @@ describe('a builder', () => {
     expect(readBatchHeader(builder.buildSync())).toMatchObject({ recordCount: 1, maxTimestamp: 5 })
   })
 
-  it('keeps times that lie as far apart as numbers can', async () => {
+  it('keeps times that lie as far apart as dates can', async () => {
     const builder = new BatchBuilder()
-    for (const timestampMs of [Number.MAX_SAFE_INTEGER, 0]) builder.append(null, null, timestampMs)
+    for (const timestampMs of [8.64e15, 0]) builder.append(null, null, timestampMs)
     const batch = builder.buildSync()
     validateProducedBatch(batch)
-    expect((await readRecords(batch)).map(({ timestampMs }) => timestampMs)).toEqual([Number.MAX_SAFE_INTEGER, 0])
+    expect((await readRecords(batch)).map(({ timestampMs }) => timestampMs)).toEqual([8.64e15, 0])
   })
 
   it('has no empty batch to give', () => {
@@ -120,7 +120,7 @@ describe('a produced batch is refused', () => {
     ['with more headers than bytes', '10 00 00 00 02 6b 02 76 7e', 'CORRUPT_BATCH'],
     ['with fewer than no headers', '10 00 00 00 02 6b 02 76 01', 'CORRUPT_BATCH'],
     ['with a length below null', '10 00 00 00 03 6b 02 76 00', 'CORRUPT_BATCH'],
-    ['with a record before 1970', '12 00 d30f 00 02 6b 02 76 00', 'INVALID_TIMESTAMP'],
+    ['with a record beyond the range of dates', '1e 00 feffffffffffdf1e 00 02 6b 02 76 00', 'INVALID_TIMESTAMP'],
     ['with a record that has another place', '10 00 00 02 02 6b 02 76 00', 'CORRUPT_BATCH'],
     ['with a record shorter than its fields', '0e 00 00 00 02 6b 02 76 00', 'CORRUPT_BATCH'],
     ['with a record of no bytes', '00 00 00 00 02 6b 02 76 00', 'CORRUPT_BATCH'],
@@ -144,8 +144,8 @@ describe('a produced batch is refused', () => {
       (batch: Buffer) => (batch.writeInt32BE(1, AT.lastOffsetDelta), renewChecksum(batch)),
       'CORRUPT_BATCH',
     ],
-    ['from before 1970', () => batchOf(SOUND, { baseTimestamp: -2 }), 'INVALID_TIMESTAMP'],
-    ['with a timestamp beyond 2^53', () => batchOf(SOUND, { maxTimestamp: 2 ** 53 }), 'CORRUPT_BATCH'],
+    ['from before the range of dates', () => batchOf(SOUND, { baseTimestamp: -8.64e15 - 1 }), 'INVALID_TIMESTAMP'],
+    ['with a timestamp beyond 2^53', () => batchOf(SOUND, { maxTimestamp: 2 ** 53 }), 'INVALID_TIMESTAMP'],
     [
       'with a producer but no sequence',
       (batch: Buffer) => (batch.writeBigInt64BE(7n, AT.producerId), renewChecksum(batch)),

@@ -181,7 +181,7 @@ export function encodeListOffsetsResults(results: readonly ListOffsetsResult[]):
       error: toErrorDetail(error),
       found: found !== undefined,
       offset: found?.offset ?? 0,
-      timestampMs: found?.timestampMs ?? 0,
+      timestampMs: Math.max(0, found?.timestampMs ?? 0),
       leaderEpoch: leaderEpoch ?? 0,
     })),
   }

@@ -12,7 +12,9 @@ import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
 import { isCompacted } from '../../../../protocol/topic-config.ts'
 import { createDeferred, type Deferred } from '../../../../runtime/deferred.ts'
 import type { ByteBudget } from '../../../backpressure.ts'
+import { FirstBatches } from '../../../operations/first-batches.ts'
 import { type Acks, PRODUCE_TIMEOUT_DEFAULT_MS, produce, type ProducePartition, type ProduceResult } from '../../../operations/produce.ts'
+import type { RequestContext } from '../../../operations/request-context.ts'
 import type { Call, Pending } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
@@ -37,7 +39,17 @@ function isZstd({ batch }: ProducePartition): boolean {
   return batch.length >= BATCH_HEADER_BYTES && codecOf(readAttributes(batch)) === codecNumber('zstd')
 }
 
+/** A Kafka connection has one context. */
+const firstBatchesByConnection = new WeakMap<RequestContext, FirstBatches>()
+
+function firstBatchesOf({ broker, context }: Call): FirstBatches {
+  const firstBatches = firstBatchesByConnection.get(context) ?? new FirstBatches(broker.runtime.clock)
+  firstBatchesByConnection.set(context, firstBatches)
+  return firstBatches
+}
+
 export function handleProduce(call: Call, request: Request): Pending<Response> {
+  const firstBatches = firstBatchesOf(call)
   const partitions = request.topicData.flatMap(({ name, partitionData }) =>
     partitionData.map(({ index, records }): ProducePartition => {
       return { topic: name, topicId: undefined, partition: index, leaderEpoch: undefined, batch: ownBuffer(records ?? NO_BATCH) }
@@ -56,6 +68,7 @@ export function handleProduce(call: Call, request: Request): Pending<Response> {
   }
   const refuse = (error: unknown): void => {
     const known = TidemarkError.from(error)
+    for (const entry of partitions) firstBatches.refused(entry)
     answer(partitions.map((entry) => ({ ...NOT_APPENDED, topic: entry.topic, partition: entry.partition, error: known })))
   }
   const begin = (): void => {
@@ -63,7 +76,7 @@ export function handleProduce(call: Call, request: Request): Pending<Response> {
       const { acks, timeoutMs } = checked(request)
       if (call.version < KNOWS_ZSTD && partitions.some(isZstd))
         throw new TidemarkError('UNSUPPORTED_COMPRESSION', 'clients of this version cannot read zstd', { outcome: 'failed' })
-      produce(call.context, call.broker, { acks, timeoutMs, partitions, hasWaited: true }, answer)
+      produce(call.context, call.broker, { acks, timeoutMs, partitions, hasWaited: true, allowsAnyTimeUnit: true, firstBatches }, answer)
     } catch (error) {
       refuse(error)
     }
