@@ -1,10 +1,11 @@
 /** Which tests there are, by how long they may take. Tests of the same kind mirror the rooms: test/<room>/<file>.test.ts. */
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
-import { plantMutant } from './test/sim/mutants/vite-plugin.ts'
 
 /** Start real servers or write much to disk. */
 const INTEGRATION = ['test/{integration,faults,chaos,promises}/**/*.test.ts']
+/** Replace modules with `vi.mock`, which needs Vite's module runner. */
+const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']
 /** Take a machine for themselves, minutes of it: for `npm run test:faults`, which asks for them. */
 const HEAVY = ['test/faults/heavy/**/*.test.ts']
 /** Do what a user does: clone, install, pack, paste commands. Minutes rather than seconds. */
@@ -27,9 +28,11 @@ const heavy: TestProjectInlineConfiguration = {
 }
 
 export default defineConfig({
-  plugins: [plantMutant()],
   test: {
     pool: 'forks',
+    // Node runs the TypeScript itself, as in production, and caches the compiled modules. That halves the start of a test file.
+    experimental: { viteModuleRunner: false, nodeLoader: false },
+    execArgv: process.env['TIDEMARK_MUTANT'] === undefined ? [] : ['--import', new URL('test/sim/mutants/plant.ts', import.meta.url).href],
     // More than processors: a third of the tests mostly wait, for processes and time-outs.
     maxWorkers: 3,
     sequence: { sequencer: LongFirst },
@@ -55,10 +58,14 @@ export default defineConfig({
         test: {
           name: 'integration',
           include: INTEGRATION,
-          exclude: HEAVY,
+          exclude: [...HEAVY, ...MOCKING],
           testTimeout: 180_000,
           hookTimeout: 180_000,
         },
+      },
+      {
+        extends: true,
+        test: { name: 'mocking', include: MOCKING, testTimeout: 180_000, hookTimeout: 180_000, experimental: { viteModuleRunner: true } },
       },
       ...(process.env['TIDEMARK_HEAVY_TESTS'] === undefined ? [] : [heavy]),
       {
