@@ -58,9 +58,13 @@ describe('the fuzzer', () => {
   })
 
   it('finds work that is slow in another thread', async () => {
-    const aside = targetOf(async () => void (await promisify(pbkdf2)('', '', 500_000, 64, 'sha512')))
+    const aside = targetOf(async () => {
+      const begun = process.cpuUsage()
+      while (process.cpuUsage(begun).user < 300_000) await promisify(pbkdf2)('', '', 100_000, 64, 'sha512')
+    })
     const { failures } = await replay(aside, [Buffer.alloc(1)])
-    expect(failures).toMatchObject([{ problem: expect.stringContaining('takes too long') }])
+    // Timers of other tests in this process may allocate meanwhile, which is reported as a second problem.
+    expect(failures.map(({ problem }) => problem)).toContainEqual(expect.stringContaining('takes too long'))
   })
 
   it('does not take a machine that stands still for work', async () => {

@@ -150,8 +150,7 @@ describe('a member', () => {
     expect(await configure('consumer.session.timeout.ms', '999')).toBe(40)
     expect(await configure('consumer.session.timeout.ms', '1000')).toBe(0)
     expect(await beat({ memberEpoch })).toMatchObject({ errorCode: 0, heartbeatIntervalMs: 250 })
-    // Sooner than the default session of 30 s.
-    await expect.poll(async () => (await tm.admin.groups.describe('g')).members, { timeout: 25_000 }).toEqual([])
+    await expect.poll(async () => (await tm.admin.groups.describe('g')).members).toEqual([])
   })
 
   it('that is static comes back to its place, which is kept meanwhile', async () => {

@@ -127,7 +127,8 @@ describe.each(['created', 'grown'] as const)('a topic that was just %s', (change
 /** Requests about the log of a partition. They resolve with its error code. */
 const LOG_REQUESTS: Readonly<Record<string, (topic: string, partition: number) => Promise<number | undefined>>> = {
   async ListOffsets(name, partitionIndex) {
-    const { topics } = await kafka.ask(LIST_OFFSETS, 7, { topics: [{ name, partitions: [{ partitionIndex, timestamp: -2 }] }] })
+    const asked = [{ name, partitions: [{ partitionIndex, timestamp: -2 }] }]
+    const { topics } = await kafka.ask(LIST_OFFSETS, 7, { replicaId: -1, isolationLevel: 0, timeoutMs: 30_000, topics: asked })
     return topics[0]?.partitions[0]?.errorCode
   },
   async OffsetForLeaderEpoch(topic, partition) {

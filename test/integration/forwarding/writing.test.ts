@@ -150,5 +150,7 @@ it('a node says that a partition does not exist only when the controller confirm
   const unconfirmed = { status: 503, body: { retriable: true, outcome: 'failed', message: expect.stringContaining('check for more') } }
   expect(await write()).toMatchObject([unconfirmed, unconfirmed, { body: { error: { code: 'UNAVAILABLE', retriable: true } } }])
   const lookup = { partitions: [{ topic: 'logs', partition: 1, position: 'OFFSET_POSITION_LATEST' }] }
-  expect(await postJson(cluster, '/tidemark.v1.Log/ListOffsets', lookup)).toMatchObject({ status: 503 })
+  expect(await postJson(cluster, '/tidemark.v1.Log/ListOffsets', lookup)).toMatchObject({
+    body: { partitions: [{ error: { retriable: true } }] },
+  })
 })
