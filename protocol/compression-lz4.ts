@@ -18,7 +18,7 @@
 import type { Codec } from './compression.ts'
 import { corruptStream, tooLarge } from './compression.ts'
 import { TidemarkError } from './errors.ts'
-import { repeatCopy } from './repeat-copy.ts'
+import { literalCopy, repeatCopy } from './repeat-copy.ts'
 
 const MAGIC = 0x184d2204
 const DESCRIPTOR_AT = 4
@@ -171,10 +171,10 @@ class Output {
     return this.#length
   }
 
-  append(bytes: Uint8Array): void {
-    this.#reserve(bytes.length)
-    this.#bytes.set(bytes, this.#length)
-    this.#length += bytes.length
+  append(bytes: Uint8Array, from = 0, length = bytes.length): void {
+    this.#reserve(length)
+    literalCopy(this.#bytes, this.#length, bytes, from, length)
+    this.#length += length
   }
 
   /** Repeats `length` bytes from `distance` bytes back, which must lie within the output. */
@@ -215,7 +215,7 @@ function decompressBlock(block: Buffer, output: Output, limits: { readonly isInd
     }
     if (literalBytes > block.length - at)
       throw corruptStream('lz4', `a literal claims ${literalBytes} bytes, ${block.length - at} are left`)
-    if (literalBytes > 0) output.append(block.subarray(at, at + literalBytes))
+    if (literalBytes > 0) output.append(block, at, literalBytes)
     at += literalBytes
     if (at === block.length) break
     if (block.length - at < 2) throw corruptStream('lz4', 'a distance is cut off')

@@ -12,7 +12,7 @@
  */
 import type { Codec } from './compression.ts'
 import { corruptStream, tooLarge } from './compression.ts'
-import { repeatCopy } from './repeat-copy.ts'
+import { literalCopy, repeatCopy } from './repeat-copy.ts'
 
 const FRAME_MAGIC = Buffer.from([0x82, 0x53, 0x4e, 0x41, 0x50, 0x50, 0x59, 0x00])
 const FRAME_HEADER_BYTES = 16
@@ -89,14 +89,15 @@ function decompressBlock(block: Buffer, maxBytes: number): Buffer {
         at += lengthBytes
       }
       if (length > block.length - at || length > plainBytes - written) throw corruptStream('snappy', `a literal claims ${length} bytes`)
-      block.copy(output, written, at, at + length)
+      literalCopy(output, written, block, at, length)
       at += length
       written += length
     } else {
       const offsetBytes = kind === 3 ? 4 : kind
       if (offsetBytes > block.length - at) throw corruptStream('snappy', 'an offset is cut off')
       const length = kind === 1 ? ((tag >>> 2) & 7) + 4 : (tag >>> 2) + 1
-      const distance = block.readUIntLE(at, offsetBytes) + (kind === 1 ? (tag >>> 5) << 8 : 0)
+      const distance =
+        kind === 3 ? block.readUInt32LE(at) : (block[at] as number) | ((kind === 1 ? tag >>> 5 : (block[at + 1] as number)) << 8)
       if (distance === 0 || distance > written || length > plainBytes - written)
         throw corruptStream('snappy', `a copy of ${length} bytes from ${distance} back, ${written} written`)
       repeatCopy(output, written, distance, length)

@@ -1,7 +1,13 @@
-/** The step that snappy and LZ4 share: repeating earlier bytes of the output. */
+/** The steps that snappy and LZ4 share: copying literals, and repeating earlier bytes of the output. */
 
 /** Up to this length a loop is quicker than a call into the runtime. */
 const LOOP_BYTES = 32
+
+/** Copies `length` bytes of `input` from `from` to `at`. The caller has checked both ranges. */
+export function literalCopy(output: Uint8Array, at: number, input: Uint8Array, from: number, length: number): void {
+  if (length > LOOP_BYTES) output.set(input.subarray(from, from + length), at)
+  else for (let index = 0; index < length; index++) output[at + index] = input[from + index] as number
+}
 
 /**
  * Writes `length` bytes at `at` that repeat those `distance` bytes back. The two may overlap, which repeats a pattern.

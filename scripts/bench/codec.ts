@@ -6,10 +6,11 @@
  */
 import { partitionForKey } from '../../protocol/partitioner.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { validateProducedBatch } from '../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES, validateProducedBatch } from '../../protocol/batch-header.ts'
 import { readRecords } from '../../protocol/batch-reader.ts'
 import { type CompressionName, loadCodec } from '../../protocol/compression.ts'
 import { crc32c } from '../../protocol/crc32c.ts'
+import { decompressSync } from '../../protocol/decompress-sync.ts'
 import { FetchResponse, ProduceRequest } from '../../protocol/gen/tidemark/v1/log.ts'
 import { decodeFetchResponse, decodeProduceRequest, encodeFetchResponse, encodeProduceRequest } from '../../protocol/log-codec.ts'
 import { median } from './harness.ts'
@@ -17,6 +18,7 @@ import { median } from './harness.ts'
 const ROUNDS = 7
 const ROUND_MS = 60
 const MIB = 1024 * 1024
+const COMPRESSED: readonly CompressionName[] = ['gzip', 'snappy', 'lz4', 'zstd']
 
 /** Keeps results alive, so that no work is optimised away. */
 let sink = 0
@@ -105,7 +107,7 @@ async function partitions(): Promise<void> {
 
 async function compressions(): Promise<void> {
   const batch = buildBatch()
-  for (const name of ['gzip', 'snappy', 'lz4', 'zstd'] as const satisfies readonly CompressionName[]) {
+  for (const name of COMPRESSED) {
     const codec = await loadCodec(name)
     const packed = codec.compress(batch)
     const copy = await copySeconds(batch)
@@ -113,6 +115,30 @@ async function compressions(): Promise<void> {
     print(`${name} compress 110 KB`, megabytesPerSecond(batch.length, compress), 'a copy', copy / compress)
     const decompress = await secondsOf(() => (sink += codec.decompress(packed, MIB).length))
     print(`${name} decompress 110 KB`, megabytesPerSecond(batch.length, decompress), 'a copy', copy / decompress)
+  }
+}
+
+/** A batch of JSON events with varying fields, which compresses about as well as real data. */
+function eventsBatch(compression: CompressionName): Buffer {
+  const builder = new BatchBuilder(256 * 1024)
+  for (let index = 0; index < RECORD_COUNT; index++) {
+    const id = Math.imul(index + 1, 0x9e3779b1) >>> 0
+    const event = { id: id.toString(16), user: id % 9973, action: ['view', 'click', 'buy'][id % 3], price: (id % 10_000) / 100, index }
+    builder.append(Buffer.from(`customer-${id % 9973}`), Buffer.from(JSON.stringify(event)), 1_700_000_000_000 + index)
+  }
+  return builder.buildSync(compression)
+}
+
+/** The leader decompresses each produced batch to validate its records. */
+async function validation(): Promise<void> {
+  const plain = eventsBatch('none')
+  const baseline = await secondsOf(() => validateProducedBatch(plain))
+  for (const name of COMPRESSED) {
+    await loadCodec(name)
+    const batch = eventsBatch(name)
+    const decompress = (): Buffer => decompressSync(name, batch.subarray(BATCH_HEADER_BYTES), MIB)
+    const seconds = await secondsOf(() => validateProducedBatch(batch, { decompress }))
+    print(`validate a ${name} batch of JSON events`, megabytesPerSecond(plain.length, seconds), 'uncompressed', baseline / seconds)
   }
 }
 
@@ -162,6 +188,7 @@ await records()
 await checksums()
 await partitions()
 await compressions()
+await validation()
 await messages(64 * 1024, 1)
 await messages(1024, 100)
 process.exitCode = Number.isNaN(sink) ? 1 : 0
