@@ -79,7 +79,7 @@ export const EXPLAINED: readonly Explained[] = [
     what: /^append time$|^unknown attributes$|^a negative producer$/,
     reason: 'Kafka stores what no producer has a reason to send.',
   },
-  { api: 'Produce', what: /codec/, reason: 'Compressed records are not opened, and an unknown codec has an error of its own.' },
+  { api: 'Produce', what: /codec/, reason: 'An unknown codec and a broken compressed stream each have their own error code.' },
   {
     api: 'Fetch',
     what: /^[59] as the epoch read last$/,
