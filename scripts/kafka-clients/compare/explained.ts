@@ -91,7 +91,7 @@ export const EXPLAINED: readonly Explained[] = [
   { api: 'CreateTopics', what: /^only checked$|^the name/, field: /topicId$/, reason: 'A topic that is only checked has no id.' },
   {
     api: ['CreateTopics', 'DescribeConfigs'],
-    field: /configs\.(partitioner|durability)$/,
+    field: /configs\.(partitioner|durability|retention\.hold\.unfinished)$/,
     reason: 'Settings that only tidemark has.',
   },
   {
@@ -112,23 +112,18 @@ export const EXPLAINED: readonly Explained[] = [
   {
     api: 'DescribeConfigs',
     what: /^a few settings of a node$/,
-    reason: 'Settings of a node are in its configuration, and clients cannot change them.',
+    reason: 'Each side reports its own configuration. A node lists the effective topic defaults, which can be changed at run time.',
   },
   { api: 'AlterConfigs', what: /^an unknown node$/, reason: 'Nothing is to be changed, and nothing is.' },
   {
     api: 'IncrementalAlterConfigs',
     what: /^a node$/,
-    reason: 'Settings of a node are in its configuration, and clients cannot change them.',
+    reason: 'Topic defaults are cluster-wide, and cannot be set for one node.',
   },
   {
     api: 'IncrementalAlterConfigs',
     what: /^an unknown operation$/,
     reason: 'It has an error of its own; Kafka fails with an unknown one.',
-  },
-  {
-    api: ['IncrementalAlterConfigs', 'DescribeConfigs'],
-    what: /^subtract the last$|IncrementalAlterConfigs has left$/,
-    reason: 'A topic has a cleanup.policy; `retention.ms=-1` keeps everything.',
   },
   { api: 'ElectLeaders', what: /^all$/, reason: 'Topics in which nothing was to be elected are left out.' },
 
@@ -151,6 +146,11 @@ export const EXPLAINED: readonly Explained[] = [
     api: ['JoinGroup', 'OffsetCommit'],
     what: /^a member for OffsetCommit|^generation 2 of a member$/,
     reason: 'The generations of a group that had offsets before it had members begin later.',
+  },
+  {
+    api: 'OffsetFetch',
+    what: /^member (nobody|null) in epoch/,
+    reason: 'An empty group has no protocol, so a member epoch is always validated. Kafka ignores it for a classic group.',
   },
   { api: 'OffsetDelete', what: /^an unknown partition$/, reason: 'There is nothing to delete, and so nothing to refuse.' },
 ]
