@@ -8,6 +8,7 @@ import { KnownNodes } from './known-nodes.ts'
 import { backoffMs, pause, type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
 import { type TopicInfo, TopicMetadata, topicsNow } from './topic-metadata.ts'
 import type { Connection, Transport, UnaryCalls } from './transport.ts'
+import { linkAbort } from '../runtime/abort.ts'
 
 export type { PartitionLeader, TopicInfo } from './topic-metadata.ts'
 
@@ -99,7 +100,7 @@ export class ClusterClient {
     const { clock } = this.runtime
     const deadlineMs = clock.monotonic() + (control.timeoutMs ?? this.requestTimeoutMs)
     const longestMs = control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS
-    const signal = control.signal === undefined ? this.closed : AbortSignal.any([control.signal, this.closed])
+    const { signal, release } = linkAbort(control.signal, this.closed)
     let named: string | undefined
     /** More time for nodes that took too long before: a busy node would otherwise never answer. */
     const patienceMs = new Map<string, number>()
@@ -126,6 +127,8 @@ export class ClusterClient {
     } catch (error) {
       this.#checkOpen()
       throw error
+    } finally {
+      release()
     }
   }
 

@@ -34,6 +34,7 @@ import type {
 import { GroupCalls } from './group-calls.ts'
 import { withRetries } from '../protocol/retry.ts'
 import { inRequests, type UnaryCalls } from './transport.ts'
+import { withAnySignal } from '../runtime/abort.ts'
 
 export interface GroupCall {
   readonly signal?: AbortSignal
@@ -191,13 +192,14 @@ export class GroupAdmin {
     const { runtime, requestTimeoutMs, closed } = this.#client
     const calls = this.#calls(group)
     const deadlineMs = runtime.clock.monotonic() + requestTimeoutMs
-    const signal = attempts.signal === undefined ? closed : AbortSignal.any([attempts.signal, closed])
-    return withRetries(runtime, deadlineMs, signal, async () => {
-      const timeoutMs = Math.max(1, Math.min(ATTEMPT_TIMEOUT_MS, deadlineMs - runtime.clock.monotonic()))
-      const { version } = await calls.once('fetchOffsets', { group, memberId: '', partitions: [] }, { signal, timeoutMs })
-      attempts.onAttempt()
-      return calls.once(name, requestAt(version), { signal, timeoutMs }, check)
-    })
+    return withAnySignal([attempts.signal, closed], (signal) =>
+      withRetries(runtime, deadlineMs, signal, async () => {
+        const timeoutMs = Math.max(1, Math.min(ATTEMPT_TIMEOUT_MS, deadlineMs - runtime.clock.monotonic()))
+        const { version } = await calls.once('fetchOffsets', { group, memberId: '', partitions: [] }, { signal, timeoutMs })
+        attempts.onAttempt()
+        return calls.once(name, requestAt(version), { signal, timeoutMs }, check)
+      }),
+    )
   }
 
   #calls(group: string): GroupCalls {

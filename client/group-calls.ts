@@ -5,6 +5,7 @@ import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import { untilAborted, withRetries } from '../protocol/retry.ts'
 import type { UnaryCalls } from './transport.ts'
+import { withAnySignal } from '../runtime/abort.ts'
 
 export type GroupCallName =
   | 'heartbeat'
@@ -62,13 +63,14 @@ export class GroupCalls {
   ): Promise<UnaryCalls[Name][1]> {
     const { runtime, requestTimeoutMs, closed } = this.#client
     const deadlineMs = runtime.clock.monotonic() + (control.timeoutMs ?? requestTimeoutMs)
-    const signal = control.signal === undefined ? closed : AbortSignal.any([control.signal, closed])
-    return withRetries(runtime, deadlineMs, signal, () => {
-      const leftMs = Math.max(1, deadlineMs - runtime.clock.monotonic())
-      control.onAttempt?.()
-      const timeoutMs = Math.min(control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS, leftMs)
-      return this.once(name, request, { signal, timeoutMs }, check)
-    })
+    return withAnySignal([control.signal, closed], (signal) =>
+      withRetries(runtime, deadlineMs, signal, () => {
+        const leftMs = Math.max(1, deadlineMs - runtime.clock.monotonic())
+        control.onAttempt?.()
+        const timeoutMs = Math.min(control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS, leftMs)
+        return this.once(name, request, { signal, timeoutMs }, check)
+      }),
+    )
   }
 
   /** Makes one attempt. If it fails because the coordinator moved, the next attempt looks for the new one. */

@@ -3,19 +3,37 @@
 export interface LinkedAbort {
   readonly signal: AbortSignal
   readonly abort: (reason?: unknown) => void
-  /** Detaches from the parent. Call it when the work is over: the parent may live much longer. */
+  /** Detaches from the parents. Call it when the work is over: they may live much longer. */
   readonly release: () => void
 }
 
-/** An abort controller that also aborts, with the same reason, when `parent` does. */
-export function linkAbort(parent: AbortSignal | undefined): LinkedAbort {
+/** An abort controller that also aborts, with the same reason, when one of `parents` does. */
+export function linkAbort(...parents: readonly (AbortSignal | undefined)[]): LinkedAbort {
   const controller = new AbortController()
-  const follow = (): void => controller.abort(parent?.reason)
-  if (parent?.aborted) follow()
-  else parent?.addEventListener('abort', follow, { once: true })
-  return {
-    signal: controller.signal,
-    abort: (reason) => controller.abort(reason),
-    release: () => parent?.removeEventListener('abort', follow),
+  const release = (): void => {
+    for (const parent of parents) parent?.removeEventListener('abort', follow)
+  }
+  const follow = (): void => {
+    release()
+    controller.abort(parents.find((parent) => parent?.aborted)?.reason)
+  }
+  if (parents.some((parent) => parent?.aborted)) follow()
+  else for (const parent of parents) parent?.addEventListener('abort', follow)
+  return { signal: controller.signal, abort: (reason) => controller.abort(reason), release }
+}
+
+/**
+ * Runs `work` with a signal that aborts when one of `signals` does. Use it instead of `AbortSignal.any`, which leaves memory behind on a
+ * long-lived signal for every call.
+ */
+export async function withAnySignal<T>(
+  signals: readonly (AbortSignal | undefined)[],
+  work: (signal: AbortSignal) => Promise<T>,
+): Promise<T> {
+  const { signal, release } = linkAbort(...signals)
+  try {
+    return await work(signal)
+  } finally {
+    release()
   }
 }

@@ -11,6 +11,7 @@ import { PartitionFetch } from './partition-fetch.ts'
 import { askOffsets, LATEST, planReading, type Span } from './positions.ts'
 import { portionsOf, Reader, type Taken } from './reader.ts'
 import { type ConsumerSettings, consumerSettings } from './settings.ts'
+import { withAnySignal } from '../../runtime/abort.ts'
 
 /** How often a consumer looks for new partitions and for progress. */
 export const WATCH_EVERY_MS = 10_000
@@ -172,8 +173,10 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
   }
 
   async #begin(): Promise<void> {
-    const signal = AbortSignal.any([this.#closing.signal, ...(this.#options.signal === undefined ? [] : [this.#options.signal])])
-    for (const span of await planReading(this.#client, this.#refs.keys(), { ...this.#options, signal })) this.#add(span)
+    const spans = await withAnySignal([this.#closing.signal, this.#options.signal], (signal) =>
+      planReading(this.#client, this.#refs.keys(), { ...this.#options, signal }),
+    )
+    for (const span of spans) this.#add(span)
     this.#watchLoop()
   }
 

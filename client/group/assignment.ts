@@ -20,6 +20,7 @@ import type { GroupSettings } from './settings.ts'
 import { type StartingPoint, startingPoints } from './starting-points.ts'
 import type { AssignedPartition } from './types.ts'
 import { type Piece, Watermark } from './watermark.ts'
+import { withAnySignal } from '../../runtime/abort.ts'
 
 /**
  * Shares of the rebalance timeout. After the first, the signal of work in hand aborts. After the second, the partition is released whatever
@@ -209,8 +210,9 @@ export class Assignment<K, V> {
       const late = new AbortController()
       const timer = live.length === 1 ? undefined : client.runtime.timers.after(TOGETHER_MS, () => late.abort())
       try {
-        const signal = AbortSignal.any([leaving, late.signal])
-        const points = await untilAborted(startingPoints(live, { ...this.#parts, signal }), signal)
+        const points = await withAnySignal([leaving, late.signal], (signal) =>
+          untilAborted(startingPoints(live, { ...this.#parts, signal }), signal),
+        )
         timer?.cancel()
         await this.#pin(live, points)
         this.#read(live, points)

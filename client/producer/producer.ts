@@ -20,6 +20,7 @@ import { RecreatedTopics } from './recreated-topics.ts'
 import { SendGroup } from './send-group.ts'
 import { Sender } from './sender.ts'
 import { producerSettings } from './settings.ts'
+import { withAnySignal } from '../../runtime/abort.ts'
 
 /** `enqueue` refuses a record only by metadata that is at most this old. */
 const REFUSING_METADATA_MS = 1000
@@ -258,7 +259,7 @@ export class Producer implements AsyncDisposable {
     const timeout = new AbortController()
     const timer = this.#client.runtime.timers.after(CLOSE_TIMEOUT_MS, () => timeout.abort())
     try {
-      await this.flush({ signal: AbortSignal.any([timeout.signal, this.#client.closed]) })
+      await withAnySignal([timeout.signal, this.#client.closed], (signal) => this.flush({ signal }))
     } catch (error) {
       // A `send` reports its own failures. Only those of enqueued records are left to report here.
       if (TidemarkError.is(error) && error.code !== 'CANCELLED') throw error

@@ -70,6 +70,14 @@ const BANS: readonly Ban[] = [
     },
   },
   {
+    // The lifecycle combines its signals once per node.
+    where: /^(?!broker\/node-lifecycle\.ts)(protocol|log|controller|broker|client)\//,
+    objection: (node) =>
+      node.type === 'MemberExpression' && memberName(node) === 'AbortSignal.any'
+        ? 'AbortSignal.any leaks on a long-lived signal: use linkAbort or withAnySignal'
+        : undefined,
+  },
+  {
     where: ROOMS_WITH_TYPED_ERRORS,
     objection(node) {
       const thrown = node.type === 'ThrowStatement' && isNode(node.argument) ? node.argument : undefined

@@ -90,6 +90,7 @@ describe('code', () => {
     ['log/a.ts', 'const x = Date.now()', /clock\.now/],
     ['log/a.ts', 'const x = new Date()', /clock\.now/],
     ['broker/a.ts', 'const now = Date.now', /clock\.now/],
+    ['client/a.ts', 'const x = AbortSignal.any([a, b])', /linkAbort/],
     ['client/a.ts', 'const x = Math.random()', /random\.float/],
     ['client/a.ts', 'const x = performance.now()', /clock\.monotonic/],
     ['controller/a.ts', 'const x = crypto.randomUUID()', /random\.bytes/],
