@@ -15,6 +15,9 @@ interface Waiter {
   readonly reached: Reached
 }
 
+/** Replaces a released waiter until the queue is compacted. The callback of a waiter retains its batch, which no budget counts any more. */
+const RELEASED: Waiter = { offset: 0, deadlineMs: 0, reached: () => {} }
+
 export class OffsetWaiters {
   /** `#queue[#head...]` wait, in ascending order of offset. */
   #queue: Waiter[] = []
@@ -42,7 +45,7 @@ export class OffsetWaiters {
     while (this.#head < this.#queue.length) {
       const waiter = this.#queue[this.#head] as Waiter
       if (waiter.offset > offset) break
-      this.#head++
+      this.#queue[this.#head++] = RELEASED
       waiter.reached(undefined)
     }
     this.#compact()

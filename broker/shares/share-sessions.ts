@@ -35,10 +35,11 @@ export class ShareSession {
 }
 
 export class ShareSessions {
-  readonly #sessions = new Map<string, ShareSession>()
+  /** `unwatch` removes the session's listener from its connection, which may open any number of sessions. */
+  readonly #sessions = new Map<string, { readonly session: ShareSession; readonly unwatch: () => void }>()
 
   find(group: string, memberId: string): ShareSession | undefined {
-    return this.#sessions.get(keyOf(group, memberId))
+    return this.#sessions.get(keyOf(group, memberId))?.session
   }
 
   /** Takes the place of the one that the member had. Throws `BUSY`. */
@@ -47,15 +48,19 @@ export class ShareSessions {
     if (this.#sessions.size >= SESSIONS_MAX && !this.#sessions.has(key))
       throw new TidemarkError('BUSY', `${SESSIONS_MAX} members take records from this node, no more are allowed`, { retryAfterMs: 1000 })
     const session = new ShareSession()
-    this.#sessions.set(key, session)
     const end = (): void => this.close(group, memberId, session)
     connection.addEventListener('abort', end, { once: true })
+    this.#sessions.get(key)?.unwatch()
+    this.#sessions.set(key, { session, unwatch: () => connection.removeEventListener('abort', end) })
     return session
   }
 
   close(group: string, memberId: string, session: ShareSession): void {
     const key = keyOf(group, memberId)
-    if (this.#sessions.get(key) === session) this.#sessions.delete(key)
+    const open = this.#sessions.get(key)
+    if (open?.session !== session) return
+    open.unwatch()
+    this.#sessions.delete(key)
   }
 }
 

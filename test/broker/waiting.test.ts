@@ -8,6 +8,7 @@ import { type ParkingPlace, Purgatory } from '../../broker/purgatory.ts'
 import { ResponseMemory, ResponseShare } from '../../broker/response-memory.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
+import { collectGarbage } from '../garbage.ts'
 
 /** Time that passes when told to. */
 class VirtualTime implements Clock, Timers {
@@ -110,6 +111,20 @@ describe('acknowledgements that wait for an offset', () => {
     waiters.rejectFrom(5, new TidemarkError('DISK_FULL'))
     expect(told).toEqual([3, 5, 5, -9])
     expect(waiters.size).toBe(0)
+  })
+
+  it('do not retain a released callback while later ones wait', async () => {
+    const waiters = new OffsetWaiters()
+    const add = (offset: number): WeakRef<object> => {
+      const reached = (): void => {}
+      waiters.add(offset, 100, reached)
+      return new WeakRef(reached)
+    }
+    const callbacks = [add(1), add(2)]
+    waiters.release(1)
+    await collectGarbage()
+    expect(callbacks.map((callback) => callback.deref() !== undefined)).toEqual([false, true])
+    expect(waiters.size).toBe(1)
   })
 
   it('expire one by one, whatever their order', () => {
