@@ -7,21 +7,22 @@
 import type net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
 import { DIRECT_PREFACE, EMPTY_MESSAGE, type DirectMethod, errorFrame, messageFrame } from '../../../protocol/direct-stream.ts'
-import { TidemarkError } from '../../../protocol/errors.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { OpenStream } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { writeFrame } from '../../../protocol/grpc-frame.ts'
 import { logService } from '../../../protocol/log-codec.ts'
 import { MessageReader } from '../../../protocol/message-reader.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from '../../access/access.ts'
-import type { ByteBudget } from '../../backpressure.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import { FetchStream } from '../grpc/fetch-calls.ts'
 import { ProduceStream } from '../grpc/produce-calls.ts'
 import { decodeRequest } from '../grpc/requests.ts'
 import { longestMs, STALL_MS } from '../frame-pace.ts'
+import { FrameReservations } from '../frame-reservations.ts'
 import { peerOf } from '../port.ts'
+import type { ReceiveBudget } from '../receive-budget.ts'
 import { readReused } from '../reused-reads.ts'
 import type { StreamCall, StreamCallEvents } from '../stream-call.ts'
 
@@ -38,26 +39,30 @@ const OPEN: Readonly<Record<DirectMethod, (broker: Broker, connection: DirectCon
 export class DirectConnection {
   readonly #broker: Broker
   readonly #socket: net.Socket
-  readonly #readBudget: ByteBudget
+  readonly #reservations: FrameReservations
   readonly #reader: MessageReader
   readonly #peer: string
   readonly #abort = new AbortController()
   #request: ((bytes: Buffer) => void) | undefined
   #context: RequestContext | undefined
   #closed: (() => void) | undefined
-  /** What the message that is being read has of the budget. */
-  #readBytes = 0
-  #stopWaiting: (() => void) | undefined
   /** Runs while a message is awaited that must not take for ever. */
   #slowTimer: Timer | undefined
   #isPaused = false
   readonly #arrivedAt: number
 
   /** `socket` has brought the preface, and nothing was read. `place`: which port of the node it came to. */
-  constructor(broker: Broker, socket: net.Socket, place: number, readBudget: ByteBudget) {
+  constructor(broker: Broker, socket: net.Socket, place: number, readBudget: ReceiveBudget) {
     const { limits } = broker.config
     this.#broker = broker
-    this.#readBudget = readBudget
+    this.#reservations = new FrameReservations(readBudget, {
+      admitted: () => this.#updateReading(),
+      evicted: (error) => {
+        this.#read(false)
+        // Earlier requests of the stream may have taken effect.
+        this.#fail(withOutcome(error, 'indeterminate'))
+      },
+    })
     this.#peer = peerOf(socket)
     this.#arrivedAt = place
     const bytesMax = (): number => (this.#request === undefined ? OPENING_BYTES_MAX : limits.requestBytesMax)
@@ -77,7 +82,10 @@ export class DirectConnection {
     this.#socket.on('error', () => {}) // `close` follows
     this.#socket.on('close', () => this.#close())
     this.#limitTime(STALL_MS)
-    readReused(socket, (chunk) => this.#reader.push(chunk))
+    readReused(socket, (chunk) => {
+      this.#reservations.received(chunk.length)
+      this.#reader.push(chunk)
+    })
   }
 
   /** The stream as its service sees it. */
@@ -98,7 +106,7 @@ export class DirectConnection {
 
   #message(bytes: Buffer): void {
     this.#slowTimer?.cancel()
-    this.#releaseRoom()
+    this.#reservations.release(this.#reservations.arrived())
     if (this.#request === undefined) this.#open(bytes)
     else if (bytes.length > 0) this.#request(bytes)
     else this.#write(EMPTY_MESSAGE)
@@ -146,12 +154,18 @@ export class DirectConnection {
   #read(isWanted: boolean): void {
     if (this.#isPaused !== isWanted) return
     this.#isPaused = !isWanted
-    if (!isWanted) {
+    this.#updateReading()
+  }
+
+  /** Reads on, unless the stream is paused or waits for memory. */
+  #updateReading(): void {
+    const isReading = !this.#isPaused && !this.#reservations.isWaiting
+    this.#reservations.setReading(isReading)
+    if (!isReading) {
       this.#socket.pause()
       return
     }
-    // Who waits for room reads no further.
-    if (this.#stopWaiting === undefined) this.#socket.resume()
+    this.#socket.resume()
     this.#reader.proceed()
   }
 
@@ -176,32 +190,15 @@ export class DirectConnection {
   }
 
   #takeRoom(bytes: number): boolean {
-    if (this.#stopWaiting !== undefined) return false
-    if (this.#readBudget.fits(bytes)) {
-      this.#readBudget.take(bytes)
-      this.#readBytes = bytes
-      this.#limitTime(longestMs(bytes))
-      return true
-    }
-    this.#socket.pause()
-    this.#stopWaiting = this.#readBudget.whenRoom(bytes, () => {
-      this.#stopWaiting = undefined
-      if (!this.#isPaused) this.#socket.resume()
-      this.#reader.proceed()
-    })
-    return false
-  }
-
-  #releaseRoom(): void {
-    if (this.#readBytes === 0) return
-    this.#readBudget.release(this.#readBytes)
-    this.#readBytes = 0
+    const isReserved = this.#reservations.tryReserve(bytes)
+    if (isReserved) this.#limitTime(longestMs(bytes))
+    else this.#socket.pause()
+    return isReserved
   }
 
   #close(): void {
     this.#slowTimer?.cancel()
-    this.#stopWaiting?.()
-    this.#releaseRoom()
+    this.#reservations.close()
     this.#abort.abort()
     this.#closed?.()
   }

@@ -3,16 +3,16 @@ import type net from 'node:net'
 import { errorFrame } from '../../../protocol/direct-stream.ts'
 import { writeFrame } from '../../../protocol/grpc-frame.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
-import { ByteBudget } from '../../backpressure.ts'
 import type { Broker } from '../../broker.ts'
 import { stillStarting } from '../grpc/status.ts'
 import { OpenConnections } from '../open-connections.ts'
+import { ReceiveBudget } from '../receive-budget.ts'
 import { DirectConnection } from './direct-connection.ts'
 
 export class DirectServer {
   readonly #broker: () => Broker | undefined
   readonly #connections: OpenConnections
-  #readBudget: ByteBudget | undefined
+  #readBudget: ReceiveBudget | undefined
 
   constructor(broker: () => Broker | undefined, timers: Timers) {
     this.#broker = broker
@@ -27,7 +27,7 @@ export class DirectServer {
       return
     }
     const { config, runtime } = broker
-    this.#readBudget ??= new ByteBudget('bytes of requests being read', config.limits.produceInflightBytesMax, runtime.clock)
+    this.#readBudget ??= new ReceiveBudget('bytes of requests being read', config.limits.produceInflightBytesMax, runtime)
     this.#connections.add(socket)
     new DirectConnection(broker, socket, place, this.#readBudget)
   }

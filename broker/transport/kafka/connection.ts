@@ -24,7 +24,9 @@ import type { RequestContext } from '../../operations/request-context.ts'
 import type { QuotaKey } from '../../quotas/quotas.ts'
 import { ResponseShare } from '../../response-memory.ts'
 import { BYTES_PER_SECOND_MIN, longestMs, STALL_MS } from '../frame-pace.ts'
+import { FrameReservations } from '../frame-reservations.ts'
 import { peerOf } from '../port.ts'
+import type { ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
 import { readReused } from '../reused-reads.ts'
 import { type Api, isServed, VERSION_REFUSED } from './apis.ts'
 import { ConnectionLogin } from './connection-login.ts'
@@ -87,6 +89,8 @@ interface Request {
   /** Behind the header. */
   readonly reader: WireReader
   readonly frameBytes: number
+  /** Held until the request has begun. */
+  readonly reservation: ReceiveShare | undefined
   /** It came without a header, and its response leaves without one. */
   readonly isBare: boolean
 }
@@ -108,7 +112,7 @@ export interface ConnectionParts {
   readonly arrivedAt: number
   readonly apis: ReadonlyMap<number, Api>
   /** Of large requests that are being read, on all connections. */
-  readonly readBudget: ByteBudget
+  readonly readBudget: ReceiveBudget
 }
 
 export class KafkaConnection {
@@ -116,7 +120,7 @@ export class KafkaConnection {
   readonly #log: Log
   readonly #socket: net.Socket
   readonly #apis: ReadonlyMap<number, Api>
-  readonly #readBudget: ByteBudget
+  readonly #reservations: FrameReservations
   readonly #frames: FrameReader
   readonly #context: KafkaContext
   readonly #login: ConnectionLogin
@@ -129,9 +133,6 @@ export class KafkaConnection {
   /** In hand and not begun. */
   #startingCount = 0
   readonly #unsent = new Set<(hasLeft: boolean) => void>()
-  /** What large requests of this connection have of the budget. */
-  #readBytes = 0
-  #stopWaiting: (() => void) | undefined
   #stallTimer: Timer | undefined
   /** When bytes came last, or could have come again. */
   #progressMs = 0
@@ -152,10 +153,10 @@ export class KafkaConnection {
     this.#log = log
     this.#socket = socket
     this.#apis = apis
-    this.#readBudget = readBudget
+    this.#reservations = new FrameReservations(readBudget, { admitted: () => this.#proceed(), evicted: (error) => this.#fail(error) })
     this.#frames = new FrameReader(
       () => this.#possibleBytes(),
-      (bytes) => this.#takeRoom(bytes),
+      (bytes) => this.#reservations.tryReserve(bytes),
     )
     this.#context = new KafkaContext(socket, arrivedAt, broker)
     this.#memory = new ResponseShare(broker.responseMemory, limits.fetchBytesMax)
@@ -178,6 +179,7 @@ export class KafkaConnection {
   #received(chunk: Buffer): void {
     if (this.#isStopping) return
     this.#progressMs = this.#broker.runtime.clock.monotonic()
+    this.#reservations.received(chunk.length)
     this.#frames.push(chunk)
     this.#proceed()
     this.#frames.keepRest()
@@ -198,6 +200,7 @@ export class KafkaConnection {
     }
     if (this.#isClosed) return
     this.#readOn(this.#isStopping || (this.#next === undefined && !this.#isHeldBack))
+    this.#reservations.setReading(this.#isReading)
     this.#watchFrame()
   }
 
@@ -215,9 +218,7 @@ export class KafkaConnection {
   /** The client has to wait, there is no room for the next request, or a log-in is under way that says how to read it. */
   get #isHeldBack(): boolean {
     const [first] = this.#inHand
-    return (
-      this.#muteTimer !== undefined || this.#stopWaiting !== undefined || (first !== undefined && OF_LOGIN.has(first.request.api.schema))
-    )
+    return this.#muteTimer !== undefined || this.#reservations.isWaiting || (first !== undefined && OF_LOGIN.has(first.request.api.schema))
   }
 
   /** Who has not logged in shares no room with those who have. */
@@ -230,6 +231,7 @@ export class KafkaConnection {
     if (this.#isHeldBack) return undefined
     const frame = this.#frames.next()
     if (frame === undefined) return undefined
+    const reservation = this.#reservations.arrived()
     const isBare = this.#login.isBare
     const reader = new WireReader(isBare ? bareToken(frame) : frame)
     const header = isBare ? { ...BARE_HEADER, clientId: this.#context.clientId } : readRequestHeader(reader)
@@ -242,7 +244,7 @@ export class KafkaConnection {
       throw malformed(`version ${header.version} of ${api.name} is not served, only ${api.versions.join(' to ')}`)
     const last = this.#inHand.at(-1)
     if (last !== undefined && last.request.api !== api) last.pending.hurry?.()
-    return { api, header, reader, frameBytes: frame.length, isBare }
+    return { api, header, reader, frameBytes: frame.length, reservation, isBare }
   }
 
   #mayBegin({ api }: Request): boolean {
@@ -267,7 +269,7 @@ export class KafkaConnection {
     const settled = pending.response.then((message) => this.#settle(begun, message)).catch((error: unknown) => this.#fail(error))
     void (pending.begun ?? settled).then(() => {
       this.#startingCount--
-      this.#releaseRoom(request.frameBytes)
+      this.#reservations.release(request.reservation)
       this.#proceed()
     })
   }
@@ -336,26 +338,6 @@ export class KafkaConnection {
       if (unsentBytesOf(this.#socket) !== unsentBytes) this.#watchUnread()
       else this.#fail(malformed(`the client took nothing of its responses for ${UNREAD_MS / 1000} s`))
     })
-  }
-
-  /** Takes room for a large request, or has the socket wait for it. */
-  #takeRoom(bytes: number): boolean {
-    if (this.#readBudget.fits(bytes)) {
-      this.#readBudget.take(bytes)
-      this.#readBytes += bytes
-      return true
-    }
-    this.#stopWaiting = this.#readBudget.whenRoom(bytes, () => {
-      this.#stopWaiting = undefined
-      this.#proceed()
-    })
-    return false
-  }
-
-  #releaseRoom(frameBytes: number): void {
-    if (this.#isClosed || frameBytes <= SMALL_FRAME_BYTES) return
-    this.#readBytes -= frameBytes
-    this.#readBudget.release(frameBytes)
   }
 
   /** Ends the connection when a part of a request came and the rest stays away, or trickles, while somebody reads. */
@@ -438,8 +420,7 @@ export class KafkaConnection {
     this.#farewellTimer?.cancel()
     this.#login.close()
     this.#muteTimer?.cancel()
-    this.#stopWaiting?.()
-    if (this.#readBytes > 0) this.#readBudget.release(this.#readBytes)
+    this.#reservations.close()
     this.#context.abort()
     for (const { pending, isSettled } of this.#inHand) if (!isSettled) pending.cancel?.()
     this.#forgetUnsent()

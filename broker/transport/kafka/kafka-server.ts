@@ -2,16 +2,16 @@
 import type net from 'node:net'
 import { loadCodec } from '../../../protocol/compression.ts'
 import type { Log } from '../../../runtime/runtime.ts'
-import { ByteBudget } from '../../backpressure.ts'
 import type { Broker } from '../../broker.ts'
 import { OpenConnections } from '../open-connections.ts'
+import { ReceiveBudget } from '../receive-budget.ts'
 import { APIS_BY_KEY } from './apis.ts'
 import { KafkaConnection } from './connection.ts'
 
 export class KafkaServer {
   readonly #broker: Broker
   readonly #log: Log
-  readonly #readBudget: ByteBudget
+  readonly #readBudget: ReceiveBudget
   readonly #connections: OpenConnections
 
   constructor(broker: Broker, log: Log) {
@@ -19,7 +19,7 @@ export class KafkaServer {
     this.#broker = broker
     this.#log = log
     this.#connections = new OpenConnections(runtime.timers)
-    this.#readBudget = new ByteBudget('bytes of Kafka requests being read', config.limits.produceInflightBytesMax, runtime.clock)
+    this.#readBudget = new ReceiveBudget('bytes of Kafka requests being read', config.limits.produceInflightBytesMax, runtime)
   }
 
   /** `place`: which port of the node it came to. */

@@ -1,5 +1,5 @@
 import net from 'node:net'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { FULL_ACCESS } from '../../../../broker/access/access.ts'
 import { ByteBudget } from '../../../../broker/backpressure.ts'
 import type { Broker } from '../../../../broker/broker.ts'
@@ -9,6 +9,7 @@ import { Quotas, quotaKey } from '../../../../broker/quotas/quotas.ts'
 import { ResponseMemory } from '../../../../broker/response-memory.ts'
 import type { Api } from '../../../../broker/transport/kafka/apis.ts'
 import { KafkaConnection, type Pending } from '../../../../broker/transport/kafka/connection.ts'
+import { LAG_MAX_MS, ReceiveBudget, ReceiveShare } from '../../../../broker/transport/receive-budget.ts'
 import { silentLog } from '../../../../runtime/node.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
 import { RawClient, requestFrame } from '../../../../scripts/raw-kafka-client.ts'
@@ -30,7 +31,7 @@ const LIMITS = { requestsPerStreamMax: 3, requestBytesMax: 10 * 1024 ** 2 }
 let time: VirtualTime
 let server: net.Server
 let client: RawClient
-let readBudget: ByteBudget
+let readBudget: ReceiveBudget
 let quotas: Quotas
 let stop: () => void
 /** Why connections were ended. */
@@ -72,7 +73,7 @@ beforeEach(async () => {
   begun = []
   hurried = []
   reasons = []
-  readBudget = new ByteBudget('test', 1024 ** 2, time)
+  readBudget = new ReceiveBudget('test', 4 * 1024 ** 2, { clock: time, timers: time, log: silentLog })
   quotas = new Quotas(time)
   const config = defaultNodeConfig({ limits: LIMITS })
   const broker = {
@@ -197,14 +198,15 @@ describe('a large request', () => {
   const large = Buffer.alloc(900_000)
 
   it('is read only when there is room for it', async () => {
-    readBudget.take(500_000)
+    const other = new ReceiveShare(() => {})
+    readBudget.tryGrow(other, 3_500_000, 3_500_000)
     void send(PLAIN, 1)
     void send(PLAIN, 2, large)
     await untilBegun(1)
     open.get(1)?.()
     await expect.poll(() => client.answered).toEqual([1])
     expect(begun).toEqual([1])
-    readBudget.release(500_000)
+    readBudget.release(other)
     await untilBegun(1, 2)
     expect(readBudget.usedBytes).toBeGreaterThan(large.length)
     open.get(2)?.()
@@ -216,6 +218,53 @@ describe('a large request', () => {
     await expect.poll(() => readBudget.usedBytes).toBeGreaterThan(large.length)
     client.socket.destroy()
     await expect.poll(() => readBudget.usedBytes).toBe(0)
+  })
+})
+
+describe('while memory is short', () => {
+  const frame = requestFrame(PLAIN, 1, 1, { n: 1, bytes: Buffer.alloc(3_000_000) })
+  const SENT_BYTES = 1000
+
+  /** The first client sends the beginning of a frame, and a second one a request that does not fit beside it. */
+  async function compete(): Promise<void> {
+    client.socket.write(frame.subarray(0, SENT_BYTES))
+    await expect.poll(() => readBudget.usedBytes).toBeGreaterThan(0)
+    const whenGrown = vi.spyOn(readBudget, 'whenGrown')
+    await sendOnNewConnection(2, 1_000_000)
+    await expect.poll(() => whenGrown).toHaveBeenCalled()
+  }
+
+  async function sendOnNewConnection(n: number, bytes: number): Promise<void> {
+    const other = await RawClient.connect((server.address() as net.AddressInfo).port)
+    onTestFinished(() => void other.socket.destroy())
+    other.socket.write(requestFrame(PLAIN, 1, 1, { n, bytes: Buffer.alloc(bytes) }))
+  }
+
+  it('a stalled sender is disconnected, and its memory goes to the waiting request', async () => {
+    await compete()
+    await time.advance(LAG_MAX_MS + 1000)
+    await untilBegun(2)
+    expect(reasons).toEqual([expect.stringContaining('other requests need its memory')])
+    open.get(2)?.()
+    await expect.poll(() => readBudget.usedBytes).toBe(0)
+  })
+
+  it('a slow sender that makes progress is served, and ordinary requests overtake those that wait', async () => {
+    await compete()
+    const credit = vi.spyOn(readBudget, 'credit')
+    let at = SENT_BYTES
+    for (; time.elapsedMs < 3 * LAG_MAX_MS; await time.advance(2000)) {
+      credit.mockClear()
+      client.socket.write(frame.subarray(at, (at += 40_000)))
+      await expect.poll(() => credit, { interval: 1 }).toHaveBeenCalled()
+    }
+    await sendOnNewConnection(3, 100_000)
+    await untilBegun(3)
+    client.socket.write(frame.subarray(at))
+    await untilBegun(3, 1)
+    open.get(1)?.()
+    await untilBegun(3, 1, 2)
+    expect(reasons).toEqual([])
   })
 })
 

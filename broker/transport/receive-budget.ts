@@ -1,0 +1,150 @@
+/**
+ * Bounds the memory of requests that are still arriving, on all connections together.
+ *
+ * A request is charged for the bytes that have arrived, not for those that it announces, so a slow sender holds little. It may receive more
+ * only while its whole remainder would fit. The request that was admitted last can therefore always finish, and partly received requests
+ * cannot deadlock (the banker's algorithm). While memory is short, senders that stall are evicted. Very large requests leave part of the
+ * budget free, so that slow uploads do not hold up ordinary batches.
+ */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { SMALL_FRAME_BYTES } from '../../protocol/frame-reader.ts'
+import type { Runtime, Timer } from '../../runtime/runtime.ts'
+import { ByteBudget } from '../backpressure.ts'
+import { BYTES_PER_SECOND_MIN } from './frame-pace.ts'
+
+/** How far a sender may fall behind `BYTES_PER_SECOND_MIN` while other requests need its memory. */
+export const LAG_MAX_MS = 5000
+
+const EVICTION_INTERVAL_MS = 1000
+
+/** The fraction of a budget that is kept for requests of at most `ORDINARY_FRACTION` of it. */
+const HEADROOM_FRACTION = 1 / 8
+const ORDINARY_FRACTION = 1 / 32
+
+/** How long a request may wait for memory before it is refused with `BUSY`. Most clients time out after 30 s or more. */
+export const MEMORY_WAIT_MAX_MS = 20_000
+
+export type BudgetRuntime = Pick<Runtime, 'clock' | 'timers' | 'log'>
+
+/** The part of a `ReceiveBudget` that one request holds. */
+export class ReceiveShare {
+  /** Bytes that the request has buffered. */
+  size = 0
+  /** When the sender counts as stalled, unless more arrives (monotonic). Infinite while the node is not waiting for the sender. */
+  stalledAtMs: number = Number.POSITIVE_INFINITY
+  /** Called after the budget has released the share. Has to fail the request and drop its bytes. */
+  readonly evicted: (error: TidemarkError) => void
+
+  constructor(evicted: (error: TidemarkError) => void) {
+    this.evicted = evicted
+  }
+}
+
+interface Waiter {
+  readonly size: number
+  readonly finalSize: number
+  readonly admitted: () => void
+}
+
+export class ReceiveBudget {
+  readonly #bytes: ByteBudget
+  readonly #runtime: BudgetRuntime
+  readonly #holders = new Set<ReceiveShare>()
+  /** Not a FIFO queue: the request that can finish may be behind one that cannot. */
+  readonly #waiters = new Map<ReceiveShare, Waiter>()
+  #evictionTimer: Timer | undefined
+
+  constructor(what: string, maxBytes: number, runtime: BudgetRuntime) {
+    this.#bytes = new ByteBudget(what, maxBytes, runtime.clock, runtime.log)
+    this.#runtime = runtime
+  }
+
+  get usedBytes(): number {
+    return this.#bytes.usedBytes
+  }
+
+  /** Grows `share` to `size` bytes, of at most `finalSize`. Returns false if there is no room. */
+  tryGrow(share: ReceiveShare, size: number, finalSize: number): boolean {
+    if (this.#grow(share, size, finalSize)) return true
+    this.#evictStalled(share)
+    return this.#grow(share, size, finalSize)
+  }
+
+  /** For a share that `tryGrow` has not admitted: grows it when there is room, and calls `admitted`. Returns a function that ends the wait. */
+  whenGrown(share: ReceiveShare, size: number, finalSize: number, admitted: () => void): () => void {
+    share.stalledAtMs = Number.POSITIVE_INFINITY
+    this.#waiters.set(share, { size, finalSize, admitted })
+    this.#evictionTimer ??= this.#runtime.timers.every(EVICTION_INTERVAL_MS, () => this.#evictStalled())
+    return () => this.#endWait(share)
+  }
+
+  /** Postpones the eviction of `share`, because `bytes` of its request have arrived. */
+  credit(share: ReceiveShare, bytes: number): void {
+    const earnedMs = (1000 * bytes) / BYTES_PER_SECOND_MIN
+    share.stalledAtMs = Math.min(share.stalledAtMs + earnedMs, this.#runtime.clock.monotonic() + LAG_MAX_MS)
+  }
+
+  /** The node is not waiting for the sender, so `share` is not evicted until it grows or is credited again. */
+  exempt(share: ReceiveShare): void {
+    share.stalledAtMs = Number.POSITIVE_INFINITY
+  }
+
+  /** Afterwards the share is empty and can be used again. */
+  release(share: ReceiveShare): void {
+    const charged = chargeOf(share.size)
+    share.size = 0
+    share.stalledAtMs = Number.POSITIVE_INFINITY
+    if (!this.#holders.delete(share)) return
+    this.#bytes.release(charged)
+    for (const [waiting, { size, finalSize, admitted }] of this.#waiters) {
+      if (!this.#grow(waiting, size, finalSize)) continue
+      this.#endWait(waiting)
+      admitted()
+    }
+  }
+
+  /** The `BUSY` error for a request that gets no room. */
+  refuse(share: ReceiveShare, finalSize: number): TidemarkError {
+    return this.#bytes.refuse(finalSize - chargeOf(share.size))
+  }
+
+  #grow(share: ReceiveShare, size: number, finalSize: number): boolean {
+    if (chargeOf(size) > 0) {
+      const charged = chargeOf(share.size)
+      const isAlone = this.#bytes.usedBytes === charged
+      if (!isAlone && !this.#bytes.fits(this.#roomFor(Math.max(size, finalSize)) - charged)) return false
+      this.#bytes.take(size - charged)
+      this.#holders.add(share)
+      this.credit(share, size - share.size)
+    }
+    share.size = size
+    return true
+  }
+
+  #roomFor(finalSize: number): number {
+    const { maxBytes } = this.#bytes
+    return finalSize > maxBytes * ORDINARY_FRACTION ? finalSize + maxBytes * HEADROOM_FRACTION : finalSize
+  }
+
+  #endWait(share: ReceiveShare): void {
+    this.#waiters.delete(share)
+    if (this.#waiters.size > 0) return
+    this.#evictionTimer?.cancel()
+    this.#evictionTimer = undefined
+  }
+
+  #evictStalled(except?: ReceiveShare): void {
+    const nowMs = this.#runtime.clock.monotonic()
+    for (const share of this.#holders) {
+      if (share === except || share.stalledAtMs > nowMs) continue
+      const problem = `the request arrives at less than ${BYTES_PER_SECOND_MIN} bytes per second, and other requests need its memory`
+      this.release(share)
+      share.evicted(new TidemarkError('BUSY', problem, { retryAfterMs: EVICTION_INTERVAL_MS, outcome: 'failed' }))
+    }
+  }
+}
+
+/** Small requests are free, so that large ones never delay them. Any connection may cost that much. */
+function chargeOf(size: number): number {
+  return size > SMALL_FRAME_BYTES ? size : 0
+}
