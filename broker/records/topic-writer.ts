@@ -97,7 +97,8 @@ export class TopicWriter {
       records.filter(({ due }) => due === undefined),
       options,
     )
-    return records.map(({ due }) => (due === undefined ? written : kept).shift() as WrittenRecord)
+    const [immediate, delayed] = [written.values(), kept.values()]
+    return records.map(({ due }) => (due === undefined ? immediate : delayed).next().value as WrittenRecord)
   }
 
   /** Has the records kept until they are due. */

@@ -2,10 +2,11 @@
  * Delayed records and schedules. They are kept in the internal topic `__scheduled`: whoever leads one of its partitions keeps the records
  * there and moves them into their topics when they are due (`schedule-shard.ts`).
  */
-import type { ProducerStamp } from '../../protocol/batch-builder.ts'
+import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
+import { ByteBudget } from '../backpressure.ts'
 import type { Broker } from '../broker.ts'
 import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Partition } from '../partition.ts'
@@ -24,6 +25,9 @@ const RELOAD_AFTER_MS = 200
 
 /** How long another node may take to commit the records. */
 const FORWARD_TIMEOUT_MS = 12_000
+
+/** Memory of a decoded record or header besides its content. */
+const OBJECT_BYTES = 256
 
 /** Records for one topic. */
 export interface DelayRequest {
@@ -46,12 +50,18 @@ export class Schedules {
   readonly #shards = new Map<number, ScheduleShard>()
   readonly #unsubscribe: () => void
   readonly #reloads = new Set<Timer>()
+  readonly #clientBudget: ByteBudget
+  /** Separate, so that two nodes whose budgets are full of requests for each other still make progress. */
+  readonly #forwardedBudget: ByteBudget
   #turn = 0
   #isClosed = false
 
   constructor(broker: Broker) {
-    const { config, view, controller } = broker
+    const { config, view, controller, runtime } = broker
     this.#broker = broker
+    const budget = (what: string): ByteBudget => new ByteBudget(what, config.limits.produceInflightBytesMax, runtime.clock, runtime.log)
+    this.#clientBudget = budget('bytes of delayed records in flight')
+    this.#forwardedBudget = budget('bytes of forwarded delayed records in flight')
     this.topic = new InternalTopic({ name: SCHEDULED_TOPIC, view, controller, partitions: PARTITIONS, ...copiesWanted(config) })
     this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics }) => {
       if ([...changedTopics, ...removedTopics].some(({ name }) => name === SCHEDULED_TOPIC)) this.#reviewWhenOpen()
@@ -75,15 +85,26 @@ export class Schedules {
     return Math.min(Math.max(ownMs, time.atLeast() ?? ownMs), time.atMost())
   }
 
-  /** Resolves with the due times of the records when they are committed, here or on the leader of their shard. */
+  /**
+   * Resolves with the due times of the records when they are committed, here or on the leader of their shard. Rejects with `BUSY` while too
+   * many bytes of delayed records are in flight.
+   */
   async keep(request: DelayRequest, caller: Caller): Promise<number[]> {
-    await this.#ensureTopic()
-    return this.atShard(caller, this.#placeFor(request), {
-      kind: 'write',
-      permissions: [['write', 'topic', request.topic]],
-      local: (shard) => shard.keep(request.records, request.producer),
-      remote: (node) => node.delayRecords(request),
-    })
+    const budget = caller.isForwarded === true ? this.#forwardedBudget : this.#clientBudget
+    const bytes = memoryOf(request.records)
+    if (!budget.fits(bytes)) throw budget.refuse(bytes)
+    budget.take(bytes)
+    try {
+      await this.#ensureTopic()
+      return await this.atShard(caller, this.#placeFor(request), {
+        kind: 'write',
+        permissions: [['write', 'topic', request.topic]],
+        local: (shard) => shard.keep(request.records, request.producer),
+        remote: (node) => node.delayRecords(request),
+      })
+    } finally {
+      budget.release(bytes)
+    }
   }
 
   /** Resolves with the schedule as it is then; undefined: it is deleted. */
@@ -245,4 +266,12 @@ export class Schedules {
 
 function isLed({ isLeader, isRetired }: Partition): boolean {
   return isLeader && !isRetired
+}
+
+/** Until they are committed, records are in memory twice: in the request, and in a batch. */
+function memoryOf(records: readonly KeptRecord[]): number {
+  return records.reduce(
+    (sum, { key, value, headers }) => sum + 2 * BatchBuilder.sizeBoundBytes(key, value, headers) + OBJECT_BYTES * (1 + headers.length),
+    0,
+  )
 }
