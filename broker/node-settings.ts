@@ -283,7 +283,7 @@ export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = {
   'limits.produce_inflight_bytes': {
     type: size(64 * 1024, 64 * GIB),
     defaultText: '128MiB',
-    text: 'Bytes of batches in hand, of the node. Beyond: BUSY.',
+    text: 'Bytes of unacknowledged batches on the node; more are refused with BUSY. Separate budgets of this size bound the large requests that each protocol is receiving or parsing, and delayed records in flight.',
   },
   'limits.produce_inflight_bytes_per_connection': {
     type: size(64 * 1024, 64 * GIB),

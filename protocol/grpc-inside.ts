@@ -78,6 +78,22 @@ export function serverCallInside(call: unknown): ServerCallInside | undefined {
   return isKnown ? (call as ServerCallInside) : undefined
 }
 
+export interface ReceivingCallInside {
+  readonly stream: Pick<Writable, 'once'>
+  /** Buffers the message that is arriving. */
+  readonly decoder: { readonly readMessageSize: number; readonly readMessageRemaining: number; readPartialMessage: Buffer[] }
+  handleDataFrame: (data: Buffer) => void
+  /** `frame` begins with the five bytes of its header. A rejection is sent as the status of the call. */
+  decompressMessage: (frame: Buffer, encoding: string) => Buffer | Promise<Buffer>
+}
+
+/** The receiving side of a call as the first interceptor of a server gets it. */
+export function receivingCallInside(call: unknown): ReceivingCallInside | undefined {
+  const { stream, decoder, handleDataFrame, decompressMessage } = call as Partial<ReceivingCallInside>
+  const hasMethods = [stream?.once, handleDataFrame, decompressMessage].every((method) => typeof method === 'function')
+  return hasMethods && typeof decoder?.readMessageRemaining === 'number' ? (call as ReceivingCallInside) : undefined
+}
+
 interface ServerInside<Http2Server, Options> {
   readonly commonServerOptions?: Options
   readonly http2Servers?: Map<Http2Server, unknown>

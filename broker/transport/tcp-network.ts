@@ -11,6 +11,7 @@ import { AddressLimits, type AddressLimitsOptions } from '../quotas/address-limi
 import { DirectServer } from './direct/direct-server.ts'
 import type { HttpNode } from './http/http-server.ts'
 import { Ports } from './port.ts'
+import type { BudgetRuntime } from './receive-budget.ts'
 
 /**
  * A node that has been up for this long loads gRPC even if nobody has spoken it: somebody will, and then the files of the program may have
@@ -78,9 +79,13 @@ function interNodeHosts({ nodeId, voters, join }: NodeConfig, broker: Broker | u
   return nodes.filter((node) => node.nodeId === nodeId).map(({ host }) => host)
 }
 
-async function openGrpc({ broker, controllerNode, guard }: ServedNode, { limits, listen }: NodeConfig): Promise<ProtocolServer> {
+async function openGrpc(
+  { broker, controllerNode, guard }: ServedNode,
+  { limits, listen }: NodeConfig,
+  runtime: BudgetRuntime,
+): Promise<ProtocolServer> {
   const { addNodeServices, addServices, openGrpcServer } = await import('./grpc/services.ts')
-  const grpc = openGrpcServer(limits, listen.length, guard, () => broker() === undefined)
+  const grpc = openGrpcServer(limits, runtime, listen.length, guard, () => broker() === undefined)
   addNodeServices(grpc.server, controllerNode)
   addServices(grpc.server, broker)
   return { inject: grpc.inject, drain: grpc.shutdown }
@@ -104,7 +109,7 @@ export const tcpNetwork: NodeNetwork = {
     const { broker, guard } = node
     const { listen, limits } = config
     const quiet = quietLog(log, clock)
-    const grpc = new LazyServer('grpc', quiet, () => openGrpc(node, config))
+    const grpc = new LazyServer('grpc', quiet, () => openGrpc(node, config, { clock, timers, log }))
     const http = new LazyServer('http', quiet, () => openHttp({ broker, console: node.console, tls, timers }))
     const kafka = new LazyServer('kafka', quiet, () => openKafka(broker, quiet))
     const direct = new DirectServer(broker, timers)

@@ -5,7 +5,7 @@ import type { NodeProcess } from '../node-process.ts'
 import { withNode } from './harness.ts'
 
 /** Environment of a node that can be asked. */
-const INSPECTED = { NODE_OPTIONS: '--inspect=127.0.0.1:0' }
+export const INSPECTED = { NODE_OPTIONS: '--inspect=127.0.0.1:0' }
 
 /** KiB that each of `count` things adds. */
 export function heapOfEach(count: number, make: (tm: Tidemark, node: NodeProcess) => Promise<unknown>): Promise<number> {
@@ -23,7 +23,8 @@ interface HeapUsage {
   readonly backingStorageSize: number
 }
 
-async function heapKib(node: NodeProcess): Promise<number> {
+/** Live heap and buffers of a node that was started with `INSPECTED`. */
+export async function heapKib(node: NodeProcess): Promise<number> {
   const url = /ws:\/\/\S+/.exec(node.stderr)?.[0]
   if (url === undefined) throw new Error('the node has no inspector')
   const socket = new WebSocket(url)

@@ -11,6 +11,7 @@ vi.mock('../../protocol/grpc-inside.ts', () => ({
   tellConnections: vi.fn<() => boolean>(() => false),
   http2StreamOf: vi.fn<() => undefined>(),
   serverCallInside: vi.fn<() => undefined>(),
+  receivingCallInside: vi.fn<() => undefined>(),
   http2OptionsOf: vi.fn<() => undefined>(),
   http2ServersOf: vi.fn<() => []>(() => []),
 }))

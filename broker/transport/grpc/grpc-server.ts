@@ -5,7 +5,9 @@ import type * as grpc from '@grpc/grpc-js'
 import { NEVER_MS, watchConnection } from '../../../protocol/connection-watch.ts'
 import { http2OptionsOf, http2ServersOf } from '../../../protocol/grpc-inside.ts'
 import type { Limits } from '../../config.ts'
+import type { BudgetRuntime } from '../receive-budget.ts'
 import { ARRIVED_AT_HEADER } from './calls.ts'
+import { boundRequestMemory } from './request-memory.ts'
 import { refuseUndecodable } from './requests.ts'
 import { sendWithoutCopy } from './zero-copy-answers.ts'
 import { grpcJs } from './grpc-js.ts'
@@ -19,7 +21,7 @@ export interface GrpcServer {
 }
 
 /** `identify`: finds out who calls. Undefined where everybody may do everything. */
-export function createGrpcServer(limits: Limits, portCount: number, identify?: grpc.ServerInterceptor): GrpcServer {
+export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCount: number, identify?: grpc.ServerInterceptor): GrpcServer {
   const server = new (grpcJs().Server)({
     'grpc.max_receive_message_length': limits.requestBytesMax,
     // `limits.fetch_bytes` bounds the answers, except for a single batch that is larger.
@@ -33,7 +35,7 @@ export function createGrpcServer(limits: Limits, portCount: number, identify?: g
     'grpc.max_connection_idle_ms': limits.idleTimeoutMs,
     // Channelz would keep a trace of every connection and call, which nobody reads here.
     'grpc.enable_channelz': 0,
-    interceptors: [sendWithoutCopy, ...(identify === undefined ? [] : [identify]), refuseUndecodable],
+    interceptors: [sendWithoutCopy, boundRequestMemory(limits, runtime), ...(identify === undefined ? [] : [identify]), refuseUndecodable],
   })
   widenStreamWindow(server, limits.flowControlWindowBytes)
   const injectors = Array.from({ length: portCount }, () => server.createConnectionInjector(grpcJs().ServerCredentials.createInsecure()))

@@ -13,14 +13,10 @@ import { GRPC_RIGHTS } from '../../access/call-rights.ts'
 import type { Guard } from '../../access/guard.ts'
 import { setAccessOfCall } from './call-access.ts'
 import { grpcJs } from './grpc-js.ts'
+import { INTER_NODE_CALLS, UNAUTHENTICATED_CALLS } from './requests.ts'
 import { statusOf, stillStarting } from './status.ts'
 
 const PREFIX = '/tidemark.v1.'
-
-const FOR_NODES = /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|Redrive|Replica)\//
-
-/** What a client asks in order to log in, or to learn how. */
-const FOR_STRANGERS = /^\/(?:grpc\.(?:health|reflection)\.|tidemark\.v1\.Access\/Authenticate$)/
 
 /** `isStarting`: the node has not loaded the cluster metadata yet, so it does not know the users and ACLs. */
 export function identifyCallers(guard: Guard, isStarting: () => boolean): grpc.ServerInterceptor {
@@ -48,7 +44,7 @@ async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Me
   }
   metadata.remove(CALLER_HEADER)
   if (guard.control.isEnforced) {
-    if (FOR_NODES.test(path))
+    if (INTER_NODE_CALLS.test(path))
       throw new TidemarkError(
         'CLUSTER_AUTHORIZATION_FAILED',
         `${path} is for the nodes of the cluster, which show what is in auth.cluster_secret_file`,
@@ -57,13 +53,13 @@ async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Me
     metadata.remove(FORWARDED_HEADER)
   }
   // `UNAUTHENTICATED` would be final for a valid client. Unless ACLs are enforced, other nodes may call without a proof.
-  if (isStarting && !FOR_NODES.test(path) && !FOR_STRANGERS.test(path)) throw stillStarting()
+  if (isStarting && !INTER_NODE_CALLS.test(path) && !UNAUTHENTICATED_CALLS.test(path)) throw stillStarting()
   return admitClient(guard, path, peer, textOf(metadata, 'authorization'))
 }
 
 /** The rights of a client that calls `path` and shows `authorization`. */
 async function admitClient(guard: Guard, path: string, peer: string, authorization: string | undefined): Promise<Access> {
-  if (FOR_STRANGERS.test(path)) return guard.accessOf(peer)
+  if (UNAUTHENTICATED_CALLS.test(path)) return guard.accessOf(peer)
   if (guard.control.isEnforced && GRPC_RIGHTS[path.slice(PREFIX.length)] === undefined)
     throw new TidemarkError('CLUSTER_AUTHORIZATION_FAILED', `nothing says who may call ${path}`, { outcome: 'failed' })
   return guard.admit(peer, authorization)

@@ -5,7 +5,7 @@
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
+import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
 import { statusOf } from './status.ts'
 import { grpcJs } from './grpc-js.ts'
 
@@ -17,6 +17,18 @@ const CARRY_DATA: ReadonlySet<string> = new Set([
   '/tidemark.v1.Redrive/AppendRedriven',
   '/tidemark.v1.Schedules/DelayRecords',
 ])
+
+/** Calls that need no credentials: authentication, health checks and reflection. */
+export const UNAUTHENTICATED_CALLS: RegExp = /^\/(?:grpc\.(?:health|reflection)\.|tidemark\.v1\.Access\/Authenticate$)/
+
+/** Calls that only other nodes make. */
+export const INTER_NODE_CALLS: RegExp = /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|Redrive|Replica)\//
+
+/** Infinite: only `limits.request_bytes` applies. */
+export function requestBytesMaxOf(path: string): number {
+  if (CARRY_DATA.has(path)) return Number.POSITIVE_INFINITY
+  return UNAUTHENTICATED_CALLS.test(path) ? UNAUTHENTICATED_REQUEST_BYTES_MAX : PLAIN_REQUEST_BYTES_MAX
+}
 
 /** What the decoders of `decodable` return for a request that is none. */
 export class Undecodable {
@@ -49,7 +61,7 @@ export function decodeRequest<Request>(
   bytes: Buffer,
 ): Request {
   try {
-    checkRequestBounds(bytes, CARRY_DATA.has(path) ? Number.POSITIVE_INFINITY : PLAIN_REQUEST_BYTES_MAX)
+    checkRequestBounds(bytes, requestBytesMaxOf(path))
     return requestDeserialize(bytes)
   } catch (error) {
     throw refusalOf(error, path)

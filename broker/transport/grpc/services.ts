@@ -10,6 +10,7 @@ import type { Guard } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
 import type { Limits } from '../../config.ts'
 import type { ControllerNode } from '../../controller-node.ts'
+import type { BudgetRuntime } from '../receive-budget.ts'
 import { createClusterService } from './cluster-service.ts'
 import { createGrpcServer, type GrpcServer } from './grpc-server.ts'
 import { identifyCallers } from './identify-callers.ts'
@@ -33,8 +34,14 @@ import { statusOf, stillStarting } from './status.ts'
 /** Where services are added: a server of grpc-js, or a substitute. */
 export type ServiceHost = Pick<grpc.Server, 'addService'>
 
-export function openGrpcServer(limits: Limits, portCount: number, guard: Guard | undefined, isStarting: () => boolean): GrpcServer {
-  return createGrpcServer(limits, portCount, guard && identifyCallers(guard, isStarting))
+export function openGrpcServer(
+  limits: Limits,
+  runtime: BudgetRuntime,
+  portCount: number,
+  guard: Guard | undefined,
+  isStarting: () => boolean,
+): GrpcServer {
+  return createGrpcServer(limits, runtime, portCount, guard && identifyCallers(guard, isStarting))
 }
 
 /**

@@ -15,12 +15,13 @@ import { answerOrigin } from './origins.ts'
 import { receive, settle } from './queue-jobs.ts'
 import { readRecords } from './record-reads.ts'
 import { writeRecords } from './record-writes.ts'
+import { type BodyExchange, BodyMemory, RequestBody } from './request-body.ts'
 
 interface Route {
   readonly method: string
   /** `{topic}` stands for the name that `answer` gets. */
   readonly path: string
-  answer(exchange: Exchange, broker: Broker, context: RequestContext, name: string): Promise<void>
+  answer(exchange: BodyExchange, broker: Broker, context: RequestContext, name: string): Promise<void>
 }
 
 const TOPIC = '{topic}'
@@ -41,6 +42,7 @@ const FOR_ANOTHER_NODE = /^\/nodes\/(\d{1,10})(\/(?!nodes\/).*)$/
 export class Api {
   readonly #node: HttpNode
   readonly #contract = new Contract()
+  #bodyMemory: BodyMemory | undefined
   #calls: ContractCalls | undefined
   #console: Console | undefined
   #gateway: NodeGateway | undefined
@@ -83,6 +85,17 @@ export class Api {
       await this.#gateway.passOn(exchange, Number(nodeId), passedOn)
       return
     }
+    this.#bodyMemory ??= new BodyMemory(broker.config.limits, broker.runtime)
+    const body = new RequestBody(request, this.#bodyMemory)
+    try {
+      await this.#answerHere({ ...exchange, body }, broker, path)
+    } finally {
+      body.release()
+    }
+  }
+
+  async #answerHere(exchange: BodyExchange, broker: Broker, path: string): Promise<void> {
+    const { request } = exchange
     if (path.startsWith('/tidemark.v1.') && request.method === 'POST') {
       this.#calls ??= new ContractCalls(broker, this.#contract)
       await this.#calls.answer(exchange)

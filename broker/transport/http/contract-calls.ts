@@ -9,7 +9,7 @@ import { Contract } from '../../../protocol/contract.ts'
 import { decodeErrorDetail, encodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
 import { type CallMessages, messagesOf } from '../../../protocol/json-messages.ts'
-import { PLAIN_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
+import { PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
 import { GRPC_RIGHTS } from '../../access/call-rights.ts'
 import type { Broker } from '../../broker.ts'
@@ -20,7 +20,7 @@ import { Undecodable } from '../grpc/requests.ts'
 import { addServices, type ServiceHost } from '../grpc/services.ts'
 import { accessOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
 import { parseJson } from './json.ts'
-import { contentType, readBody, wrongType } from './request-body.ts'
+import { type BodyExchange, contentType, wrongType } from './request-body.ts'
 import { addRoutedCalls } from './routed-calls.ts'
 import { connectStatusOf, errorBody } from './status.ts'
 
@@ -54,7 +54,7 @@ export class ContractCalls implements ServiceHost {
       this.#served.set(definition.path, { definition, handler: implementation[name] as Served['handler'] })
   }
 
-  async answer(exchange: Exchange): Promise<void> {
+  async answer(exchange: BodyExchange): Promise<void> {
     try {
       await this.#answer(exchange)
     } catch (error) {
@@ -62,14 +62,14 @@ export class ContractCalls implements ServiceHost {
     }
   }
 
-  async #answer(exchange: Exchange): Promise<void> {
+  async #answer(exchange: BodyExchange): Promise<void> {
     const { request } = exchange
     const path = pathOf(request)
     const { served, messages } = this.#find(path)
     const { config, runtime } = this.#broker
     const access = path === `${PREFIX}${LOG_IN}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
     const isJson = isJsonCall(request)
-    const body = await readBody(request, bytesMaxOf(path, config.limits.requestBytesMax), runtime.timers)
+    const body = await exchange.body.read(bytesMaxOf(path, config.limits.requestBytesMax))
     const bytes = isJson ? messages.encodeRequest(parseJson(body)) : body
     const decoded = served.definition.requestDeserialize(bytes)
     if (decoded instanceof Undecodable) throw decoded.error
@@ -161,5 +161,6 @@ function isJsonCall(request: http.IncomingMessage): boolean {
 
 /** Batches are in base64 where they are JSON. */
 function bytesMaxOf(path: string, requestBytesMax: number): number {
+  if (path === `${PREFIX}${LOG_IN}`) return UNAUTHENTICATED_REQUEST_BYTES_MAX
   return path === `${PREFIX}Log/Produce` ? Math.ceil(1.4 * requestBytesMax) : PLAIN_REQUEST_BYTES_MAX
 }

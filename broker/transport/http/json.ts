@@ -9,6 +9,11 @@ const VALUES_MAX = 500_000
 /** Code that handles parsed JSON, such as `JSON.stringify`, is recursive. */
 const DEPTH_MAX = 1000
 
+/** Memory that a JSON value takes while its request is handled: its share of a record, a header or a result. */
+const VALUE_BYTES = 256
+
+const [LINE_FEED, COMMA, OPEN_BRACKET, OPEN_BRACE] = [0x0a, 0x2c, 0x5b, 0x7b]
+
 const UTF8 = new TextDecoder('utf-8', { fatal: true })
 
 export type JsonObject = Readonly<Record<string, unknown>>
@@ -34,6 +39,19 @@ export function parseJsonWithSource(bytes: Buffer): ParsedJson {
   } catch (error) {
     throw badRequest(`this is no JSON: ${(error as Error).message}`)
   }
+}
+
+/**
+ * Estimates the memory that a piece of JSON or NDJSON takes once it is parsed: its content as text, as records and as batches, and an overhead for
+ * each value. Punctuation inside strings counts too, so the number of values is an upper bound.
+ */
+export function parsedBytesOf(piece: Buffer): number {
+  let values = 0
+  for (let at = 0; at < piece.length; at++) {
+    const byte = piece[at]
+    if (byte === COMMA || byte === OPEN_BRACE || byte === OPEN_BRACKET || byte === LINE_FEED) values++
+  }
+  return 3 * piece.length + VALUE_BYTES * values
 }
 
 function checkLimits(text: string): void {

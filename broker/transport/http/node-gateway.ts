@@ -59,6 +59,8 @@ export class NodeGateway {
     response.once('close', () => asked.destroy())
     const answered = new Promise<http.IncomingMessage>((resolve, reject) => asked.once('response', resolve).once('error', reject))
     request.pipe(asked)
+    // After an early response the rest of the body is discarded, because many clients read nothing until they have sent it.
+    asked.once('close', () => request.unpipe(asked).resume())
     const answer = await answered.catch((error: unknown) => {
       throw unreachable(nodeId, error)
     })

@@ -5,12 +5,12 @@ import { type JobsWanted, type ReceivedJob, receiveJobs, settleJobs, type Worker
 import { workPermissions } from '../../operations/queues.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import type { Outcome, Settlement } from '../../queues/work.ts'
-import { type Exchange, reply, replyError, replyJson } from './exchange.ts'
+import { reply, replyError, replyJson } from './exchange.ts'
 import { badRequest, durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { recordText } from './record-json.ts'
-import { contentType, readBody, wrongType } from './request-body.ts'
+import { type BodyExchange, contentType, wrongType } from './request-body.ts'
 
 const BODY_BYTES_MAX = 1024 * 1024
 
@@ -21,8 +21,8 @@ const PAUSE_DEFAULT = '10s'
 
 export type Settling = 'ack' | 'retry' | 'reject' | 'extend'
 
-export async function receive(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
-  const body = await bodyOf(exchange, broker, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start'])
+export async function receive(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+  const body = await bodyOf(exchange, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start'])
   const { group, ordering = 'none', start = 'earliest' } = body
   if (typeof group !== 'string') throw badRequest('group is missing: {"group": "mailers"} names the workers that share the jobs')
   if (ordering !== 'none' && ordering !== 'key') throw badRequest(`ordering is ${JSON.stringify(ordering)}, expected none or key`)
@@ -54,8 +54,8 @@ function textOf(worker: Worker, { partition, attempt, leaseMs, record }: Receive
 
 /** Makes the answer to one kind of settlement. */
 export function settle(kind: Settling) {
-  return async (exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> => {
-    const body = await bodyOf(exchange, broker, ['receipt', 'receipts', ...OPTIONS[kind]])
+  return async (exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> => {
+    const body = await bodyOf(exchange, ['receipt', 'receipts', ...OPTIONS[kind]])
     const outcome = outcomeOf(kind, body)
     if (body.receipt !== undefined && body.receipts !== undefined) throw badRequest('send either receipt or receipts, not both')
     const given = body.receipts ?? [body.receipt]
@@ -146,10 +146,11 @@ function decodeReceipt(topic: string, text: unknown): Receipt {
   throw badRequest(`${JSON.stringify(text)?.slice(0, 80) ?? 'nothing'} is no receipt: each job has one when it is received`)
 }
 
-async function bodyOf({ request }: Exchange, { runtime }: Broker, known: readonly string[]): Promise<JsonObject> {
+async function bodyOf(exchange: BodyExchange, known: readonly string[]): Promise<JsonObject> {
+  const { request } = exchange
   checkNotInQuery(request, known)
   if (contentType(request) !== 'application/json') throw wrongType(request)
-  const body = parseJson(await readBody(request, BODY_BYTES_MAX, runtime.timers))
+  const body = parseJson(await exchange.body.read(BODY_BYTES_MAX))
   if (!isObject(body)) throw badRequest('the body is no object')
   const unknown = Object.keys(body).find((name) => !known.includes(name))
   if (unknown !== undefined) throw badRequest(`there is no ${JSON.stringify(unknown.slice(0, 80))}, only ${known.join(', ')}`)

@@ -1,18 +1,14 @@
 /** `POST /topics/NAME/records`: writes records, all of a body or line by line. */
-import { once } from 'node:events'
-import type http from 'node:http'
 import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { cancelled } from '../../../protocol/retry.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
-import { contentEncodingOf, decompress } from './content-encoding.ts'
-import { type Exchange, replyError, replyJson } from './exchange.ts'
+import { replyError, replyJson } from './exchange.ts'
 import { badRequest, type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { RECORD_FIELDS, parseRecord, recordListOf } from './record-json.ts'
-import { contentType, readBody, wrongType } from './request-body.ts'
+import { type BodyExchange, contentType, type LineLimits, wrongType } from './request-body.ts'
 import { errorBody } from './status.ts'
 
 /** A body that has to be there whole, and a line of one that has not. */
@@ -22,11 +18,11 @@ const BODY_BYTES_MAX = 16 * 1024 * 1024
 const UPLOAD_RETRY_MS = 60_000
 
 /** An upload has no size limit, but a small request must not cause unbounded work. Real data rarely compresses beyond 20 to 1. */
-const UPLOAD_OUTPUT_LIMIT = { bytes: BODY_BYTES_MAX, ratio: 200 }
+const UPLOAD_LIMITS: LineLimits = { lineBytesMax: BODY_BYTES_MAX, compressedRatioMax: 200 }
 
 const NDJSON = /^application\/(x-ndjson|ndjson|jsonl|jsonlines|x-jsonlines)$/
 
-export async function writeRecords(exchange: Exchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
+export async function writeRecords(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   checkNotInQuery(exchange.request, RECORD_FIELDS)
   const { request } = exchange
   const type = contentType(request)
@@ -42,21 +38,11 @@ export async function writeRecords(exchange: Exchange, broker: Broker, context: 
 }
 
 /** All of the records are right, or none is written. */
-async function writeBody(exchange: Exchange, broker: Broker, writer: TopicWriter, expectedOffset: number | undefined): Promise<void> {
-  const { timers, clock } = broker.runtime
-  const body = parseJsonWithSource(await readBody(exchange.request, BODY_BYTES_MAX, timers))
-  const list = recordListOf(body)
-  const isOne = list === undefined
-  const given = list ?? [body]
-  const records: NewRecord[] = []
-  for (const [index, one] of given.entries()) {
-    const checked = checkedRecord(writer, one, clock.now())
-    const record = checked instanceof Promise ? await checked : checked
-    if (TidemarkError.is(record)) {
-      replyError(exchange, record, { ...(!isOne && { index }), written: 0 })
-      return
-    }
-    records.push(record)
+async function writeBody(exchange: BodyExchange, broker: Broker, writer: TopicWriter, expectedOffset: number | undefined): Promise<void> {
+  const { records, isOne, refusal } = await readRecords(exchange, broker, writer)
+  if (refusal !== undefined) {
+    replyError(exchange, refusal, { ...(!isOne && { index: records.length }), written: 0 })
+    return
   }
   const results = await writer.write(records, { retryMs: broker.router.failoverMs, expectedOffset })
   const { index, error } = reportedFailure(results) ?? {}
@@ -64,6 +50,29 @@ async function writeBody(exchange: Exchange, broker: Broker, writer: TopicWriter
   if (error === undefined) replyJson(exchange, 200, shown)
   else if (isOne) replyError(exchange, error, error.outcome === 'indeterminate' ? {} : { written: 0 })
   else replyError(exchange, error, { index, written: countOf(results), ...shown })
+}
+
+interface BodyRecords {
+  /** Up to the first invalid one. */
+  readonly records: readonly NewRecord[]
+  /** The body is a single record, not a list. */
+  readonly isOne: boolean
+  readonly refusal?: TidemarkError
+}
+
+/** A function of its own, so that the body and its JSON can be collected while the records are being written. */
+async function readRecords({ body }: BodyExchange, { runtime }: Broker, writer: TopicWriter): Promise<BodyRecords> {
+  const parsed = parseJsonWithSource(await body.read(BODY_BYTES_MAX))
+  const list = recordListOf(parsed)
+  const isOne = list === undefined
+  const records: NewRecord[] = []
+  for (const json of list ?? [parsed]) {
+    const checked = checkedRecord(writer, json, runtime.clock.now())
+    const record = checked instanceof Promise ? await checked : checked
+    if (TidemarkError.is(record)) return { records, isOne, refusal: record }
+    records.push(record)
+  }
+  return { records, isOne }
 }
 
 /** The first record that may have been written despite its error, or else the first that failed. */
@@ -107,18 +116,18 @@ interface Span {
 }
 
 /** Lines are written as they come. The first that is wrong ends it: those before it are written, and none behind it. */
-async function writeLines(exchange: Exchange, broker: Broker, writer: TopicWriter, signal: AbortSignal): Promise<void> {
+async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicWriter, signal: AbortSignal): Promise<void> {
   const { clock } = broker.runtime
   const progress = new UploadProgress()
   /** The last line that is accounted for. */
   let line = 0
   try {
-    for await (const lines of linesOf(contentOf(exchange.request, broker, signal))) {
+    for await (const lines of exchange.body.lines(UPLOAD_LIMITS, signal)) {
       const records: NewRecord[] = []
       const numbers: number[] = []
       let wrong: TidemarkError | undefined
       let last = line
-      for (const text of lines) {
+      for (const text of splitLines(lines)) {
         last++
         if (isBlank(text)) continue
         const checked = parsedLine(writer, text, clock.now())
@@ -193,53 +202,6 @@ function parsedLine(writer: TopicWriter, text: Buffer, nowMs: number): Checked |
 function isBlank(line: Buffer): boolean {
   const hasMark = line[0] === 0xef && line[1] === 0xbb && line[2] === 0xbf
   return line.every((byte, at) => byte === 0x20 || byte === 0x09 || byte === 0x0d || (hasMark && at < 3))
-}
-
-/** The decompressed body, read on demand so that the sender gets back pressure. Throws `CANCELLED` when `signal` aborts. */
-function contentOf(request: http.IncomingMessage, broker: Broker, signal: AbortSignal): AsyncIterable<Buffer> {
-  const encoding = contentEncodingOf(request)
-  const chunks = chunksOf(request, broker, signal)
-  return encoding === undefined ? chunks : decompress(chunks, encoding, UPLOAD_OUTPUT_LIMIT)
-}
-
-async function* chunksOf(request: http.IncomingMessage, broker: Broker, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
-  for (;;) {
-    const chunk = await nextChunk(request, broker, signal)
-    if (chunk === undefined) return
-    yield chunk
-  }
-}
-
-/** Yields the complete lines of each chunk together. */
-async function* linesOf(content: AsyncIterable<Buffer>): AsyncGenerator<Buffer[], void, undefined> {
-  let pieces: Buffer[] = []
-  let bytes = 0
-  for await (const chunk of content) {
-    pieces.push(chunk)
-    bytes += chunk.length
-    if (chunk.includes(0x0a)) {
-      const whole = Buffer.concat(pieces)
-      const end = whole.lastIndexOf(0x0a)
-      yield splitLines(whole.subarray(0, end))
-      pieces = [whole.subarray(end + 1)]
-      bytes = whole.length - end - 1
-    } else if (bytes > BODY_BYTES_MAX) throw new TidemarkError('LIMIT_EXCEEDED', `a line of more than ${BODY_BYTES_MAX} bytes`)
-  }
-  yield splitLines(Buffer.concat(pieces))
-}
-
-/** Undefined at the end of the body. Leaves no listener on the request, so that an early response can discard the rest. */
-async function nextChunk(request: http.IncomingMessage, { runtime, config }: Broker, signal: AbortSignal): Promise<Buffer | undefined> {
-  for (;;) {
-    if (signal.aborted) throw cancelled(signal)
-    const chunk: Buffer | null = request.read()
-    if (chunk !== null) return chunk
-    if (request.complete) return undefined
-    const idle = runtime.timers.after(config.limits.idleTimeoutMs, () => request.destroy())
-    await once(request, 'readable', { signal })
-      .catch(() => Promise.reject(cancelled(signal)))
-      .finally(() => idle.cancel())
-  }
 }
 
 function splitLines(text: Buffer): Buffer[] {

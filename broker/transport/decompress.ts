@@ -1,8 +1,6 @@
-/** Decompresses request bodies as their `Content-Encoding` says, with back pressure and a bound on the output. */
-import type http from 'node:http'
+/** Decompresses HTTP request bodies and gRPC messages, with back pressure and a bound on the output. */
 import { createGunzip, createInflate, type Gunzip, type Inflate } from 'node:zlib'
-import { TidemarkError } from '../../../protocol/errors.ts'
-import { badRequest } from './json.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 
 const CHUNK_BYTES = 64 * 1024
 
@@ -14,15 +12,6 @@ export interface OutputLimit {
   readonly ratio: number
 }
 
-/** Undefined if the body is not compressed. Throws `INVALID_REQUEST` for an unsupported encoding. */
-export function contentEncodingOf({ headers }: http.IncomingMessage): ContentEncoding | undefined {
-  const name = headers['content-encoding']?.trim().toLowerCase() || 'identity'
-  if (name === 'identity') return undefined
-  if (name === 'gzip' || name === 'x-gzip') return 'gzip'
-  if (name === 'deflate') return name
-  throw badRequest(`content-encoding ${JSON.stringify(name.slice(0, 80))} is not supported: use gzip or deflate, or do not compress`)
-}
-
 /** Throws `INVALID_REQUEST` for corrupt or truncated input, and `LIMIT_EXCEEDED` for too much output. */
 export async function* decompress(
   input: AsyncIterable<Buffer> | Iterable<Buffer>,
@@ -30,7 +19,8 @@ export async function* decompress(
   limit: OutputLimit,
 ): AsyncGenerator<Buffer, void, undefined> {
   const stream = (encoding === 'gzip' ? createGunzip : createInflate)({ chunkSize: CHUNK_BYTES })
-  const invalid = (problem: string): TidemarkError => badRequest(`the body is not valid ${encoding}: ${problem}`)
+  const invalid = (problem: string): TidemarkError =>
+    new TidemarkError('INVALID_REQUEST', `the body is not valid ${encoding}: ${problem}`, { outcome: 'failed' })
   let [inputBytes, outputBytes] = [0, 0]
   let wake = (): void => {}
   stream.on('readable', () => wake()).on('error', () => wake())

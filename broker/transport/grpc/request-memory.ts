@@ -1,0 +1,91 @@
+/**
+ * Bounds the memory of gRPC messages that are arriving or being decompressed. By itself grpc-js buffers a whole message for every call.
+ *
+ * A message that gets no room ends its call with `BUSY`. Waiting would save no memory, because HTTP/2 goes on accepting a whole flow control
+ * window for each paused stream.
+ */
+import type * as grpc from '@grpc/grpc-js'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { type ReceivingCallInside, receivingCallInside } from '../../../protocol/grpc-inside.ts'
+import { requestTooLarge } from '../../../protocol/request-bounds.ts'
+import type { Limits } from '../../config.ts'
+import { type ContentEncoding, decompress } from '../decompress.ts'
+import { type BudgetRuntime, ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
+import { INTER_NODE_CALLS, requestBytesMaxOf } from './requests.ts'
+import { statusOf } from './status.ts'
+
+const FRAME_HEADER_BYTES = 5
+
+/** The interceptor needs the call of grpc-js itself, so no interceptor before it may wrap the call. */
+export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc.ServerInterceptor {
+  const maxBytes = Math.max(limits.produceInflightBytesMax, limits.requestBytesMax)
+  const budget = new ReceiveBudget('bytes of gRPC requests being received', maxBytes, runtime)
+  return ({ path, requestStream }, call) => {
+    // Load from clients must not stop replication or the controllers' quorum.
+    const inside = INTER_NODE_CALLS.test(path) ? undefined : receivingCallInside(call)
+    if (inside !== undefined) {
+      const bytesMax = Math.min(requestBytesMaxOf(path), limits.requestBytesMax)
+      // Earlier requests of a stream may have taken effect.
+      const statusFor = (error: unknown): Status =>
+        statusOf(withOutcome(TidemarkError.from(error), requestStream ? 'indeterminate' : 'failed'))
+      meterFrames(inside, budget, bytesMax, (error) => call.sendStatus(statusFor(error)))
+      meterDecompression(inside, budget, bytesMax, statusFor)
+    }
+    return call as grpc.ServerInterceptingCall
+  }
+}
+
+type Status = ReturnType<typeof statusOf>
+
+function meterFrames(inside: ReceivingCallInside, budget: ReceiveBudget, bytesMax: number, end: (error: TidemarkError) => void): void {
+  const { decoder } = inside
+  const handleDataFrame = inside.handleDataFrame.bind(inside)
+  const refuse = (error: TidemarkError): void => {
+    inside.handleDataFrame = () => {}
+    decoder.readPartialMessage = []
+    budget.release(share)
+    end(error)
+  }
+  const share = new ReceiveShare(refuse)
+  inside.stream.once('close', () => budget.release(share))
+  inside.handleDataFrame = (data) => {
+    if (data.length >= decoder.readMessageRemaining) budget.release(share)
+    handleDataFrame(data)
+    const { readMessageSize: finalSize, readMessageRemaining: missing } = decoder
+    // grpc-js would keep the chunks of a complete message until the next message begins, which on an idle stream is never.
+    if (missing === 0) decoder.readPartialMessage = []
+    else if (finalSize > bytesMax) refuse(requestTooLarge(finalSize, bytesMax))
+    else if (!budget.tryGrow(share, finalSize - missing, finalSize)) refuse(budget.refuse(share, finalSize))
+  }
+}
+
+function meterDecompression(
+  inside: ReceivingCallInside,
+  budget: ReceiveBudget,
+  bytesMax: number,
+  statusFor: (error: unknown) => Status,
+): void {
+  const decompressMessage = inside.decompressMessage.bind(inside)
+  inside.decompressMessage = (frame, encoding) =>
+    encoding === 'gzip' || encoding === 'deflate'
+      ? inflate(frame.subarray(FRAME_HEADER_BYTES), encoding, budget, bytesMax).catch((error: unknown) => {
+          throw Object.assign(new Error('a gRPC message was refused'), statusFor(error))
+        })
+      : decompressMessage(frame, encoding)
+}
+
+async function inflate(message: Buffer, encoding: ContentEncoding, budget: ReceiveBudget, bytesMax: number): Promise<Buffer> {
+  // The message has arrived, so the share is never evicted.
+  const share = new ReceiveShare(() => {})
+  const pieces: Buffer[] = []
+  try {
+    for await (const piece of decompress([message], encoding, { bytes: bytesMax, ratio: 0 })) {
+      if (!budget.tryGrow(share, share.size + piece.length, bytesMax)) throw budget.refuse(share, bytesMax)
+      budget.exempt(share)
+      pieces.push(piece)
+    }
+    return Buffer.concat(pieces)
+  } finally {
+    budget.release(share)
+  }
+}
