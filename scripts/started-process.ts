@@ -89,3 +89,17 @@ export class StartedProcess {
     await life.ended
   }
 }
+
+/** A process that runs the same command at each launch. */
+export class CommandProcess extends StartedProcess {
+  readonly #command: readonly string[]
+
+  constructor(command: readonly string[]) {
+    super()
+    this.#command = command
+  }
+
+  launch(): void {
+    this.spawn(this.#command, {}, 'ignore')
+  }
+}

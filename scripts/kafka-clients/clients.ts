@@ -7,7 +7,7 @@ import { MissingTool, outputOf, run } from './install.ts'
 
 const here = import.meta.dirname
 
-const kcat: KafkaClient = {
+export const kcat: KafkaClient = {
   name: 'kcat',
   // The last there is, and what systems have.
   version: '1.7.1',

@@ -13,7 +13,7 @@ import { join } from 'node:path'
 import { prepareKafka, QUICK } from '../apache-kafka.ts'
 import { flagsOf, knownOf } from '../flags.ts'
 import { freePort, NodeProcess } from '../node-process.ts'
-import { StartedProcess } from '../started-process.ts'
+import { CommandProcess, type StartedProcess } from '../started-process.ts'
 import { alteringConfigs, changingConfigs, creating, deleting, describingConfigs, growing, logDirs, moving } from './compare/admin.ts'
 import { cluster, coordinators, frames, metadata } from './compare/cluster.ts'
 import { epochs, fetch, idempotence, listOffsets, produce, producerIds, restarting } from './compare/data.ts'
@@ -63,19 +63,6 @@ const { values } = flagsOf({
   },
 })
 
-class KafkaProcess extends StartedProcess {
-  readonly #command: readonly string[]
-
-  constructor(command: readonly string[]) {
-    super()
-    this.#command = command
-  }
-
-  launch(): void {
-    this.spawn(this.#command, {}, 'ignore')
-  }
-}
-
 /** As tests want them: nothing waits for more members, and whoever writes to a topic makes it. */
 const KAFKA_SETTINGS = [
   'group.initial.rebalance.delay.ms=0',
@@ -104,7 +91,7 @@ async function answersOfKafka(directory: string): Promise<Answers> {
   if (!existsSync(values.libraries))
     execFileSync('mvn', ['-q', '-f', join(PEERS, 'pom.xml'), 'dependency:copy-dependencies', `-DoutputDirectory=${values.libraries}`])
   const { port, command } = await prepareKafka(values.libraries, directory, { java: QUICK, settings: KAFKA_SETTINGS })
-  return answersOf('Kafka', new KafkaProcess(command), port, values.keep)
+  return answersOf('Kafka', new CommandProcess(command), port, values.keep)
 }
 
 async function answersOfNode(directory: string): Promise<Answers> {
@@ -113,7 +100,7 @@ async function answersOfNode(directory: string): Promise<Answers> {
 }
 
 /** Sends the requests of all scenes, and stops the server. */
-async function answersOf(who: string, server: KafkaProcess | NodeProcess, port: number, file?: string): Promise<Answers> {
+async function answersOf(who: string, server: CommandProcess | NodeProcess, port: number, file?: string): Promise<Answers> {
   servers.push(server)
   const side = new Side(port, async () => {
     await server.stop()

@@ -11,8 +11,10 @@ const LINES_OF_FAILURE = 15
 /** The machine lacks a tool, and nobody can install it from here. */
 export class MissingTool extends Error {}
 
+export type Installable = Pick<KafkaClient, 'name' | 'version' | 'sources' | 'install'>
+
 /** Returns the directory of the client. */
-export async function installed(client: KafkaClient): Promise<string> {
+export async function installed(client: Installable): Promise<string> {
   const directory = join(CACHE, client.name.replace(/\W+/g, '-'))
   const stamp = join(directory, '.installed')
   const wanted = fingerprintOf(client)
@@ -24,7 +26,7 @@ export async function installed(client: KafkaClient): Promise<string> {
   return directory
 }
 
-function fingerprintOf({ version, sources = [] }: KafkaClient): string {
+function fingerprintOf({ version, sources = [] }: Installable): string {
   const hash = createHash('sha256').update(version)
   for (const source of sources.flatMap((name) => filesOf(join(import.meta.dirname, name)))) hash.update(readFileSync(source))
   return hash.digest('hex')
