@@ -1,5 +1,5 @@
 /** InitProducerId: a producer gets an id of its own, so that its batches are known when they come again. Any node gives them out. */
-import { TidemarkError } from '../../../../protocol/errors.ts'
+import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { initProducer } from '../../../operations/produce.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
@@ -17,6 +17,10 @@ export async function handleInitProducerId(
   try {
     return { errorCode: KAFKA_CODE.none, ...(await initProducer(context, broker)) }
   } catch (error) {
-    return { errorCode: kafkaCodeOf(TidemarkError.from(error), 'group') }
+    const failure = TidemarkError.from(error)
+    // As in Kafka, every temporary failure has this code. NOT_CONTROLLER is not expected here, and COORDINATOR_NOT_AVAILABLE makes Java's
+    // idempotent producer look up a transaction coordinator, which throws a NullPointerException.
+    if (ERRORS[failure.code].retriable) return { errorCode: ERRORS.COORDINATOR_LOAD_IN_PROGRESS.number }
+    return { errorCode: kafkaCodeOf(failure) }
   }
 }
