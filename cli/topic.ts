@@ -41,6 +41,11 @@ export function addTopic(program: Command): void {
     .action((name: string, _flags: object, command: Command) => describe(name, command.optsWithGlobals()))
 
   topic
+    .command('config <name>')
+    .description('the effective settings of a topic, including inherited ones, and the source of each')
+    .action((name: string, _flags: object, command: Command) => showConfig(name, command.optsWithGlobals()))
+
+  topic
     .command('alter <name>')
     .description('change settings of a topic')
     .option('-c, --config <key=value>', 'a setting to change; may be repeated', collect)
@@ -110,6 +115,16 @@ function describe(name: string, options: GlobalOptions): Promise<void> {
         }),
       ),
       'table',
+    )
+  })
+}
+
+function showConfig(name: string, options: GlobalOptions): Promise<void> {
+  return withClient(options, async ({ admin }) => {
+    const entries = await admin.describeConfigs(name)
+    await printRows(
+      entries.map(({ key, value, source }) => ({ key, value, source })),
+      options.output,
     )
   })
 }

@@ -141,6 +141,7 @@ function clusterDefaultsSection(): string[] {
     '',
     'A topic takes each setting from the first of these that has it: the topic itself, the cluster-wide default, the built-in default above.',
     'A change applies at once to existing topics too, so **a shorter default retention deletes records**.',
+    '`tidemark topic config NAME` shows the effective value and the source of each setting.',
     '',
     '```sh',
     'tidemark cluster config -c retention.ms=30d -c partitioner=murmur2   # without options: show all',

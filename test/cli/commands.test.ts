@@ -17,6 +17,17 @@ describe('cluster config', () => {
     expect(await cli([...change, '--node', '1'])).toMatchObject({ code: 2, stderr: expect.stringContaining('for node 1 alone') })
     expect(await json('cluster', 'config', '--reset', 'retention.ms')).toEqual([])
   })
+
+  it('is listed by `topic config` as the source of an inherited setting', async () => {
+    await json('topic', 'create', 'inheriting', '-c', 'segment.ms=1d')
+    await json('cluster', 'config', '-c', 'retention.ms=30d', '-c', 'segment.ms=2d')
+    const settings = await json('topic', 'config', 'inheriting')
+    await json('cluster', 'config', '--reset', 'retention.ms', '--reset', 'segment.ms')
+    expect(settings).toContainEqual({ key: 'segment.ms', value: '1d', source: 'topic' })
+    expect(settings).toContainEqual({ key: 'retention.ms', value: '30d', source: 'cluster' })
+    expect(settings).toContainEqual({ key: 'cleanup.policy', value: 'delete', source: 'default' })
+    expect(await cli(['topic', 'config', 'missing'])).toMatchObject({ code: 3, stderr: expect.stringContaining('[UNKNOWN_TOPIC]') })
+  })
 })
 
 describe('topic', () => {
