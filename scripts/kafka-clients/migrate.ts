@@ -18,7 +18,7 @@ import { compareRecords, compareResumption, compareSettings, latestPerKey } from
 import { Environment, PASSWORDS } from './migrate/environment.ts'
 import { type JavaClient, KAFKA, type Partitions } from './migrate/java-client.ts'
 import { uncopiedPartitions, untranslatedGroups, waitFor } from './migrate/progress.ts'
-import { DELETED, GROUPS, type SourceGroup, TOPICS } from './migrate/source-data.ts'
+import { DELETED, GROUPS, type Phase, type SourceGroup, TIMESTAMP_LIMIT, TOPICS } from './migrate/source-data.ts'
 
 type Snapshot = ReadonlyMap<string, Partitions>
 
@@ -56,7 +56,8 @@ async function migrate(): Promise<Snapshot> {
     'create',
     TOPICS.map(({ topic, partitions, settings }) => ({ topic, partitions, settings })),
   )
-  await produce()
+  await produce('history')
+  await source.execute('alter', [TIMESTAMP_LIMIT])
   await source.execute('deleteRecords', [DELETED])
   await commit(GROUPS)
 
@@ -77,7 +78,7 @@ async function migrate(): Promise<Snapshot> {
     await consumer[Symbol.asyncIterator]().next()
     await victim?.stop('SIGKILL')
   }
-  await Promise.all([killOnNextRecord(), produce()])
+  await Promise.all([killOnNextRecord(), produce('live')])
   await commit(GROUPS.filter(({ isIdle }) => isIdle !== true))
   const final = await read(source)
   await waitFor(mirrorMaker, () => uncopiedPartitions(tm, final))
@@ -101,8 +102,8 @@ async function follow(heading: string): Promise<void> {
   console.error((await environment.follow(heading)).trimEnd().replaceAll(/^/gm, '          '))
 }
 
-async function produce(): Promise<void> {
-  const writes = TOPICS.flatMap(({ topic, writes }) => writes().map((write) => ({ topic, ...write })))
+async function produce(phase: Phase): Promise<void> {
+  const writes = TOPICS.flatMap(({ topic, writes }) => writes(phase).map((write) => ({ topic, ...write })))
   await environment.source.execute('produce', writes)
 }
 
@@ -151,7 +152,8 @@ async function compareGroups(onKafka: Snapshot): Promise<void> {
   for (const [index, { group, topic, lag }] of GROUPS.entries()) {
     const result = compareResumption(onKafka.get(topic) ?? [], committed.get(group) ?? [], received[index] ?? [])
     if (result.skipped > 0) differences.push(`group ${group}: skipped ${result.skipped} records`)
-    if (lag === 0 && result.redelivered > 0) differences.push(`group ${group}: had no lag, but received ${result.redelivered} records again`)
+    if (lag === 0 && result.redelivered > 0)
+      differences.push(`group ${group}: had no lag, but received ${result.redelivered} records again`)
     table.push([group, topic, result.unconsumed, result.skipped, result.redelivered])
   }
   console.log(table.toString())
@@ -165,7 +167,7 @@ async function comparePartitioning(onKafka: Snapshot): Promise<void> {
   for (const [encoded, partition] of expected) {
     const key = Buffer.from(encoded, 'base64')
     const sent = await tm.producer().send('orders', { key, value: 'after the cut-over' })
-    if (sent.partition !== partition) moved.push(`${key} is in partition ${partition} on Kafka, ${sent.partition} on tidemark`)
+    if (sent.partition !== partition) moved.push(`${key.toString()} is in partition ${partition} on Kafka, ${sent.partition} on tidemark`)
   }
   console.log(`Partitions of ${expected.size} keys produced with tidemark's library: ${verdict('orders', moved)}`)
 }

@@ -35,11 +35,11 @@ export interface DifferingDefault {
   readonly tidemark: string
 }
 
-/** Compares effective values. A setting may differ only if it has Kafka's default and the page documents both values. */
+/** Compares effective values. A setting may differ only if the topic inherits it and the page documents both values. */
 export function compareSettings(source: Settings, target: Settings, documented: readonly DifferingDefault[]): string[] {
-  return Object.entries(source).flatMap(([name, { value, isDefault }]) => {
+  return Object.entries(source).flatMap(([name, { value, isInherited }]) => {
     const actual = target[name]?.value
-    const isDocumented = isDefault && documented.some((row) => row.name === name && row.kafka === value && row.tidemark === actual)
+    const isDocumented = isInherited && documented.some((row) => row.name === name && row.kafka === value && row.tidemark === actual)
     return actual === value || isDocumented ? [] : [`${name} is ${value} on Kafka, ${actual ?? 'missing'} on tidemark`]
   })
 }

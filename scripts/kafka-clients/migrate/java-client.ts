@@ -41,7 +41,7 @@ export interface StoredRecord extends Required<NewRecord> {
 /** Records by partition. */
 export type Partitions = readonly (readonly StoredRecord[])[]
 
-export type Settings = Readonly<Record<string, { readonly value: string; readonly isDefault: boolean }>>
+export type Settings = Readonly<Record<string, { readonly value: string; readonly isInherited: boolean }>>
 
 export interface Write {
   readonly records: readonly NewRecord[]
@@ -51,6 +51,7 @@ export interface Write {
 
 interface Requests {
   create: { request: { partitions: number; settings: Readonly<Record<string, string>> }; result: null }
+  alter: { request: { settings: Readonly<Record<string, string>> }; result: null }
   produce: { request: Write; result: null }
   deleteRecords: { request: { before: number }; result: null }
   /** Commits the offset `lag` before the end of each partition. Returns the offsets by partition. */

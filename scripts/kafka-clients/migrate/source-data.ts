@@ -17,13 +17,15 @@ export const BROKER_SETTINGS = [
   'transaction.state.log.min.isr=1',
 ]
 
+/** Records are written once before MirrorMaker starts and once while it runs. */
+export type Phase = 'history' | 'live'
+
 export interface SourceTopic {
   readonly topic: string
   readonly purpose: string
   readonly partitions: number
   readonly settings: Readonly<Record<string, string>>
-  /** Called once before MirrorMaker starts and once while it runs. */
-  writes(): readonly Write[]
+  writes(phase: Phase): readonly Write[]
 }
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64')
@@ -118,6 +120,20 @@ export const TOPICS: readonly SourceTopic[] = [
     writes: () => [uncompressed(records(100))],
   },
   {
+    topic: 'readings',
+    purpose: 'history older than message.timestamp.before.max.ms',
+    partitions: 1,
+    settings: {},
+    writes: (phase) => [uncompressed(records(100, () => ({ timestamp: Date.now() - (phase === 'history' ? DAY_MS : 0) })))],
+  },
+  {
+    topic: 'forecasts',
+    purpose: 'timestamps a year ahead',
+    partitions: 1,
+    settings: { 'message.timestamp.after.max.ms': '9223372036854775807' },
+    writes: () => [uncompressed(records(100, () => ({ timestamp: Date.now() + 365 * DAY_MS })))],
+  },
+  {
     topic: 'payments',
     purpose: 'committed and aborted transactions',
     partitions: 2,
@@ -129,6 +145,9 @@ export const TOPICS: readonly SourceTopic[] = [
 
 /** Records deleted before the migration, so that the offsets of the two clusters differ. */
 export const DELETED = { topic: 'orders', before: 100 }
+
+/** Applied after the history is written, as if the history had aged beyond the limit. */
+export const TIMESTAMP_LIMIT = { topic: 'readings', settings: { 'message.timestamp.before.max.ms': '3600000' } }
 
 export interface SourceGroup {
   readonly group: string

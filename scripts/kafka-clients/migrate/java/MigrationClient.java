@@ -15,6 +15,9 @@ import java.util.Properties;
 import java.util.TreeMap;
 import java.util.concurrent.Future;
 import org.apache.kafka.clients.admin.Admin;
+import org.apache.kafka.clients.admin.AlterConfigOp;
+import org.apache.kafka.clients.admin.ConfigEntry;
+import org.apache.kafka.clients.admin.ConfigEntry.ConfigSource;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
@@ -56,6 +59,7 @@ public final class MigrationClient {
     String topic = request.path("topic").asText();
     return switch (request.get("type").asText()) {
       case "create" -> create(topic, request.get("partitions").asInt(), request.get("settings"));
+      case "alter" -> alter(topic, request.get("settings"));
       case "produce" -> produce(topic, request);
       case "deleteRecords" -> deleteRecords(topic, request.get("before").asLong());
       case "commit" -> commit(topic, request.get("group").asText(), request.get("lag").asInt());
@@ -68,6 +72,12 @@ public final class MigrationClient {
 
   private Object create(String topic, int partitions, JsonNode settings) throws Exception {
     return admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 1).configs(strings(settings)))).all().get();
+  }
+
+  private Object alter(String topic, JsonNode settings) throws Exception {
+    var changes = new ArrayList<AlterConfigOp>();
+    strings(settings).forEach((name, value) -> changes.add(new AlterConfigOp(new ConfigEntry(name, value), AlterConfigOp.OpType.SET)));
+    return admin.incrementalAlterConfigs(Map.of(new ConfigResource(ConfigResource.Type.TOPIC, topic), changes)).all().get();
   }
 
   private Object produce(String topic, JsonNode request) throws Exception {
@@ -114,7 +124,7 @@ public final class MigrationClient {
     var resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
     var settings = new TreeMap<String, Object>();
     for (var entry : admin.describeConfigs(List.of(resource)).all().get().get(resource).entries())
-      settings.put(entry.name(), Map.of("value", String.valueOf(entry.value()), "isDefault", entry.isDefault()));
+      settings.put(entry.name(), Map.of("value", String.valueOf(entry.value()), "isInherited", entry.source() != ConfigSource.DYNAMIC_TOPIC_CONFIG));
     return settings;
   }
 
