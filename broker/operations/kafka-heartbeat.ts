@@ -69,15 +69,29 @@ export async function kafkaHeartbeat(
         const { assignment, pendingCount, ...told } = answer()
         const member = live.state.members.get(memberId)
         if (member !== undefined) live.sessions.responded(member, said.owned)
+        const hasNamesAndPattern = beat.topics.length > 0 && beat.topicPattern !== ''
+        const sent = hasNamesAndPattern && memberEpoch === 0 ? namedTopicsFirst(assignment, beat.topics) : assignment
+        const isAwaiting = pendingCount > 0 || sent.length < assignment.length
+        // The epoch does not show whether a member has received the second part of its assignment, so such members always get all of it.
+        const mayBeNew = told.memberEpoch !== memberEpoch || isWhole(said) || hasNamesAndPattern
         return {
           memberId,
           memberEpoch: told.memberEpoch,
-          heartbeatIntervalMs: Math.min(told.heartbeatIntervalMs, pendingCount > 0 ? AWAITING_INTERVAL_MS : Number.POSITIVE_INFINITY),
-          assignment: intent === 'stay' && (told.memberEpoch !== memberEpoch || isWhole(said)) ? assignment : undefined,
+          heartbeatIntervalMs: Math.min(told.heartbeatIntervalMs, isAwaiting ? AWAITING_INTERVAL_MS : Number.POSITIVE_INFINITY),
+          assignment: intent === 'stay' && mayBeNew ? sent : undefined,
         }
       },
     }
   })
+}
+
+/**
+ * The assignment in the join response of a member that subscribes both by name and by pattern. Kafka resolves patterns asynchronously, so
+ * the client's first rebalance callback has only the named topics, and the matched ones follow in a second.
+ */
+function namedTopicsFirst(assignment: readonly AssignedPartitions[], names: readonly string[]): readonly AssignedPartitions[] {
+  const named = assignment.filter(({ topic }) => names.includes(topic))
+  return named.length > 0 ? named : assignment
 }
 
 /** Throws an error that says what is wrong with the request. */

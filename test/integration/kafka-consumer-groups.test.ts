@@ -174,6 +174,18 @@ describe('a member', () => {
     expect(partitionsOf(await beat({ ...JOINS, memberId: 'b', subscribedTopicNames: [] }))).toEqual([])
   })
 
+  it('receives its named topics when it joins, and the topics that match its pattern with the next heartbeat', async () => {
+    await tm.admin.createTopic('matched', { partitions: 3 })
+    const joined = await beat({ ...JOINS, subscribedTopicRegex: 'match.*' })
+    expect(partitionsOf(joined)).toEqual([0, 1])
+    const { memberEpoch } = joined
+    for (const topicPartitions of [null, joined.assignment.topicPartitions])
+      expect(partitionsOf(await beat({ memberEpoch, topicPartitions }))?.toSorted()).toEqual([0, 0, 1, 1, 2])
+
+    const onlyMatches = { ...JOINS, groupId: 'other', subscribedTopicNames: ['missing'], subscribedTopicRegex: 'match.*' }
+    expect(partitionsOf(await beat(onlyMatches))).toEqual([0, 1, 2])
+  })
+
   it('is refused when what it says makes no sense', async () => {
     const wrong: Readonly<Record<string, readonly [Beat, number]>> = {
       'no timeout': [{ ...JOINS, rebalanceTimeoutMs: -1 }, 42],
