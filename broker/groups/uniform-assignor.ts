@@ -11,7 +11,7 @@
  */
 import { invariant } from '../../runtime/invariant.ts'
 import type { Assignment, Subscriber } from './assignor.ts'
-import { type PartitionKey, partitionKey, topicIdOf } from './partition-keys.ts'
+import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 
 /** The partitions of one member. */
 class Share {
@@ -70,6 +70,8 @@ function keep(
       shares[place]?.add(key)
     }
   })
+  // As in Kafka, a member gives up its highest partitions first, regardless of the order in which it received them.
+  for (const { byTopic } of shares) for (const keys of byTopic.values()) keys.sort((a, b) => partitionOf(a) - partitionOf(b))
   return kept
 }
 

@@ -109,6 +109,13 @@ describe('each assignor', () => {
 })
 
 describe('uniform', () => {
+  it('takes the highest partitions from a member, regardless of the order in which it received them', () => {
+    const members = [member('a', [T[0]], keysOf(T[0], 0, 6)), member('b', [T[0]], keysOf(T[0], 6, 12).reverse()), member('c')]
+    const assignment = assign('uniform', members, new Map([[T[0], 12]]))
+    expect(assignment.get('a')).toEqual(new Set(keysOf(T[0], 0, 4)))
+    expect(assignment.get('b')).toEqual(new Set(keysOf(T[0], 6, 10)))
+  })
+
   it('moves nothing when nothing has changed', () => {
     fc.assert(
       fc.property(groups, ({ partitionCounts, subscribers }) => {
