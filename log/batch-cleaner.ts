@@ -15,7 +15,14 @@ import {
   readRecordCount,
 } from '../protocol/batch-header.ts'
 import { readDeleteHorizon, withoutRecords, withRecords } from '../protocol/batch-rewrite.ts'
-import { compressAside, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, decompressAside } from '../protocol/compression.ts'
+import {
+  compressAside,
+  type CompressionName,
+  compressionOfNumber,
+  DECOMPRESSED_BYTES_MAX_DEFAULT,
+  decompressAside,
+  loadCodec,
+} from '../protocol/compression.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { RecordCursor } from '../protocol/record-cursor.ts'
 import { varintSize, writeVarint } from '../protocol/varint.ts'
@@ -31,6 +38,15 @@ const LOOK_AGAIN_MS = 60_000
 
 /** A record grows by at most so many bytes when its timestamp counts from another time. */
 const GROWTH_MAX = 16
+
+/**
+ * Inputs up to this size are compressed and decompressed on the event loop, in less than a millisecond. A round trip to the thread pool for
+ * each small batch takes several times longer than the work itself.
+ */
+const INLINE_INPUT_BYTES_MAX = 16 * 1024
+
+/** A small input that decompresses to more than this is decompressed again on the thread pool. */
+const INLINE_OUTPUT_BYTES_MAX = 256 * 1024
 
 /** The errors of a batch whose checksum is right and whose records cannot be read all the same. */
 const UNREADABLE: ReadonlySet<string> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED', 'UNSUPPORTED_COMPRESSION'])
@@ -91,7 +107,7 @@ export async function readPlain(batch: Buffer, pace: CompactionPace, signal: Abo
   try {
     const codec = codecOf(readAttributes(batch))
     const packed = batch.subarray(BATCH_HEADER_BYTES)
-    const plain = codec === 0 ? batch : await decompressAside(compressionOfNumber(codec), packed, DECOMPRESSED_BYTES_MAX_DEFAULT)
+    const plain = codec === 0 ? batch : await decompress(compressionOfNumber(codec), packed)
     const record = new RecordCursor(batch, plain)
     for (let index = 1; record.next(); index++) if (index % LOOK_EVERY === 0 && pace.isTurnOver) await pace.pause(signal)
     return plain
@@ -100,6 +116,21 @@ export async function readPlain(batch: Buffer, pace: CompactionPace, signal: Abo
     if (TidemarkError.is(error) && UNREADABLE.has(error.code)) return undefined
     throw error
   }
+}
+
+async function decompress(name: CompressionName, packed: Buffer): Promise<Buffer> {
+  if (packed.length <= INLINE_INPUT_BYTES_MAX) {
+    try {
+      return (await loadCodec(name)).decompress(packed, INLINE_OUTPUT_BYTES_MAX)
+    } catch (error) {
+      if (!TidemarkError.is(error) || error.code !== 'LIMIT_EXCEEDED') throw error
+    }
+  }
+  return decompressAside(name, packed, DECOMPRESSED_BYTES_MAX_DEFAULT)
+}
+
+async function compress(name: CompressionName, plain: Buffer): Promise<Buffer> {
+  return plain.length <= INLINE_INPUT_BYTES_MAX ? (await loadCodec(name)).compress(plain) : compressAside(name, plain)
 }
 
 /** The records of a batch that stay. */
@@ -153,7 +184,7 @@ function isSuperseded(record: RecordCursor, plain: Buffer, baseOffset: number, {
 async function rebuild(batch: Buffer, plain: Buffer, kept: Kept, horizonMs: number | undefined): Promise<Buffer> {
   const codec = codecOf(readAttributes(batch))
   const records = horizonMs === undefined ? joinRuns(plain, kept.runs) : retime(batch, plain, kept, horizonMs)
-  const packed = codec === 0 ? records : await compressAside(compressionOfNumber(codec), records)
+  const packed = codec === 0 ? records : await compress(compressionOfNumber(codec), records)
   const { count: recordCount, maxTimestamp } = kept
   if (BATCH_HEADER_BYTES + packed.length <= BATCH_BYTES_MAX)
     return withRecords(batch, { records: packed, recordCount, maxTimestamp, deleteHorizonMs: horizonMs })

@@ -74,6 +74,25 @@ describe('cleaning a batch', () => {
     expect(counts.tombstonesUntilMs).toBe(NOW + 500 + 60_000)
   })
 
+  it.each([
+    ['gzip', 100, false],
+    ['zstd', 100, false],
+    ['gzip', 300_000, true],
+    ['zstd', 300_000, true],
+  ] as const)('rewrites a %s batch with a value of %i bytes (waits for the thread pool: %s)', async (compression, size, waits) => {
+    const value = 'x'.repeat(size)
+    const records = ['a', 'b'].map((key): KeyedRecord => [key, value])
+    const batch = await keyedBatch(records, { compression })
+    let hasYielded = false
+    // Runs once no promise callback is left, and before any result from the thread pool.
+    process.nextTick(() => {
+      hasYielded = true
+    })
+    const cleaned = (await cleanBatch(batch, rulesOf({ a: 5 }), countsOf())) as Buffer
+    expect(hasYielded).toBe(waits)
+    expect((await readRecords(cleaned)).map((record) => [record.offset, String(record.value)])).toEqual([[1, value]])
+  })
+
   it('leaves what nobody can read, and what is not records at all', async () => {
     const lies = await batchAt(10, ['a', '1'])
     lies.writeInt16BE(readAttributes(lies) | 3, AT.attributes)
