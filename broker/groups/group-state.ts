@@ -97,6 +97,8 @@ export interface GroupValue {
   /** With a `classic` generation: when that began. */
   readonly emptySinceMs: number
   readonly classic?: ClassicGeneration | undefined
+  /** The group is empty, and its last members used the consumer protocol. */
+  readonly hadConsumerProtocol?: boolean | undefined
 }
 
 /** A null value removes what the key names. */
@@ -118,6 +120,7 @@ export class GroupState {
   #epoch = 0
   #emptySinceMs = 0
   #classic: ClassicGeneration | undefined
+  #hadConsumerProtocol = false
 
   constructor(group: string) {
     this.group = group
@@ -142,6 +145,11 @@ export class GroupState {
     return this.#classic
   }
 
+  /** Whether the current members use the consumer protocol or, in an empty group, whether the last members did. */
+  get usesConsumerProtocol(): boolean {
+    return this.#members.size > 0 || this.#hadConsumerProtocol
+  }
+
   get offsets(): ReadonlyMap<PartitionKey, StoredOffset> {
     return this.#offsets
   }
@@ -162,6 +170,7 @@ export class GroupState {
         this.#epoch = record.value?.epoch ?? 0
         this.#emptySinceMs = record.value?.emptySinceMs ?? 0
         this.#classic = record.value?.classic
+        this.#hadConsumerProtocol = record.value?.hadConsumerProtocol ?? false
         return
       case 'member':
         if (record.value === null) this.#members.delete(record.memberId)

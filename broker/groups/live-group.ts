@@ -13,6 +13,9 @@ import { type Heartbeat, heartbeat, type MemberContext, removeMembers, sendAway 
 import { ParkedHeartbeats, type ParkOptions } from './parked-heartbeats.ts'
 import { type Overdue, Sessions } from './sessions.ts'
 
+/** Kafka's group type: the protocol of the current or last members. A group that has only ever had offsets is `classic`. */
+export type GroupType = 'classic' | 'consumer'
+
 export interface BeatContext extends Omit<MemberContext, 'knownEpoch'> {
   /** For sessions. */
   readonly monotonicMs: number
@@ -35,6 +38,10 @@ export class LiveGroup implements Entity<GroupRecord> {
   constructor(group: string) {
     this.state = new GroupState(group)
     this.classic = new ClassicGroup(this.state)
+  }
+
+  get type(): GroupType {
+    return this.classic.members.size === 0 && this.state.usesConsumerProtocol ? 'consumer' : 'classic'
   }
 
   get isGone(): boolean {

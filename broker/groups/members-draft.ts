@@ -31,8 +31,9 @@ export class MembersDraft {
     const gone = [...before.keys()].filter((memberId) => !this.#members.has(memberId))
     const changed = [...this.#members.values()].filter((member) => before.get(member.memberId) !== member)
     if (gone.length === 0 && changed.length === 0) return []
+    const occupancy = this.#members.size === 0 ? { emptySinceMs: nowMs, hadConsumerProtocol: true } : { emptySinceMs: 0 }
     return [
-      { kind: 'group', group, value: { epoch: this.epoch, emptySinceMs: this.#members.size === 0 ? nowMs : 0 } },
+      { kind: 'group', group, value: { epoch: this.epoch, ...occupancy } },
       ...gone.map((memberId): GroupRecord => ({ kind: 'member', group, memberId, value: null })),
       ...changed.map((member): GroupRecord => ({ kind: 'member', group, memberId: member.memberId, value: member })),
     ]

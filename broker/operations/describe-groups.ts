@@ -8,7 +8,7 @@ import { type Member, nameOf, pendingOf, type StoredOffset } from '../groups/gro
 import { type JoinedMember, metadataOf } from '../groups/classic-state.ts'
 import { CONSUMER_PROTOCOL, readAssignment, readSubscription } from '../groups/consumer-protocol.ts'
 import type { GroupLag, PartitionLag } from '../groups/lag.ts'
-import type { LiveGroup } from '../groups/live-group.ts'
+import type { GroupType, LiveGroup } from '../groups/live-group.ts'
 import { partitionKey, partitionOf, topicIdOf } from '../groups/partition-keys.ts'
 import { holdersOf } from '../groups/readers.ts'
 import { groupAssignor } from '../groups/reconcile.ts'
@@ -70,6 +70,7 @@ export interface GroupDescription {
   readonly group: string
   readonly error: TidemarkError | undefined
   readonly state: GroupStateName
+  readonly type: GroupType
   /** What its members use it for, where they speak Kafka's classic protocol. Undefined: it has no such members. */
   readonly protocolType: string | undefined
   /** Undefined without members. Of members that speak Kafka's classic protocol it is the one they have chosen. */
@@ -132,6 +133,7 @@ function failedDescription(group: string, error: TidemarkError, coordinatorId: n
     group,
     error,
     state: 'empty',
+    type: 'classic',
     protocolType: undefined,
     assignor: undefined,
     groupEpoch: 0,
@@ -151,6 +153,7 @@ function descriptionOf(broker: Broker, live: LiveGroup): GroupDescription {
     group: state.group,
     error: undefined,
     state: stateNameOf(live),
+    type: live.type,
     protocolType: isClassic ? classic.state.protocolType : undefined,
     assignor: isClassic ? classic.state.protocol : members.length === 0 ? undefined : groupAssignor(members),
     groupEpoch: Math.max(state.epoch, classic.state.generation),

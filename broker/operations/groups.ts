@@ -12,7 +12,7 @@ import type { Broker } from '../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type GroupState, type Member, pendingOf, type StoredOffset } from '../groups/group-state.ts'
 import type { LogPosition } from '../groups/lag.ts'
-import type { LiveGroup } from '../groups/live-group.ts'
+import type { GroupType, LiveGroup } from '../groups/live-group.ts'
 import { unknownMember } from '../groups/member-changes.ts'
 import {
   type Commit,
@@ -100,6 +100,7 @@ export type GroupStateName = 'empty' | 'stable' | 'reconciling' | 'joining' | 's
 export interface GroupSummary {
   readonly group: string
   readonly state: GroupStateName
+  readonly type: GroupType
   /** What its members use it for, where they speak Kafka's classic protocol. Undefined: it has no such members. */
   readonly protocolType: string | undefined
   readonly memberCount: number
@@ -447,6 +448,7 @@ function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage, isV
   return {
     group: state.group,
     state: stateNameOf(live),
+    type: live.type,
     protocolType: classic.members.size === 0 ? undefined : classic.state.protocolType,
     memberCount: state.members.size + classic.members.size,
     offsetCount: committed.length,

@@ -533,6 +533,7 @@ export const COMMENTS: Readonly<Record<string, string>> = {
  "tidemark.v1.GroupRecordValue.epoch": "Grows with every change of members and assignment.",
  "tidemark.v1.GroupRecordValue.empty_since_ms": "When its last member left; milliseconds since 1970. 0: it has members.",
  "tidemark.v1.GroupRecordValue.classic": "Members that speak Kafka's classic protocol, of which the epoch is the generation. Absent: there are none. Version 0.1 leaves it out of account: to it the group has no members since `empty_since_ms`, and what it writes over this ends their generation.",
+ "tidemark.v1.GroupRecordValue.had_consumer_protocol": "True if the group is empty and its last members used the consumer protocol (tidemark's own or KIP-848). Older versions ignore it.",
  "tidemark.v1.ClassicGeneration": "Members that were given their assignment together.",
  "tidemark.v1.ClassicGeneration.protocol_type": "What the members use the group for; `consumer` where they read topics.",
  "tidemark.v1.ClassicGeneration.protocol": "Chosen by the members; for consumers it names the assignor.",

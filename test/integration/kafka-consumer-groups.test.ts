@@ -9,9 +9,11 @@ import {
   CONSUMER_GROUP_HEARTBEAT,
   DELETE_GROUPS,
   JOIN_GROUP,
+  LEAVE_GROUP,
   LIST_GROUPS,
   OFFSET_COMMIT,
   OFFSET_FETCH,
+  SYNC_GROUP,
 } from '../../broker/transport/kafka/schemas/groups.ts'
 import type { Tidemark } from '../../client/index.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
@@ -225,6 +227,27 @@ describe('a group', () => {
     expect(await beat(JOINS)).toMatchObject({ errorCode: 69 })
     expect(await described()).toMatchObject({ errorCode: 69 })
     expect((await tm.admin.groups.offsets('g')).map(({ offset }) => offset)).toEqual([0n])
+  })
+
+  it('keeps the type of its last members while it is empty', async () => {
+    const types = async () =>
+      (await client.ask(LIST_GROUPS, 5, { statesFilter: ['Empty'], typesFilter: [] })).groups.map((g) => g.groupType)
+    expect(await commit('', -1)).toBe(0)
+    expect(await types()).toEqual(['classic'])
+
+    await beat(JOINS)
+    await beat({ memberEpoch: -1 })
+    expect(await commit('', -1, 1)).toBe(0)
+    expect(await types()).toEqual(['consumer'])
+    expect(await described()).toMatchObject({ errorCode: 0, groupState: 'Empty', assignorName: 'uniform', members: [] })
+
+    const protocols = [{ name: 'range', metadata: writeSubscription(['t']) }]
+    const join = { groupId: 'g', sessionTimeoutMs: 10_000, rebalanceTimeoutMs: 10_000, memberId: '', protocolType: 'consumer', protocols }
+    const { memberId, generationId } = await client.ask(JOIN_GROUP, 3, join)
+    expect(await client.ask(SYNC_GROUP, 3, { groupId: 'g', generationId, memberId, assignments: [] })).toMatchObject({ errorCode: 0 })
+    await client.ask(LEAVE_GROUP, 1, { groupId: 'g', memberId })
+    expect(await types()).toEqual(['classic'])
+    expect(await described()).toMatchObject({ errorCode: 69 })
   })
 
   it('of a Kafka consumer and one of tidemark reads each record once', async () => {

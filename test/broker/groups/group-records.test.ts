@@ -65,7 +65,14 @@ const records: fc.Arbitrary<GroupRecord> = fc.oneof(
   fc.record({
     kind: fc.constant('group' as const),
     group: names,
-    value: fc.option(fc.record({ epoch: int(2 ** 50), emptySinceMs: int(2 ** 45), classic: fc.option(generations, { nil: undefined }) })),
+    value: fc.option(
+      fc.record({
+        epoch: int(2 ** 50),
+        emptySinceMs: int(2 ** 45),
+        classic: fc.option(generations, { nil: undefined }),
+        hadConsumerProtocol: fc.option(fc.boolean(), { nil: undefined }),
+      }),
+    ),
   }),
   fc
     .tuple(names, members, fc.boolean())

@@ -139,6 +139,7 @@ export class TestGroup {
     for (const { key, value } of this.written) state.apply(decodeRecord(key, value))
     expect(state.members).toEqual(this.state.members)
     expect(state.offsets).toEqual(this.state.offsets)
+    expect(state.usesConsumerProtocol).toBe(this.state.usesConsumerProtocol)
     expect({ epoch: state.epoch, emptySinceMs: state.emptySinceMs }).toEqual({
       epoch: this.state.epoch,
       emptySinceMs: this.state.emptySinceMs,

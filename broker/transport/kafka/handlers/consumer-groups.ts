@@ -91,10 +91,9 @@ function refused(groupId: string, error: TidemarkError): Described {
 }
 
 /** Clients that are told that there is no such group ask again with DescribeGroups, which knows the others. */
-function describedAs({ group, error, state, protocolType, groupEpoch, assignor = '', members }: GroupDescription): Described {
+function describedAs({ group, error, state, type, groupEpoch, assignor = 'uniform', members }: GroupDescription): Described {
   if (error !== undefined) return refused(group, error)
-  if (protocolType !== undefined || members.length === 0)
-    return refused(group, new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} has no members that speak this protocol`))
+  if (type === 'classic') return refused(group, new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} uses the classic protocol`))
   return {
     errorCode: KAFKA_CODE.none,
     groupId: group,

@@ -35,11 +35,11 @@ export async function handleListGroups(
   try {
     await broker.lazyGroups.load()
     const { groups, loadingPartitions } = await listGroups(context, broker, [])
-    const found = groups.map(({ group, state, protocolType }) => ({
+    const found = groups.map(({ group, state, type, protocolType }) => ({
       groupId: group,
       groupState: STATES[state],
       protocolType: protocolType ?? CONSUMER_PROTOCOL,
-      groupType: protocolType === undefined && state !== 'empty' ? 'consumer' : 'classic',
+      groupType: type,
     }))
     const shared = listShareGroups(context, broker).map(({ group, memberCount }) => ({
       groupId: group,

@@ -41,7 +41,11 @@ export interface GroupRecordValue {
    * Members that speak Kafka's classic protocol, of which the epoch is the generation. Absent: there are none. Version 0.1 leaves it out of
    * account: to it the group has no members since `empty_since_ms`, and what it writes over this ends their generation.
    */
-  classic: ClassicGeneration | undefined;
+  classic:
+    | ClassicGeneration
+    | undefined;
+  /** True if the group is empty and its last members used the consumer protocol (tidemark's own or KIP-848). Older versions ignore it. */
+  hadConsumerProtocol?: boolean | undefined;
 }
 
 /** Members that were given their assignment together. */
@@ -303,7 +307,7 @@ export const OffsetKey: MessageFns<OffsetKey> = {
 };
 
 function createBaseGroupRecordValue(): GroupRecordValue {
-  return { epoch: 0, emptySinceMs: 0, classic: undefined };
+  return { epoch: 0, emptySinceMs: 0, classic: undefined, hadConsumerProtocol: undefined };
 }
 
 export const GroupRecordValue: MessageFns<GroupRecordValue> = {
@@ -316,6 +320,9 @@ export const GroupRecordValue: MessageFns<GroupRecordValue> = {
     }
     if (message.classic !== undefined) {
       ClassicGeneration.encode(message.classic, writer.uint32(26).fork()).join();
+    }
+    if (message.hadConsumerProtocol !== undefined) {
+      writer.uint32(32).bool(message.hadConsumerProtocol);
     }
     return writer;
   },
@@ -357,6 +364,14 @@ export const GroupRecordValue: MessageFns<GroupRecordValue> = {
             message.classic = ClassicGeneration.decode(reader, reader.uint32());
             continue;
           }
+          case 4: {
+            if (tag !== 32) {
+              break;
+            }
+
+            message.hadConsumerProtocol = reader.bool();
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -379,6 +394,7 @@ export const GroupRecordValue: MessageFns<GroupRecordValue> = {
     message.classic = (object.classic !== undefined && object.classic !== null)
       ? ClassicGeneration.fromPartial(object.classic)
       : undefined;
+    message.hadConsumerProtocol = object.hadConsumerProtocol ?? undefined;
     return message;
   },
 };
