@@ -1,6 +1,6 @@
 /** Finds the offset of a time, exact to the record. */
 import { readBaseOffset, readBatchSize, readLastOffset, readMaxTimestamp } from '../protocol/batch-header.ts'
-import { type RecordView, readRecords } from '../protocol/batch-reader.ts'
+import { scanBatch } from '../protocol/record-scanner.ts'
 import type { Segment } from './segment.ts'
 
 export interface TimedOffset {
@@ -32,9 +32,9 @@ export async function findTimestamp(
     const from = Math.max(range.startOffset, await segment.lookUpTime(timestampMs, intervalBytes))
     for await (const batch of batchesOf(segment, { ...range, startOffset: from }, intervalBytes)) {
       if (readMaxTimestamp(batch) < timestampMs) continue
-      const found = (await recordsIn(batch, range)).find((record) => record.timestampMs >= timestampMs)
+      const found = await findInBatch(batch, range, (_, recordMs) => recordMs >= timestampMs)
       // The maximum that a producer has sent may be larger than the timestamp of any record.
-      if (found !== undefined) return { offset: found.offset, timestampMs: found.timestampMs }
+      if (found !== undefined) return found
     }
   }
   return undefined
@@ -62,16 +62,29 @@ async function scanForMax(segments: readonly Segment[], range: OffsetRange, inte
   for (const segment of [...segments]) {
     for await (const batch of batchesOf(segment, range, intervalBytes)) {
       if (readMaxTimestamp(batch) <= (best?.timestampMs ?? -1)) continue
-      for (const { offset, timestampMs } of await recordsIn(batch, range))
+      await findInBatch(batch, range, (offset, timestampMs) => {
         if (timestampMs > (best?.timestampMs ?? -1)) best = { offset, timestampMs }
+        return false
+      })
     }
   }
   return best
 }
 
-async function recordsIn(batch: Buffer, range: OffsetRange): Promise<RecordView[]> {
-  const records = await readRecords(batch)
-  return records.filter(({ offset }) => offset >= range.startOffset && offset < range.endOffset)
+/** The first record in the range that matches. No record is decoded. */
+async function findInBatch(
+  batch: Buffer,
+  { startOffset, endOffset }: OffsetRange,
+  matches: (offset: number, timestampMs: number) => boolean,
+): Promise<TimedOffset | undefined> {
+  let found: TimedOffset | undefined
+  await scanBatch(batch, {
+    select: (offset, timestampMs) => {
+      if (offset >= startOffset && offset < endOffset && matches(offset, timestampMs)) found = { offset, timestampMs }
+      return found === undefined ? 'skip' : 'stop'
+    },
+  })
+  return found
 }
 
 /** The batches of a segment that have an offset in the range, in order. */

@@ -52,7 +52,10 @@ export function splitBatches(buffer: Buffer): Buffer[] {
   return batches
 }
 
-/** The records of one whole batch. A control batch has none for readers. Throws `CORRUPT_BATCH` and the errors of codecs. */
+/**
+ * All records of one batch at once. A control batch has none for readers. Throws `CORRUPT_BATCH` and the errors of codecs. The result can be
+ * thousands of times larger than the batch, so batches from producers are read with `RecordScanner`.
+ */
 export async function readRecords(batch: Buffer, options: BatchReadOptions = {}): Promise<RecordView[]> {
   const header = checkedHeader(batch, options)
   if (isControl(header.attributes) || header.recordCount === 0) return []
@@ -68,7 +71,8 @@ export function readPlainRecords(batch: Buffer): RecordView[] {
   return decodeRecords(batch, BATCH_HEADER_BYTES, readBatchHeader(batch))
 }
 
-function checkedHeader(batch: Buffer, options: BatchReadOptions): BatchHeader {
+/** The header of a whole batch. Throws `CORRUPT_BATCH` if its length or its checksum is wrong. */
+export function checkedHeader(batch: Buffer, options: BatchReadOptions): BatchHeader {
   const sizeBytes = batchSizeAt(batch, 0, batch.length, batch.length)
   if (sizeBytes !== batch.length) throw new TidemarkError('CORRUPT_BATCH', `a batch claims ${sizeBytes} bytes and has ${batch.length}`)
   const header = readBatchHeader(batch)
@@ -112,23 +116,33 @@ function decodeRecord(cursor: Cursor, header: BatchHeader, fixedTimestamp: numbe
   const offset = header.baseOffset + readVarint(cursor)
   const key = readField(cursor, end, header)
   const value = readField(cursor, end, header)
-  const headerCount = readVarint(cursor)
-  const headers = headerCount === 0 ? NO_HEADERS : readHeaders(cursor, end, headerCount, header)
-  if (cursor.position !== end) throw badRecord(header)
+  const headers = readHeaders(cursor, end, readHeaderCount(cursor, end, header), header)
   return { offset, timestampMs: fixedTimestamp ?? timestampMs, key, value, headers }
 }
 
-function readHeaders(cursor: Cursor, end: number, count: number, header: BatchHeader): RecordView['headers'] {
+export function readHeaderCount(cursor: Cursor, end: number, header: BatchHeader): number {
+  const count = readVarint(cursor)
   // A header takes at least two bytes.
   if (count < 0 || count > (end - cursor.position) / 2) throw badRecord(header)
-  return Array.from({ length: count }, () => {
-    const name = readField(cursor, end, header)
-    if (name === null) throw badRecord(header)
-    return [name.toString('utf8'), readField(cursor, end, header)] as const
-  })
+  return count
 }
 
-function readField(cursor: Cursor, end: number, header: BatchHeader): Buffer | null {
+/** The headers of a record, which must reach exactly to its `end`. */
+export function readHeaders(cursor: Cursor, end: number, count: number, header: BatchHeader): RecordView['headers'] {
+  const headers =
+    count === 0
+      ? NO_HEADERS
+      : Array.from({ length: count }, () => {
+          const name = readField(cursor, end, header)
+          if (name === null) throw badRecord(header)
+          return [name.toString('utf8'), readField(cursor, end, header)] as const
+        })
+  if (cursor.position !== end) throw badRecord(header)
+  return headers
+}
+
+/** A key or a value, as a slice. `end` is the end of its record. */
+export function readField(cursor: Cursor, end: number, header: BatchHeader): Buffer | null {
   const length = readVarint(cursor)
   if (length === -1) return null
   const start = cursor.position
@@ -137,10 +151,10 @@ function readField(cursor: Cursor, end: number, header: BatchHeader): Buffer | n
   return cursor.buffer.subarray(start, start + length)
 }
 
-function badOffset(header: BatchHeader, offset: number): TidemarkError {
+export function badOffset(header: BatchHeader, offset: number): TidemarkError {
   return new TidemarkError('CORRUPT_BATCH', `a record of the batch ${header.baseOffset} to ${header.lastOffset} has the offset ${offset}`)
 }
 
-function badRecord(header: BatchHeader): TidemarkError {
+export function badRecord(header: BatchHeader): TidemarkError {
   return new TidemarkError('CORRUPT_BATCH', `a record of the batch at offset ${header.baseOffset} does not fit its lengths`)
 }

@@ -43,6 +43,9 @@ const HASH_ENTRIES = 1 << 16
 /** A byte of a block stands for at most so many bytes. */
 const EXPANSION_MAX = 255
 
+/** A distance has two bytes, so a block refers to at most this much earlier output. */
+const HISTORY_BYTES = 1 << 16
+
 const REPEAT_BYTES_MIN = 4
 const LENGTH_GOES_ON = 15
 const OUTPUT_BYTES_INITIAL = 1024
@@ -66,6 +69,7 @@ export async function openLz4(): Promise<Codec> {
   return {
     compress: (plain) => compressFrame(lz4, xxHash, hashTable, plain),
     decompress: (packed, maxBytes) => decompressLz4(xxHash, packed, maxBytes),
+    decompressChunks: (packed) => decompressBlocks(xxHash, packed),
   }
 }
 
@@ -135,6 +139,35 @@ export function decompressLz4(xxHash: XxHash32, packed: Buffer, maxBytes: number
   if (contentBytes !== undefined && contentBytes > packed.length * EXPANSION_MAX)
     throw corruptStream('lz4', `a frame of ${packed.length} bytes claims to hold ${contentBytes}`)
   const output = new Output(contentBytes ?? packed.length * 4, maxBytes)
+  for (const block of blocksOf(frame, packed)) appendBlock(frame, block, output)
+  checkContentBytes(frame, output.length)
+  return output.finish()
+}
+
+/** Decompresses one block at a time, and keeps only the history that the next block may refer to. */
+function* decompressBlocks(xxHash: XxHash32, packed: Buffer): Generator<Buffer> {
+  const frame = readFrameHeader(xxHash, packed)
+  let history: Buffer = Buffer.alloc(0)
+  let plainBytes = 0
+  for (const block of blocksOf(frame, packed)) {
+    const expectedBytes = Math.min(frame.blockBytesMax, block.bytes.length * EXPANSION_MAX)
+    const output = new Output(history.length + expectedBytes, history.length + frame.blockBytesMax)
+    output.append(history)
+    appendBlock(frame, block, output)
+    const plain = output.finish()
+    plainBytes += plain.length - history.length
+    yield plain.subarray(history.length)
+    if (!frame.isIndependent) history = plain.subarray(-HISTORY_BYTES)
+  }
+  checkContentBytes(frame, plainBytes)
+}
+
+interface Block {
+  readonly bytes: Buffer
+  readonly isStored: boolean
+}
+
+function* blocksOf(frame: FrameHeader, packed: Buffer): Generator<Block> {
   let { position } = frame
   for (;;) {
     if (packed.length - position < 4) throw corruptStream('lz4', 'the frame is cut off')
@@ -144,16 +177,21 @@ export function decompressLz4(xxHash: XxHash32, packed: Buffer, maxBytes: number
     const length = word & ~STORED_BIT
     if (length > packed.length - position || length > frame.blockBytesMax)
       throw corruptStream('lz4', `a block claims ${length} bytes, ${packed.length - position} are left`)
-    const block = packed.subarray(position, position + length)
-    if (word >= STORED_BIT) output.append(block)
-    else decompressBlock(block, output, { isIndependent: frame.isIndependent, maxBytes: frame.blockBytesMax })
+    yield { bytes: packed.subarray(position, position + length), isStored: word >= STORED_BIT }
     position += length + frame.blockChecksumBytes
   }
   position += frame.contentChecksumBytes
   if (position !== packed.length) throw corruptStream('lz4', `the frame ends at byte ${position} of ${packed.length}`)
-  if (contentBytes !== undefined && contentBytes !== output.length)
-    throw corruptStream('lz4', `the frame claims ${contentBytes} bytes and holds ${output.length}`)
-  return output.finish()
+}
+
+function appendBlock(frame: FrameHeader, { bytes, isStored }: Block, output: Output): void {
+  if (isStored) output.append(bytes)
+  else decompressBlock(bytes, output, { isIndependent: frame.isIndependent, maxBytes: frame.blockBytesMax })
+}
+
+function checkContentBytes({ contentBytes }: FrameHeader, plainBytes: number): void {
+  if (contentBytes !== undefined && contentBytes !== plainBytes)
+    throw corruptStream('lz4', `the frame claims ${contentBytes} bytes and holds ${plainBytes}`)
 }
 
 /** What is decompressed so far. It grows up to `maxBytes`. */

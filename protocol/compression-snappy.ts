@@ -18,6 +18,9 @@ const FRAME_MAGIC = Buffer.from([0x82, 0x53, 0x4e, 0x41, 0x50, 0x50, 0x59, 0x00]
 const FRAME_HEADER_BYTES = 16
 const BLOCK_BYTES_MAX = 32 * 1024
 
+/** A block can only be decompressed whole, and a bare block holds an entire batch. */
+const PLAIN_BLOCK_BYTES_MAX = 128 * 1024 * 1024
+
 /** A byte stands for at most so many bytes: a copy of 64 bytes takes three. */
 const EXPANSION_MAX = 22
 
@@ -30,11 +33,21 @@ export async function openSnappy(): Promise<Codec> {
   return {
     compress: (plain) => compressFramed(snappy, plain),
     decompress: decompressSnappy,
+    *decompressChunks(packed) {
+      for (const block of blocksOf(packed)) yield decompressBlock(block, PLAIN_BLOCK_BYTES_MAX)
+    },
   }
 }
 
 export function decompressSnappy(packed: Buffer, maxBytes: number): Buffer {
-  return packed.subarray(0, FRAME_MAGIC.length).equals(FRAME_MAGIC) ? decompressFramed(packed, maxBytes) : decompressBlock(packed, maxBytes)
+  const parts: Buffer[] = []
+  let leftBytes = maxBytes
+  for (const block of blocksOf(packed)) {
+    const plain = decompressBlock(block, leftBytes)
+    leftBytes -= plain.length
+    parts.push(plain)
+  }
+  return parts.length === 1 ? (parts[0] as Buffer) : Buffer.concat(parts)
 }
 
 function compressFramed(snappy: SnappyJs, plain: Buffer): Buffer {
@@ -52,9 +65,11 @@ function compressFramed(snappy: SnappyJs, plain: Buffer): Buffer {
   return Buffer.concat(parts)
 }
 
-function decompressFramed(packed: Buffer, maxBytes: number): Buffer {
-  const parts: Buffer[] = []
-  let leftBytes = maxBytes
+function* blocksOf(packed: Buffer): Generator<Buffer> {
+  if (!packed.subarray(0, FRAME_MAGIC.length).equals(FRAME_MAGIC)) {
+    yield packed
+    return
+  }
   if (packed.length < FRAME_HEADER_BYTES) throw corruptStream('snappy', 'the frame header is cut off')
   for (let at = FRAME_HEADER_BYTES; at < packed.length; ) {
     if (packed.length - at < 4) throw corruptStream('snappy', 'the frame is cut off')
@@ -62,12 +77,9 @@ function decompressFramed(packed: Buffer, maxBytes: number): Buffer {
     at += 4
     if (length < 0 || length > packed.length - at)
       throw corruptStream('snappy', `a block claims ${length} bytes, ${packed.length - at} are left`)
-    const block = decompressBlock(packed.subarray(at, at + length), leftBytes)
-    leftBytes -= block.length
-    parts.push(block)
+    yield packed.subarray(at, at + length)
     at += length
   }
-  return parts.length === 1 ? (parts[0] as Buffer) : Buffer.concat(parts)
 }
 
 function decompressBlock(block: Buffer, maxBytes: number): Buffer {

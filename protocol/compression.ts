@@ -5,6 +5,7 @@
  * snappy is written in the framing of Java's library, as Kafka's clients do, and read with or without it. lz4 is the LZ4 frame format.
  * Decompression never makes more bytes than the caller allows.
  */
+import type { Transform } from 'node:stream'
 import { TidemarkError } from './errors.ts'
 
 /** How a record batch is compressed. */
@@ -35,7 +36,12 @@ export interface Codec {
   compress(plain: Buffer): Buffer
   /** Throws `CORRUPT_BATCH` for a broken stream, `LIMIT_EXCEEDED` for one that grows beyond `maxBytes`. */
   decompress(packed: Buffer, maxBytes: number): Buffer
+  /** Decompresses on demand, however large the result is. gzip and zstd use the thread pool. Throws as `decompress` does. */
+  decompressChunks(packed: Buffer): Iterable<Buffer> | AsyncIterable<Buffer>
 }
+
+/** The size of the chunks that zlib produces for `decompressChunks`. */
+const CHUNK_BYTES = 256 * 1024
 
 const loaded = new Map<CompressionName, Codec>()
 
@@ -85,19 +91,21 @@ export async function decompressAside(name: CompressionName, packed: Buffer, max
 async function openCodec(name: CompressionName): Promise<Codec> {
   switch (name) {
     case 'none':
-      return { compress: (plain) => plain, decompress: (packed) => packed }
+      return { compress: (plain) => plain, decompress: (packed) => packed, decompressChunks: (packed) => [packed] }
     case 'gzip': {
-      const { gzipSync, gunzipSync } = await import('node:zlib')
+      const { gzipSync, gunzipSync, createGunzip } = await import('node:zlib')
       return {
         compress: (plain) => gzipSync(plain, roomFor(plain.length)),
         decompress: (packed, maxBytes) => gunzipSync(packed, zlibLimits(packed, maxBytes)),
+        decompressChunks: (packed) => outputOf(createGunzip({ chunkSize: CHUNK_BYTES }), packed),
       }
     }
     case 'zstd': {
-      const { zstdCompressSync, zstdDecompressSync } = await import('node:zlib')
+      const { zstdCompressSync, zstdDecompressSync, createZstdDecompress } = await import('node:zlib')
       return {
         compress: (plain) => zstdCompressSync(plain, roomFor(plain.length)),
         decompress: (packed, maxBytes) => zstdDecompressSync(packed, zlibLimits(packed, maxBytes)),
+        decompressChunks: (packed) => outputOf(createZstdDecompress({ chunkSize: CHUNK_BYTES }), packed),
       }
     }
     case 'snappy': {
@@ -114,6 +122,11 @@ async function openCodec(name: CompressionName): Promise<Codec> {
         `compression ${JSON.stringify(name)} is unknown, there is ${COMPRESSIONS.join(', ')}`,
       )
   }
+}
+
+/** The stream pauses while its output is not read, and is destroyed when the iteration ends. */
+function outputOf(stream: Transform, input: Buffer): AsyncIterable<Buffer> {
+  return stream.end(input)
 }
 
 /** Text and JSON are seldom compressed to less than one part in eight. */
@@ -143,6 +156,13 @@ function guarded(name: CompressionName, codec: Codec): Codec {
         return codec.decompress(packed, maxBytes)
       } catch (error) {
         throw asCodecError(name, error, maxBytes)
+      }
+    },
+    async *decompressChunks(packed) {
+      try {
+        yield* codec.decompressChunks(packed)
+      } catch (error) {
+        throw asCodecError(name, error, Number.POSITIVE_INFINITY)
       }
     },
   }

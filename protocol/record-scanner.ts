@@ -1,0 +1,278 @@
+/**
+ * Decodes selected records of a batch in bounded memory.
+ *
+ * A compressed batch can be thousands of times larger than its stored size, and a decoded record costs far more than its bytes. So a large
+ * batch is decompressed chunk by chunk and only as far as it is read, and nothing is allocated for a record until the caller has accepted it.
+ */
+import { BATCH_HEADER_BYTES, type BatchHeader, codecOf, isAppendTime, isControl, NODE_PRODUCER_ID_MIN } from './batch-header.ts'
+import { badOffset, badRecord, checkedHeader, readField, readHeaderCount, readHeaders, type RecordView } from './batch-reader.ts'
+import { type Codec, compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCodec } from './compression.ts'
+import { TidemarkError } from './errors.ts'
+import { type Cursor, readVarint, VARINT_MAX_BYTES } from './varint.ts'
+
+/** The memory that the objects of a decoded record, and of each of its headers, take in addition to the bytes. */
+export const RECORD_OVERHEAD_BYTES = 400
+const HEADER_OVERHEAD_BYTES = 250
+
+/** The largest record that is decoded. It exceeds what a producer may send, because a dead letter adds headers to its original. */
+const RECORD_BYTES_MAX = DECOMPRESSED_BYTES_MAX_DEFAULT + 1024 * 1024
+const HEADERS_MAX = 131_072
+
+/** The length, attributes, timestamp delta and offset delta of a record. */
+const PREFIX_BYTES_MAX = 1 + 3 * VARINT_MAX_BYTES
+
+const WHOLE_BYTES_DEFAULT = 2 * 1024 * 1024
+
+/** A batch that would exceed the limit at this compression ratio is decompressed in chunks without trying one call first. */
+const LOW_RATIO = 3
+
+const EMPTY = Buffer.alloc(0)
+
+export interface ScannerOptions {
+  /** Default true. */
+  readonly checkCrc?: boolean
+  /** A batch that decompresses to at most this size is decompressed in one synchronous call. Default 2 MiB. */
+  readonly wholeBytesMax?: number
+  /** Each record gets its own copy of its bytes, so that it keeps no larger buffer alive. */
+  readonly copies?: boolean
+  /** Wraps the chunks of a larger batch, for example to limit how many batches are decompressed at once. */
+  readonly throttle?: (chunks: AsyncIterable<Buffer> | Iterable<Buffer>) => AsyncIterable<Buffer>
+  /** Spreads the synchronous calls of many scanners over several turns of the event loop. */
+  readonly pacer?: DecompressionPacer
+}
+
+export interface DecompressionPacer {
+  /** Set while this turn has decompressed enough. Resolves in the next turn. */
+  readonly pause: Promise<void> | undefined
+  count(bytes: number): void
+}
+
+export interface RecordSelector {
+  /** Called for each record, in order. After `stop`, the next scan begins with the same record. */
+  select(offset: number, timestampMs: number): 'take' | 'skip' | 'stop'
+  /**
+   * Whether the selected record may take this much memory. If not, the scan stops before it. Called again with a larger number if the
+   * record has headers.
+   */
+  admit?(bytes: number): boolean
+  /** Receives a selected record, and the memory that it takes. */
+  accept?(record: RecordView, bytes: number): void
+}
+
+/** About the memory that a decoded record takes. */
+export function memoryOf({ key, value, headers }: RecordView): number {
+  let bytes = RECORD_OVERHEAD_BYTES + (key?.length ?? 0) + (value?.length ?? 0)
+  for (const [name, content] of headers) bytes += HEADER_OVERHEAD_BYTES + name.length + (content?.length ?? 0)
+  return bytes
+}
+
+/** Scans a batch once. Resolves with true if it has reached the end of the batch. Rejects as `RecordScanner.scan` does. */
+export async function scanBatch(batch: Buffer, selector: RecordSelector, options: ScannerOptions = {}): Promise<boolean> {
+  const scanner = new RecordScanner(batch, options)
+  try {
+    return await scanner.scan(selector)
+  } finally {
+    await scanner.close()
+  }
+}
+
+export class RecordScanner {
+  readonly #batch: Buffer
+  readonly #header: BatchHeader
+  readonly #options: ScannerOptions
+  #isOpen = false
+  /** Decompressed bytes. Between records, its position is the start of the next record. */
+  #cursor: Cursor = cursorOf(EMPTY)
+  /** The bytes that follow those of `#cursor`. Undefined: there are none. */
+  #chunks: AsyncIterator<Buffer> | undefined
+  #leftCount: number
+  #previousOffset: number
+  #oversizedOffset: number | undefined
+
+  /** Throws `CORRUPT_BATCH` if the length or the checksum of the batch is wrong. */
+  constructor(batch: Buffer, options: ScannerOptions = {}) {
+    this.#batch = batch
+    this.#header = checkedHeader(batch, options)
+    this.#options = options
+    this.#leftCount = this.#header.recordCount
+    this.#previousOffset = this.#header.baseOffset - 1
+  }
+
+  /** Whether a scan that continues now sees every record from `offset` on. */
+  isBefore(offset: number): boolean {
+    return this.#previousOffset < offset && this.#oversizedOffset === undefined
+  }
+
+  /** The offset of the record that was too large to decode, if that is why `scan` has failed. */
+  get oversizedOffset(): number | undefined {
+    return this.#oversizedOffset
+  }
+
+  /**
+   * Continues until the selector stops it. Resolves with true at the end of the batch. Rejects with `CORRUPT_BATCH`, the errors of codecs,
+   * and `LIMIT_EXCEEDED` for a selected record that is too large to decode.
+   */
+  async scan(selector: RecordSelector): Promise<boolean> {
+    const header = this.#header
+    if (isControl(header.attributes) || header.recordCount === 0) return true
+    if (header.recordCount < 0) throw badRecord(header)
+    const codecId = codecOf(header.attributes)
+    if (!this.#isOpen) {
+      const codec = codecId === 0 ? undefined : await loadCodec(compressionOfNumber(codecId))
+      const pacer = codec && this.#options.pacer
+      for (let pause = pacer?.pause; pause !== undefined; pause = pacer?.pause) await pause
+      this.#open(codec)
+    }
+    for (let need = this.#scanBuffered(selector); need !== 'end'; need = this.#scanBuffered(selector)) {
+      if (need === 'stop') return false
+      if ('skipBytes' in need) await this.#skip(need.skipBytes)
+      else await this.#buffer(need.bufferBytes)
+    }
+    if (this.#chunks !== undefined) await this.#buffer(1)
+    if (this.#cursor.position !== this.#cursor.end)
+      throw new TidemarkError('CORRUPT_BATCH', `the batch at offset ${header.baseOffset} has bytes after its last record`)
+    return true
+  }
+
+  /** Frees the decompressor at once instead of at the next garbage collection. */
+  async close(): Promise<void> {
+    await this.#chunks?.return?.()
+  }
+
+  #open(codec: Codec | undefined): void {
+    this.#isOpen = true
+    const packed = this.#batch.subarray(BATCH_HEADER_BYTES)
+    if (codec === undefined) {
+      this.#cursor = cursorOf(packed)
+      return
+    }
+    const { wholeBytesMax = WHOLE_BYTES_DEFAULT, throttle = unthrottled, pacer } = this.#options
+    const plain = decompressIfSmall(codec, packed, wholeBytesMax)
+    pacer?.count(plain?.length ?? wholeBytesMax)
+    if (plain === undefined) this.#chunks = throttle(codec.decompressChunks(packed))[Symbol.asyncIterator]()
+    else this.#cursor = cursorOf(plain)
+  }
+
+  /** Scans as far as the buffered bytes reach. Byte counts in the result start at the position of the cursor. */
+  #scanBuffered(selector: RecordSelector): 'end' | 'stop' | { readonly skipBytes: number } | { readonly bufferBytes: number } {
+    const [cursor, header] = [this.#cursor, this.#header]
+    const hasMore = this.#chunks !== undefined
+    const fixedTimestamp = isAppendTime(header.attributes) ? header.maxTimestamp : undefined
+    while (this.#leftCount > 0) {
+      const start = cursor.position
+      if (hasMore && cursor.end - start < PREFIX_BYTES_MAX) return { bufferBytes: PREFIX_BYTES_MAX }
+      const length = readVarint(cursor)
+      const end = cursor.position++ + length
+      const timestampDelta = readVarint(cursor)
+      const timestampMs = fixedTimestamp ?? header.baseTimestamp + timestampDelta
+      const offset = header.baseOffset + readVarint(cursor)
+      if (end <= cursor.position || (end > cursor.end && !hasMore)) throw badRecord(header)
+      // A reader continues after the last offset it was given. With a wrong offset it would skip or repeat records.
+      if (offset <= this.#previousOffset || offset > header.lastOffset) throw badOffset(header, offset)
+      const choice = selector.select(offset, timestampMs)
+      if (choice === 'take' && length > RECORD_BYTES_MAX) throw this.#oversized(offset, length, RECORD_BYTES_MAX, 'bytes')
+      const bytes = length + RECORD_OVERHEAD_BYTES
+      const isRefused = choice === 'stop' || (choice === 'take' && selector.admit?.(bytes) === false)
+      if (isRefused || (choice === 'take' && (end > cursor.end || !this.#decode(selector, end, offset, timestampMs, bytes)))) {
+        cursor.position = start
+        return isRefused || end <= cursor.end ? 'stop' : { bufferBytes: end - start }
+      }
+      this.#leftCount--
+      this.#previousOffset = offset
+      if (end > cursor.end) return { skipBytes: end - cursor.position }
+      cursor.position = end
+    }
+    return 'end'
+  }
+
+  /** Decodes the record whose key is at the cursor. False if the selector has no room for its headers. */
+  #decode(selector: RecordSelector, recordEnd: number, offset: number, timestampMs: number, recordBytes: number): boolean {
+    const header = this.#header
+    const { buffer, position } = this.#cursor
+    // A record that fills most of its buffer needs no copy.
+    const isCopied = this.#options.copies === true && (recordEnd - position) * 1.25 < buffer.buffer.byteLength
+    const cursor = isCopied ? cursorOf(copyOf(buffer, position, recordEnd)) : this.#cursor
+    const end = isCopied ? cursor.end : recordEnd
+    const key = readField(cursor, end, header)
+    const value = readField(cursor, end, header)
+    const headerCount = readHeaderCount(cursor, end, header)
+    if (headerCount > HEADERS_MAX) throw this.#oversized(offset, headerCount, HEADERS_MAX, 'headers')
+    const bytes = recordBytes + headerCount * HEADER_OVERHEAD_BYTES
+    if (headerCount > 0 && selector.admit?.(bytes) === false) return false
+    const record = { offset, timestampMs, key, value, headers: readHeaders(cursor, end, headerCount, header) }
+    selector.accept?.(header.producerId < NODE_PRODUCER_ID_MIN ? record : { ...record, isFromNode: true }, bytes)
+    return true
+  }
+
+  /** Makes `bytes` contiguous bytes available at the cursor, or all that are left. */
+  async #buffer(bytes: number): Promise<void> {
+    let { buffer, position, end } = this.#cursor
+    let isOwn = false
+    while (end - position < bytes) {
+      const chunk = await this.#nextChunk()
+      if (chunk === undefined) break
+      if (end === position) [buffer, position, end] = [chunk, 0, chunk.length]
+      else {
+        if (!isOwn || end + chunk.length > buffer.length) {
+          const grown = Buffer.allocUnsafeSlow(bytes + chunk.length)
+          end = buffer.copy(grown, 0, position, end)
+          ;[buffer, position, isOwn] = [grown, 0, true]
+        }
+        end += chunk.copy(buffer, end)
+      }
+    }
+    this.#cursor = { buffer, position, end }
+  }
+
+  async #skip(bytes: number): Promise<void> {
+    let leftBytes = bytes
+    while (leftBytes > this.#cursor.end - this.#cursor.position) {
+      leftBytes -= this.#cursor.end - this.#cursor.position
+      const chunk = await this.#nextChunk()
+      if (chunk === undefined) throw badRecord(this.#header)
+      this.#cursor = cursorOf(chunk)
+    }
+    this.#cursor.position += leftBytes
+  }
+
+  async #nextChunk(): Promise<Buffer | undefined> {
+    const next = await this.#chunks?.next().catch((caught: unknown) => {
+      const error = TidemarkError.from(caught)
+      const batch = `the batch at offsets ${this.#header.baseOffset} to ${this.#header.lastOffset}`
+      throw new TidemarkError(error.code, `${batch} cannot be decompressed: ${error.message}`, { cause: error })
+    })
+    if (next !== undefined && next.done !== true) return next.value
+    this.#chunks = undefined
+    return undefined
+  }
+
+  #oversized(offset: number, count: number, max: number, unit: string): TidemarkError {
+    this.#oversizedOffset = offset
+    const problem = `the record at offset ${offset} has ${count} ${unit}, and at most ${max} can be decoded`
+    return new TidemarkError('LIMIT_EXCEEDED', `${problem}; to skip it, read from offset ${offset + 1} or reset the group to that offset`)
+  }
+}
+
+function decompressIfSmall(codec: Codec, packed: Buffer, maxBytes: number): Buffer | undefined {
+  if (packed.length * LOW_RATIO > maxBytes) return undefined
+  try {
+    return codec.decompress(packed, maxBytes)
+  } catch (error) {
+    if (TidemarkError.is(error) && error.code === 'LIMIT_EXCEEDED') return undefined
+    throw error
+  }
+}
+
+async function* unthrottled(chunks: AsyncIterable<Buffer> | Iterable<Buffer>): AsyncIterable<Buffer> {
+  yield* chunks
+}
+
+function cursorOf(buffer: Buffer): Cursor {
+  return { buffer, position: 0, end: buffer.length }
+}
+
+function copyOf(buffer: Buffer, start: number, end: number): Buffer {
+  const copy = Buffer.allocUnsafe(end - start)
+  buffer.copy(copy, 0, start, end)
+  return copy
+}
