@@ -1,10 +1,14 @@
 /** Decodes the records of a batch into the messages that an application gets. */
-import { type RecordView, readRecords } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/batch-reader.ts'
 import { type RecordPlace, TidemarkError } from '../../protocol/errors.ts'
 import { recordJson } from '../../protocol/record-json.ts'
+import { RecordScanner } from '../../protocol/record-scanner.ts'
 import { decodeField } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Message, MessageJson, OnDecodeError } from '../types.ts'
+
+/** About the memory that the records of one `MessageBatch` take. A larger stored batch is delivered in several parts. */
+const PART_BYTES = 16 * 1024 * 1024
 
 /** Messages of one partition, in order. */
 export interface MessageBatch<K, V> {
@@ -24,38 +28,66 @@ export interface Decoded<K, V> {
    * Which of the messages stand for records that cannot be decoded. They have neither key nor value, and the application does not get them.
    */
   readonly undecodable: ReadonlyMap<Message<K, V>, PutAside>
-  /** The offset of a record that cannot be decoded and ends reading. The messages end before it. */
-  readonly refusedAt?: number
+  /** Set if the messages end before the batch does: where its next part begins, or a record that cannot be decoded and ends reading. */
+  readonly restOffset: number | undefined
 }
 
 export interface DecodingOptions {
   readonly from: number
   readonly end: number
-  readonly checkCrc: boolean
   readonly onDecodeError: OnDecodeError
 }
 
+/** Throws `CORRUPT_BATCH`. */
+export function scannerOf(buffer: Buffer, checkCrc: boolean): RecordScanner {
+  return new RecordScanner(buffer, { checkCrc, wholeBytesMax: PART_BYTES })
+}
+
+/** The next records with offsets in `[from, end)`, and the offset of the record after them if there is one. */
+async function readPart(scanner: RecordScanner, from: number, end: number): Promise<{ records: RecordView[]; restOffset?: number }> {
+  const records: RecordView[] = []
+  let [partBytes, lastSeen] = [0, from]
+  try {
+    const isComplete = await scanner.scan({
+      select: (offset) => {
+        lastSeen = offset
+        return offset < from ? 'skip' : offset < end ? 'take' : 'stop'
+      },
+      admit: (bytes) => records.length === 0 || partBytes + bytes <= PART_BYTES,
+      accept: (record, bytes) => {
+        records.push(record)
+        partBytes += bytes
+      },
+    })
+    return isComplete || lastSeen >= end ? { records } : { records, restOffset: lastSeen }
+  } catch (error) {
+    // The records before one that is too large are delivered first.
+    if (scanner.oversizedOffset === undefined || records.length === 0) throw error
+    return { records, restOffset: scanner.oversizedOffset }
+  }
+}
+
 /**
- * The messages of a batch with offsets in `[from, end)`. Throws `CORRUPT_BATCH`. Throws `SERIALIZATION_FAILED` when the first of them
+ * The next messages of a batch with offsets in `[from, end)`. Throws `CORRUPT_BATCH`. Throws `SERIALIZATION_FAILED` when the first of them
  * cannot be decoded and ends reading.
  */
 export async function decodeBatch<K, V>(
   ref: TopicRef<K, V, never, never>,
   partition: number,
-  buffer: Buffer,
-  { from, end, checkCrc, onDecodeError }: DecodingOptions,
+  scanner: RecordScanner,
+  { from, end, onDecodeError }: DecodingOptions,
 ): Promise<Decoded<K, V>> {
   const messages: Message<K, V>[] = []
   const undecodable = new Map<Message<K, V>, PutAside>()
-  for (const record of await readRecords(buffer, { checkCrc })) {
-    if (record.offset < from || record.offset >= end) continue
+  const { records, restOffset } = await readPart(scanner, from, end)
+  for (const record of records) {
     try {
       const message = decodeRecord(ref, partition, record)
       messages.push(message instanceof Promise ? await message : message)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (onDecodeError === 'fail') {
-        if (messages.length > 0) return { messages, undecodable, refusedAt: record.offset }
+        if (messages.length > 0) return { messages, undecodable, restOffset: record.offset }
         const { code, message, cause, outcome } = error
         const detail = `${message}; the option \`onDecodeError\` skips such records`
         throw new TidemarkError(code, detail, { cause, outcome, record: placeOf(ref, partition, record) })
@@ -66,7 +98,7 @@ export async function decodeBatch<K, V>(
       undecodable.set(message, () => onDecodeError(error, new StoredMessage(ref.name, partition, record, record.key, record.value)))
     }
   }
-  return { messages, undecodable }
+  return { messages, undecodable, restOffset }
 }
 
 function placeOf({ name }: { readonly name: string }, partition: number, record: RecordView): RecordPlace {

@@ -6,13 +6,14 @@
 import { readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
+import type { RecordScanner } from '../../protocol/record-scanner.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Message, PartitionPosition } from '../types.ts'
 import { Fetcher } from './fetcher.ts'
-import { decodeBatch, type Decoded, type MessageBatch, type PutAside } from './messages.ts'
+import { decodeBatch, type Decoded, type MessageBatch, type PutAside, scannerOf } from './messages.ts'
 import type { FetchedBatch, PartitionFetch } from './partition-fetch.ts'
 import { askOffsets, EARLIEST, LATEST, toOffset } from './positions.ts'
 import type { ConsumerSettings } from './settings.ts'
@@ -63,6 +64,8 @@ export class Reader<K, V> {
   readonly #aborted = (): void => this.fail(cancelled(this.#options.signal))
   /** Undefined while the application does not wait for a batch. */
   #asking: Asking | undefined
+  /** The scanners of batches that were delivered in part, so that the next part continues where they are. */
+  readonly #scanners = new WeakMap<Buffer, RecordScanner>()
 
   constructor(client: ClusterClient, options: ReaderOptions<K, V>) {
     this.#client = client
@@ -260,22 +263,38 @@ export class Reader<K, V> {
     const raw = partition.buffered.shift()
     if (raw === undefined) throw new TidemarkError('INTERNAL', 'a partition with data has none')
     this.#fetcher.took(raw, partition)
-    const { checkCrc, onDecodeError } = this.#options.settings
-    const ref = this.#options.refOf(topic)
-    const range = { from: raw.from, end: partition.endOffset, checkCrc, onDecodeError }
-    const decoded = await decodeBatch(ref, partition.partition, raw.buffer, range).catch((error: unknown) => {
-      if (generation === partition.generation) this.#fetcher.askAgain(partition, raw.from, unreadable(partition, raw, error))
+    const decoded = await this.#decode(partition, raw).catch((error: unknown) => {
+      if (generation === partition.generation) this.#fetcher.askAgain(partition, raw.from, error)
     })
     if (decoded === undefined || generation !== partition.generation) return undefined
-    const { messages, undecodable, refusedAt } = decoded
-    // A record that the codec refuses ends reading, but only after the messages before it were given out.
-    if (refusedAt !== undefined) this.#fetcher.putBack(raw, partition, refusedAt)
-    const lastOffset = refusedAt === undefined ? readLastOffset(raw.buffer) : refusedAt - 1
+    const { messages, undecodable, restOffset } = decoded
+    if (restOffset !== undefined) {
+      this.#fetcher.putBack(raw, partition, restOffset)
+      // The partition keeps its turn, so that few batches are partly decompressed at a time.
+      this.#partitions.sort((a, b) => Number(b === partition) - Number(a === partition))
+    }
+    const lastOffset = restOffset === undefined ? readLastOffset(raw.buffer) : restOffset - 1
     partition.took(lastOffset)
     partition.progressMs = this.#client.runtime.clock.monotonic()
     const batch = { topic, partition: partition.partition, messages, highWatermark: BigInt(partition.highWatermark) }
     const nextOffset = Math.min(lastOffset + 1, partition.endOffset)
     return { partition, generation, batch, undecodable, nextOffset, leaderEpoch: readLeaderEpoch(raw.buffer), raw }
+  }
+
+  /** Decodes the next part of a batch. */
+  async #decode(partition: PartitionFetch, raw: FetchedBatch): Promise<Decoded<K, V>> {
+    const { checkCrc, onDecodeError } = this.#options.settings
+    const ref = this.#options.refOf(partition.topic)
+    let scanner = this.#scanners.get(raw.buffer)
+    this.#scanners.delete(raw.buffer)
+    try {
+      if (scanner?.isBefore(raw.from) !== true) scanner = scannerOf(raw.buffer, checkCrc)
+      const decoded = await decodeBatch(ref, partition.partition, scanner, { from: raw.from, end: partition.endOffset, onDecodeError })
+      if (decoded.restOffset !== undefined) this.#scanners.set(raw.buffer, scanner)
+      return decoded
+    } catch (error) {
+      throw unreadable(partition, raw, error, scanner?.oversizedOffset)
+    }
   }
 
   async #outOfRange(partition: PartitionFetch, error: TidemarkError): Promise<void> {
@@ -305,10 +324,20 @@ export class Reader<K, V> {
   }
 }
 
-/** An error of a whole batch, with the batch's place and how to read on behind it. */
-function unreadable({ topic, partition }: PartitionFetch, { buffer, from }: FetchedBatch, caught: unknown): TidemarkError {
+/** An error of a whole batch or of one oversized record, with its position and how to skip it. */
+function unreadable(
+  { topic, partition }: PartitionFetch,
+  { buffer, from }: FetchedBatch,
+  caught: unknown,
+  oversizedOffset?: number,
+): TidemarkError {
   const error = TidemarkError.from(caught)
   if (error.offset !== undefined) return error
+  if (oversizedOffset !== undefined) {
+    const offset = BigInt(oversizedOffset)
+    const record = { topic, partition, offset, nextOffset: offset + 1n }
+    return new TidemarkError(error.code, `${topic}-${partition}: ${error.message}`, { cause: error, record })
+  }
   const next = readLastOffset(buffer) + 1
   const range = `offset ${from} to ${next - 1}`
   const detail = `${topic}-${partition} cannot be read from ${range}: ${error.message}; start at offset ${next} to continue behind it`
