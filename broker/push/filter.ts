@@ -1,11 +1,15 @@
 /** Which records a push subscription sends. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { isJson, scalarsAt } from '../json-check.ts'
 import { quoteNumbers } from '../json-source.ts'
 import { canonicalDecimal } from './decimal.ts'
 
 const CONDITIONS_MAX = 50
 const LENGTH_MAX = 1000
+
+/** A larger value is searched without parsing it, which is slower but takes no memory. */
+const PARSED_BYTES_MAX = 1024 * 1024
 
 type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
 
@@ -46,10 +50,11 @@ export class Filter {
   }
 
   matches(record: Content): boolean {
-    const json = this.#readsJson ? JsonFields.parse(record.value) : undefined
+    const json = this.#readsJson ? fieldsOf(record.value) : undefined
     return this.#fields.every(([field, conditions]) => {
-      const candidates = candidatesOf(record, json, field)
-      return conditions.some((condition) => candidates.some((candidate) => satisfies(candidate, condition)))
+      for (const candidate of candidatesOf(record, json, field))
+        if (conditions.some((condition) => satisfies(candidate, condition))) return true
+      return false
     })
   }
 }
@@ -76,7 +81,7 @@ function decimalOf(text: string): string | undefined {
 }
 
 /** What a record has in a field: nothing, one text, or those of a list. */
-function candidatesOf({ key, value, headers }: Content, json: JsonFields | undefined, field: string): readonly Candidate[] {
+function candidatesOf({ key, value, headers }: Content, json: Fields | undefined, field: string): Iterable<Candidate> {
   const text = (bytes: Buffer | null): Candidate[] => (bytes === null ? [] : [{ text: bytes.toString() }])
   if (field === 'key') return text(key)
   if (field === 'value') return text(value)
@@ -84,6 +89,24 @@ function candidatesOf({ key, value, headers }: Content, json: JsonFields | undef
   const rest = field.slice(kind.length + 1)
   if (kind === 'header') return headers.flatMap(([name, bytes]) => (name === rest ? text(bytes) : []))
   return json?.candidatesAt(rest.split('.')) ?? []
+}
+
+interface Fields {
+  candidatesAt(path: readonly string[]): Iterable<Candidate>
+}
+
+/** Undefined if the value is not JSON. */
+function fieldsOf(value: Buffer | null): Fields | undefined {
+  if (value === null || value.length <= PARSED_BYTES_MAX) return JsonFields.parse(value)
+  if (!isJson(value)) return undefined
+  return {
+    *candidatesAt(path) {
+      for (const text of scalarsAt(value, path)) {
+        if (text.startsWith('"')) yield { text: JSON.parse(text) as string }
+        else if (text !== 'null') yield { text, decimal: decimalOf(text) }
+      }
+    },
+  }
 }
 
 /** The fields of a record value that is JSON. */

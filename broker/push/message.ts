@@ -1,7 +1,9 @@
 /** A record as a receiver gets it: the value is the body, all else is in headers. */
+import { isUtf8 } from 'node:buffer'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { StoredSubscription } from '../../controller/metadata/push.ts'
 import { KEPT_HEADERS, verifiedHistory } from '../../protocol/dead-letters.ts'
+import { isJson } from '../json-check.ts'
 import { secondsOf, signaturesOf } from './signature.ts'
 
 /** Many servers refuse requests with more than 8 or 16 KiB of headers. Those of a record that do not fit are left out. */
@@ -24,7 +26,9 @@ export function messageOf(subscription: StoredSubscription, record: RecordView, 
   const headers = {
     'content-type': typeOf(record, body),
     ...recordHeaders(record.headers),
-    ...(record.key === null ? {} : { 'tidemark-key': printable(record.key).slice(0, RECORD_HEADERS_MAX_BYTES) }),
+    ...(record.key === null
+      ? {}
+      : { 'tidemark-key': printable(record.key.subarray(0, RECORD_HEADERS_MAX_BYTES)).slice(0, RECORD_HEADERS_MAX_BYTES) }),
     // The body of a tombstone is empty, like that of an empty value.
     ...(record.value === null && { 'tidemark-tombstone': 'true' }),
     'tidemark-topic': subscription.topic,
@@ -59,14 +63,8 @@ function placeOf(record: RecordView, { partition }: Origin): string {
 function typeOf({ headers }: RecordView, body: Buffer): string {
   const named = headers.find(([name]) => name.toLowerCase() === 'content-type')?.[1]?.toString()
   if (named !== undefined && /^[\x20-\x7e]{1,200}$/.test(named)) return named
-  const text = body.toString()
-  if (Buffer.byteLength(text) !== body.length || text.includes('\ufffd')) return 'application/octet-stream'
-  try {
-    JSON.parse(text)
-    return 'application/json'
-  } catch {
-    return 'text/plain; charset=utf-8'
-  }
+  if (!isUtf8(body) || body.includes('\ufffd')) return 'application/octet-stream'
+  return isJson(body) ? 'application/json' : 'text/plain; charset=utf-8'
 }
 
 /** Whether HTTP takes it for the name of a header. */
@@ -80,9 +78,10 @@ function recordHeaders(headers: RecordView['headers']): Record<string, string> {
   for (const [name, value] of headers) {
     // The redrive history is internal.
     if (!isHeaderName(name) || KEPT_HEADERS.includes(name)) continue
-    const text = printable(value ?? Buffer.alloc(0))
+    const text = printable(value?.subarray(0, RECORD_HEADERS_MAX_BYTES) ?? Buffer.alloc(0))
     bytes += name.length + text.length
-    if (bytes <= RECORD_HEADERS_MAX_BYTES) fitting[`tidemark-header-${name.toLowerCase()}`] = text
+    if (bytes > RECORD_HEADERS_MAX_BYTES) break
+    fitting[`tidemark-header-${name.toLowerCase()}`] = text
   }
   return fitting
 }

@@ -1,0 +1,149 @@
+/** Checks and searches JSON without building the value. `JSON.parse` can take thirty times the size of its input, as for `[{},{},…]`. */
+
+/** Up to this size `JSON.parse` is used, because it is faster. */
+const PARSED_BYTES_MAX = 256 * 1024
+
+const [QUOTE, BACKSLASH, COMMA, COLON, MINUS, PLUS, DOT, ZERO, NINE] = Buffer.from('"\\,:-+.09')
+const [OPEN_OBJECT, CLOSE_OBJECT, OPEN_ARRAY, CLOSE_ARRAY] = Buffer.from('{}[]')
+const ESCAPES = Buffer.from('"\\/bfnrt')
+const LITERALS = ['true', 'false', 'null'].map((text) => Buffer.from(text))
+const INVALID = -1
+
+/** Whether `JSON.parse` accepts the text. */
+export function isJson(bytes: Buffer): boolean {
+  if (bytes.length > PARSED_BYTES_MAX) return hasJsonSyntax(bytes)
+  try {
+    JSON.parse(bytes.toString())
+    return true
+  } catch {
+    return false
+  }
+}
+
+/** The position of the first byte from `start` on that is not JSON white space. */
+export function skipSpace(bytes: Buffer, start: number): number {
+  let at = start
+  for (let byte = bytes[at]; byte === 0x20 || byte === 0x0a || byte === 0x0d || byte === 0x09; ) byte = bytes[++at]
+  return at
+}
+
+/**
+ * The source text of the scalar at `path`, or of each scalar element if an array is there. As in a parsed value, an array has its indexes and
+ * `length` as members, and the last of duplicate names wins. The JSON must be valid.
+ */
+export function* scalarsAt(bytes: Buffer, path: readonly string[]): Generator<string> {
+  let start = skipSpace(bytes, 0)
+  for (const [depth, name] of path.entries()) {
+    const isArray = bytes[start] === OPEN_ARRAY
+    let [found, count] = [INVALID, 0]
+    for (const child of childrenOf(bytes, start)) {
+      if ((isArray ? String(count++) : JSON.parse(bytes.toString('utf8', child.start, child.nameEnd))) === name) found = child.valueStart
+    }
+    if (isArray && name === 'length' && depth === path.length - 1) yield String(count)
+    if (found === INVALID) return
+    start = found
+  }
+  for (const { valueStart } of bytes[start] === OPEN_ARRAY ? childrenOf(bytes, start) : [{ valueStart: start }])
+    if (!isOpening(bytes[valueStart])) yield bytes.toString('utf8', valueStart, skipScalar(bytes, valueStart))
+}
+
+/** The members of an object or the elements of an array. A scalar has none. */
+function* childrenOf(bytes: Buffer, container: number): Generator<{ start: number; nameEnd: number; valueStart: number }> {
+  if (!isOpening(bytes[container])) return
+  const hasNames = bytes[container] === OPEN_OBJECT
+  for (let start = skipSpace(bytes, container + 1); !isClosing(bytes[start]); ) {
+    const valueStart = hasNames ? skipName(bytes, start) : start
+    yield { start, nameEnd: hasNames ? skipString(bytes, start) : start, valueStart }
+    start = skipSpace(bytes, skipValidValue(bytes, valueStart))
+    if (bytes[start] === COMMA) start = skipSpace(bytes, start + 1)
+  }
+}
+
+function skipValidValue(bytes: Buffer, start: number): number {
+  if (!isOpening(bytes[start])) return skipScalar(bytes, start)
+  let at = start + 1
+  for (let depth = 1; ; at = bytes[at] === QUOTE ? skipString(bytes, at) : at + 1) {
+    if (isOpening(bytes[at])) depth++
+    else if (isClosing(bytes[at]) && --depth === 0) return at + 1
+  }
+}
+
+function isOpening(byte: number | undefined): boolean {
+  return byte === OPEN_OBJECT || byte === OPEN_ARRAY
+}
+
+function isClosing(byte: number | undefined): boolean {
+  return byte === CLOSE_OBJECT || byte === CLOSE_ARRAY
+}
+
+/** Like `isJson`, and never calls `JSON.parse`. */
+export function hasJsonSyntax(bytes: Buffer): boolean {
+  // The closing byte of each open container. Valid JSON nests at most half as deep as it is long; unused pages take no memory.
+  const closers = new Uint8Array(bytes.length >>> 1)
+  let depth = 0
+  let at = skipSpace(bytes, 0)
+  while (at !== INVALID) {
+    const closer = bytes[at] === OPEN_OBJECT ? CLOSE_OBJECT : bytes[at] === OPEN_ARRAY ? CLOSE_ARRAY : undefined
+    if (closer !== undefined) {
+      if (depth === closers.length) return false
+      closers[depth++] = closer
+    }
+    at = closer === undefined ? skipScalar(bytes, at) : at + 1
+    if (at === INVALID) return false
+    at = skipSpace(bytes, at)
+    if (closer === undefined || bytes[at] === closer) {
+      for (; depth > 0 && bytes[at] === closers[depth - 1]; depth--) at = skipSpace(bytes, at + 1)
+      if (depth === 0) return at === bytes.length
+      if (bytes[at] !== COMMA) return false
+      at = skipSpace(bytes, at + 1)
+    }
+    if (closers[depth - 1] === CLOSE_OBJECT) at = skipName(bytes, at)
+  }
+  return false
+}
+
+/** Skips the name of a member and its colon. */
+function skipName(bytes: Buffer, start: number): number {
+  const end = bytes[start] === QUOTE ? skipString(bytes, start) : INVALID
+  if (end === INVALID) return INVALID
+  const colon = skipSpace(bytes, end)
+  return bytes[colon] === COLON ? skipSpace(bytes, colon + 1) : INVALID
+}
+
+function skipScalar(bytes: Buffer, start: number): number {
+  if (bytes[start] === QUOTE) return skipString(bytes, start)
+  if (bytes[start] === MINUS || isDigit(bytes[start])) return skipNumber(bytes, start)
+  const literal = LITERALS.find((one) => one.every((byte, index) => bytes[start + index] === byte))
+  return literal === undefined ? INVALID : start + literal.length
+}
+
+function skipString(bytes: Buffer, start: number): number {
+  for (let at = start + 1; at < bytes.length; at++) {
+    const byte = bytes[at] as number
+    if (byte === QUOTE) return at + 1
+    if (byte < 0x20) return INVALID
+    if (byte !== BACKSLASH) continue
+    at++
+    if (!ESCAPES.includes(bytes[at] ?? 0) && !/^u[\da-fA-F]{4}$/.test(bytes.toString('latin1', at, at + 5))) return INVALID
+  }
+  return INVALID
+}
+
+function skipNumber(bytes: Buffer, start: number): number {
+  let at = bytes[start] === MINUS ? start + 1 : start
+  at = bytes[at] === ZERO ? at + 1 : skipDigits(bytes, at)
+  if (bytes[at] === DOT) at = skipDigits(bytes, at + 1)
+  if (bytes[at] === 0x65 || bytes[at] === 0x45) at = skipDigits(bytes, bytes[at + 1] === PLUS || bytes[at + 1] === MINUS ? at + 2 : at + 1)
+  return at
+}
+
+/** Skips one or more digits. */
+function skipDigits(bytes: Buffer, start: number): number {
+  let at = start
+  while (isDigit(bytes[at])) at++
+  return at === start ? INVALID : at
+}
+
+function isDigit(byte: number | undefined): boolean {
+  return byte !== undefined && byte >= (ZERO as number) && byte <= (NINE as number)
+}
