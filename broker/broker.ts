@@ -18,12 +18,14 @@ import { Counters } from './counters.ts'
 import { MetadataCatchUp } from './metadata-catch-up.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
 import { LazyCoordinator } from './lazy-coordinator.ts'
+import { OffsetLookups } from './records/offset-lookups.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
 import { ProducerIds } from './producer-ids.ts'
 import { Purgatory } from './purgatory.ts'
 import { Quotas } from './quotas/quotas.ts'
 import type { Queues } from './queues/queues.ts'
+import { ReadMemory } from './read-memory.ts'
 import { ProducerPool } from './records/producer-pool.ts'
 import { Router, type RouterParts } from './records/router.ts'
 import type { Pushes } from './push/pushes.ts'
@@ -168,6 +170,8 @@ export class Broker {
   readonly produceBudget: ByteBudget
   readonly quotas: Quotas
   readonly responseMemory: ResponseMemory
+  readonly readMemory: ReadMemory
+  readonly offsetLookups: OffsetLookups
   readonly counters: Counters = new Counters()
   readonly #connections = new Map<string, ByteBudget>()
   readonly #waiting = new Set<Partition>()
@@ -218,6 +222,8 @@ export class Broker {
       if (changedAccess.some(affectsParked)) this.purgatory.wakeAll()
     })
     this.responseMemory = new ResponseMemory(RESPONSE_MEMORY_FACTOR * config.limits.fetchBytesMax)
+    this.readMemory = new ReadMemory(config.limits.readMemoryBytes, runtime)
+    this.offsetLookups = new OffsetLookups(this.readMemory)
   }
 
   /** Only for callers that have loaded the groups. */

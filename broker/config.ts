@@ -29,6 +29,7 @@ export interface Limits {
   readonly fetchBytesMax: number
   readonly fetchMaxWaitMs: number
   readonly fetchParkedMax: number
+  readonly readMemoryBytes: number
   readonly tailCacheBytes: number
   readonly compactionMemoryBytes: number
   readonly compactionBytesPerSecond: number
@@ -377,6 +378,7 @@ function limitsOf(get: <T>(key: string) => T): Limits {
     fetchBytesMax: get<number>('limits.fetch_bytes'),
     fetchMaxWaitMs: get<number>('limits.fetch_max_wait'),
     fetchParkedMax: get<number>('limits.fetch_parked'),
+    readMemoryBytes: get<number>('limits.read_memory'),
     tailCacheBytes: get<number>('limits.tail_cache'),
     compactionMemoryBytes: get<number>('limits.compaction_memory'),
     compactionBytesPerSecond: get<number>('limits.compaction_bytes_per_second'),

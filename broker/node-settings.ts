@@ -306,6 +306,11 @@ export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = {
     defaultText: '100000',
     text: 'Fetches parked at the same time; more are refused with BUSY.',
   },
+  'limits.read_memory': {
+    type: size(64 * 1024, 64 * GIB),
+    defaultText: '128MiB',
+    text: 'Memory for records that the node decompresses and decodes for queues, webhooks and HTTP readers, in addition to 256 KiB per active reader. At the limit, responses get smaller, and a read of a larger record waits or gets BUSY.',
+  },
   'limits.tail_cache': {
     type: size(0, 64 * GIB),
     defaultText: '64MiB',

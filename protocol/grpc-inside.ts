@@ -109,3 +109,10 @@ export function http2ServersOf<Http2Server extends { on: unknown }>(server: grpc
   const { http2Servers } = server as unknown as ServerInside<Http2Server, unknown>
   return http2Servers instanceof Map ? [...http2Servers.keys()].filter((one) => typeof one.on === 'function') : []
 }
+
+/** The HTTP/2 stream of a call as its handler gets it, below all interceptors. */
+export function serverStreamOf(call: object): Writable | undefined {
+  let layer = (call as { readonly call?: unknown }).call
+  while (layer !== undefined && serverCallInside(layer) === undefined) layer = (layer as { readonly nextCall?: unknown }).nextCall
+  return layer === undefined ? undefined : serverCallInside(layer)?.stream
+}

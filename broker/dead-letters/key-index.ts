@@ -8,7 +8,8 @@ import { KeyOffsets } from '../../log/key-offsets.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Partition } from '../partition.ts'
-import { decodableRecords, READ_STEP_BYTES, readLocalBatches } from '../records/read-batches.ts'
+import type { ReadMemory } from '../read-memory.ts'
+import { decodablePortions, READ_STEP_BYTES, readLocalBatches } from '../records/read-batches.ts'
 
 /** Keys per window, which take 30 bytes each. */
 const WINDOW_KEYS = 500_000
@@ -25,7 +26,7 @@ const BUILDING_MS = 5000
 /** An unused index is dropped after one to two of these periods. */
 const IDLE_MS = 10 * 60_000
 
-type IndexRuntime = Pick<Runtime, 'clock' | 'timers' | 'random'>
+type IndexRuntime = Pick<Runtime, 'clock' | 'timers' | 'random'> & { readonly readMemory: ReadMemory }
 
 export class KeyIndex {
   readonly #runtime: IndexRuntime
@@ -91,10 +92,13 @@ export class KeyIndex {
   }
 
   async #add(batch: Buffer): Promise<void> {
-    for (const { key, offset } of await decodableRecords(batch)) {
-      // A concurrent call may have added the batch meanwhile.
-      if (key === null || offset < this.#next) continue
-      if (!this.#keys.note(key, 0, key.length, offset)) this.#windowEnd = Math.min(this.#windowEnd, offset)
+    for await (const records of decodablePortions(this.#runtime.readMemory, batch, { from: this.#next })) {
+      for (const { key, offset } of records) {
+        // A concurrent call may have added the record meanwhile.
+        if (key === null || offset < this.#next) continue
+        if (!this.#keys.note(key, 0, key.length, offset)) this.#windowEnd = Math.min(this.#windowEnd, offset)
+        this.#next = offset + 1
+      }
     }
     this.#next = Math.max(this.#next, readLastOffset(batch) + 1)
   }

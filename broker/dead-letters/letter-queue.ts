@@ -6,17 +6,18 @@
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
+import type { RecordView } from '../../protocol/batch-reader.ts'
 import { asBuffer } from '../../protocol/buffers.ts'
 import { deadLetterTopics, originOf } from '../../protocol/dead-letters.ts'
 import { RedriveJournal } from '../../protocol/gen/tidemark/v1/redrive.ts'
 import type { Broker } from '../broker.ts'
 import { finishJobs } from '../queues/finish-jobs.ts'
 import type { QueuePlace, QueueState } from '../queues/queue-state.ts'
-import { decodableRecords, type LogRange, logRangeOf, readBatches } from '../records/read-batches.ts'
+import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../records/read-batches.ts'
 import type { Target } from '../records/router.ts'
 import { type Letter, sizeOf } from './page.ts'
 
-/** One scan ends after so many offsets, or after the batch with which it has decoded so many bytes. */
+/** One scan ends after so many offsets, or with the record with which it has decoded so many bytes. */
 const SCANNED_OFFSETS_MAX = 10_000
 const SCANNED_BYTES_MAX = 8 * 1024 * 1024
 
@@ -99,10 +100,11 @@ export class LetterQueue {
       for (const batch of batches) {
         if (next >= endOffset || scannedBytes >= SCANNED_BYTES_MAX) break
         scannedBytes += batch.length
-        for (const record of await decodableRecords(batch)) {
+        for await (const record of this.#recordsOf(batch, next, endOffset)) {
+          if (scannedBytes >= SCANNED_BYTES_MAX && record.offset > from) return { letters, own, from, upTo: record.offset }
           const bytes = sizeOf(record)
           scannedBytes += bytes
-          if (record.offset < next || record.offset >= endOffset || !this.#state.isUnfinished(record.offset)) continue
+          if (!this.#state.isUnfinished(record.offset)) continue
           const origin = originOf(record.headers)
           if (origin?.group !== this.name.group) continue
           if (this.#canOwn(origin.topic)) own.add(record.offset)
@@ -145,6 +147,10 @@ export class LetterQueue {
       else if (offset >= nextOffset) break
     }
     return strays
+  }
+
+  async *#recordsOf(batch: Buffer, from: number, upTo: number): AsyncGenerator<RecordView> {
+    for await (const records of decodablePortions(this.#broker.readMemory, batch, { from, upTo })) yield* records
   }
 
   /** The truncated dead-letter topic names of two topics can be equal. Those queues share a state if they have the same group. */

@@ -17,7 +17,7 @@ import type { RequestContext } from '../operations/request-context.ts'
 import type { Partition } from '../partition.ts'
 import { produceLocally } from '../records/append.ts'
 import { presentTopic } from '../records/present-topic.ts'
-import { decodableRecords, ledPartition, readLocalBatches } from '../records/read-batches.ts'
+import { decodablePortions, ledPartition, readLocalBatches } from '../records/read-batches.ts'
 import { type KeyIndex, KeyIndexes } from './key-index.ts'
 
 /** Time for reading the key index in one call, and again for reading the originals. */
@@ -70,7 +70,7 @@ export class Originals {
 
   constructor(broker: Broker) {
     this.#broker = broker
-    this.#indexes = new KeyIndexes(broker.runtime)
+    this.#indexes = new KeyIndexes({ ...broker.runtime, readMemory: broker.readMemory })
     broker.onStop(() => this.#indexes.clear())
   }
 
@@ -138,15 +138,16 @@ export class Originals {
     extract: (record: RecordView) => Result,
   ): Promise<ReadonlyMap<number, Result | undefined>> {
     const found = new Map<number, Result | undefined>()
-    const wanted = new Set(offsets)
+    const wanted = { from: 0, upTo: offsets.reduce((max, offset) => Math.max(max, offset), 0) + 1, offsets: new Set(offsets) }
     for (const offset of offsets) {
       if (found.has(offset)) continue
       if (found.size > 0 && this.#broker.runtime.clock.monotonic() > deadlineMs) break
       const [batch] = await readLocalBatches(partition, offset, 1, partition.highWatermark)
       const lastOffset = batch === undefined ? offset : readLastOffset(batch)
       for (const other of offsets) if (other >= offset && other <= lastOffset && !found.has(other)) found.set(other, undefined)
-      for (const record of batch === undefined ? [] : await decodableRecords(batch))
-        if (wanted.has(record.offset)) found.set(record.offset, extract(record))
+      if (batch === undefined) continue
+      for await (const records of decodablePortions(this.#broker.readMemory, batch, wanted))
+        for (const record of records) found.set(record.offset, extract(record))
     }
     return found
   }

@@ -126,20 +126,11 @@ export async function peekJobs(
     local: () => broker.queues.coordinator.peek(place, max),
     remote: (node) => node.peekQueue(place, max),
   })
-  const reader = new RecordReader(partition)
-  const { logStartOffset } = partition.log
-  const ahead = await reader.ahead(Math.max(nextOffset ?? logStartOffset, logStartOffset), max - jobs.length)
-  const records = await reader.at(jobs.map(({ offset }) => offset))
-  const known = jobs.flatMap((job) => {
-    const record = records.get(job.offset)
-    return record === undefined ? [] : [{ ...job, record }]
-  })
-  const fresh = ahead.records.map(
-    (record): PeekedJob => ({ offset: record.offset, attempts: 0, state: 'ready', worker: '', reason: '', record }),
-  )
+  const reader = new RecordReader(partition, broker.readMemory)
+  const all = await readJobs(reader, jobs, Math.max(nextOffset ?? 0, partition.log.logStartOffset), max).finally(() => reader.close())
   const peeked: PeekedJob[] = []
   let bytes = 0
-  for (const job of [...known, ...fresh].slice(0, max)) {
+  for (const job of all.slice(0, max)) {
     const jobBytes = 100 + (job.record.key?.length ?? 0) + (job.record.value?.length ?? 0)
     if (peeked.length > 0 && bytes + jobBytes > bytesMax) break
     peeked.push(job)
@@ -147,6 +138,22 @@ export async function peekJobs(
   }
   broker.quotas.count('consumer_byte_rate', context, bytes)
   return peeked
+}
+
+/** The tracked jobs with their records, followed by the records from `nextOffset` on, as far as they fit into memory. */
+async function readJobs(reader: RecordReader, jobs: readonly KeptJob[], nextOffset: number, max: number): Promise<PeekedJob[]> {
+  const offsets = jobs.map(({ offset }) => offset).sort((a, b) => a - b)
+  const { records, upTo } = await reader.at(offsets, PEEKED_BYTES, true)
+  const known = jobs.flatMap((job) => {
+    const record = records.get(job.offset)
+    return record === undefined ? [] : [{ ...job, record }]
+  })
+  if (Number.isFinite(upTo)) return known
+  const ahead = await reader.ahead(nextOffset, max - jobs.length, known.length === 0)
+  const fresh = ahead.records.map(
+    (record): PeekedJob => ({ offset: record.offset, attempts: 0, state: 'ready', worker: '', reason: '', record }),
+  )
+  return [...known, ...fresh]
 }
 
 export interface PurgeResult {

@@ -5,6 +5,7 @@
  * have already delivered, and the lease that the worker is told is what remains of it.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { memoryOf } from '../../protocol/record-scanner.ts'
 import { atMost } from '../../protocol/retry.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
@@ -16,6 +17,9 @@ const SLOW_MS = 250
 /** Leased jobs wait for those of other partitions for at most this long, and for at most this share of their lease. */
 const HOLD_MAX_MS = 1000
 const HOLD_SHARE = 0.1
+
+/** No further partition is asked once the jobs take this much memory. */
+const HELD_BYTES_MAX = 8 * 1024 * 1024
 
 export interface ReceivedJob extends TakenJob {
   readonly partition: number
@@ -131,7 +135,7 @@ export class JobSearch {
     const [first] = kept
     if (first === undefined) return
     this.#held.push(...kept)
-    if (isSuspect || this.#held.length >= this.#max) this.end()
+    if (isSuspect || this.#held.length >= this.#max || memoryOfJobs(this.#held) >= HELD_BYTES_MAX) this.end()
     else this.#holdTimer ??= this.#runtime.timers.after(Math.min(HOLD_MAX_MS, (first.expiresMs - nowMs) * HOLD_SHARE), () => this.end())
   }
 
@@ -139,4 +143,8 @@ export class JobSearch {
     if (!this.isOver) this.#error = error
     this.end()
   }
+}
+
+export function memoryOfJobs(jobs: readonly Pick<TakenJob, 'record'>[]): number {
+  return jobs.reduce((sum, { record }) => sum + memoryOf(record), 0)
 }

@@ -7,9 +7,10 @@ import { authorize, NODE_ACCESS } from '../access/access.ts'
 import type { Broker } from '../broker.ts'
 import type { JobAnswer, TakenJob } from '../queues/partition-queue.ts'
 import type { Settlement } from '../queues/work.ts'
+import { ReadLease } from '../read-memory.ts'
 import { type Caller, LONG_POLL_GRACE_MS } from '../records/router.ts'
 import { ResponseShare } from '../response-memory.ts'
-import { JobSearch, type JobSource, type ReceivedJob } from './job-search.ts'
+import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job-search.ts'
 import { work, workPermissions, type WorkRequest } from './queues.ts'
 import type { RequestContext } from './request-context.ts'
 
@@ -89,6 +90,22 @@ export async function receiveJobs(
     signal.removeEventListener('abort', end)
     unsubscribe?.()
   }
+}
+
+/**
+ * Counts received jobs in the read memory while they are sent to the worker. Another node may have decoded them, so the budget of this one
+ * may be exhausted. Then it releases the jobs and throws `BUSY`.
+ */
+export function reserveJobs(broker: Broker, worker: Worker, jobs: readonly ReceivedJob[]): ReadLease {
+  const { readMemory } = broker
+  const lease = new ReadLease(readMemory)
+  const bytes = memoryOfJobs(jobs)
+  const isOverdrawn = !readMemory.makeRoom(0)
+  lease.resize(bytes)
+  if (!isOverdrawn || !lease.isCharged) return lease
+  lease.resize(0)
+  for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) releaseJobs(broker, worker, partition, own).catch(() => {})
+  throw readMemory.budget.refuse(bytes)
 }
 
 function jobSource({ access, clientId }: Caller, broker: Broker, worker: Worker, wanted: JobsWanted): JobSource {

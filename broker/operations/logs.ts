@@ -1,7 +1,5 @@
 /** Questions about logs, and the removal of their oldest records. */
 import type { LogDescription } from '../../log/partition-log.ts'
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
@@ -96,7 +94,7 @@ export async function findOffsets(broker: Broker, partitions: readonly ListOffse
         await broker.catchUp.knowingAll([{ topic, partition: number }])
         const partition = broker.partitions.find(topic, number, undefined)
         partition.checkLeadership(leaderEpoch)
-        const found = await findOffset(partition, target)
+        const found = await findOffset(broker, partition, target)
         return { topic, partition: number, error: undefined, found, leaderEpoch: partition.leaderEpoch }
       } catch (error) {
         return { topic, partition: number, error: TidemarkError.from(error), found: undefined, leaderEpoch: undefined }
@@ -105,7 +103,7 @@ export async function findOffsets(broker: Broker, partitions: readonly ListOffse
   )
 }
 
-async function findOffset(partition: Partition, target: OffsetTarget): Promise<ListOffsetsResult['found']> {
+async function findOffset({ offsetLookups }: Broker, partition: Partition, target: OffsetTarget): Promise<ListOffsetsResult['found']> {
   const { log } = partition
   if (target.kind === 'earliest') return { offset: log.logStartOffset, timestampMs: undefined }
   partition.checkWatermarkKnown()
@@ -114,29 +112,14 @@ async function findOffset(partition: Partition, target: OffsetTarget): Promise<L
     case 'latest':
       return { offset: highWatermark, timestampMs: undefined }
     case 'max-timestamp':
-      return log.offsetOfMaxTimestamp(highWatermark)
+      return offsetLookups.inTurn(() => log.offsetOfMaxTimestamp(highWatermark))
     case 'timestamp':
-      return log.offsetForTimestamp(target.timestampMs, highWatermark)
+      return offsetLookups.inTurn(() => log.offsetForTimestamp(target.timestampMs, highWatermark))
     case 'offset':
-      return recordAt(partition, target.offset)
+      return offsetLookups.recordAt(partition, target.offset)
     case 'unknown':
       throw new TidemarkError('INVALID_REQUEST', `unknown offset position ${target.name}`)
   }
-}
-
-/** The first record at `offset` or behind it. */
-async function recordAt(partition: Partition, offset: number): Promise<{ offset: number; timestampMs: number } | undefined> {
-  const { log, highWatermark } = partition
-  let next = Math.max(offset, log.logStartOffset)
-  while (next < highWatermark) {
-    const [first] = (await log.read(next, 1, highWatermark)).flatMap(splitBatches)
-    if (first === undefined) return undefined
-    for (const record of await readRecords(first))
-      if (record.offset >= next) return { offset: record.offset, timestampMs: record.timestampMs }
-    // Compaction may have removed every record of the batch.
-    next = readLastOffset(first) + 1
-  }
-  return undefined
 }
 
 export interface EpochQuestion {

@@ -10,9 +10,11 @@ import type { Access } from '../access/access.ts'
 import { ownerAccess } from '../access/owner-access.ts'
 import type { Broker } from '../broker.ts'
 import { groupConfigOf, setPaused } from '../group-config.ts'
+import { memoryOfJobs } from '../operations/job-search.ts'
 import { receiveJobs, type ReceivedJob, settleJobs, type Worker } from '../operations/jobs.ts'
 import { nodeContext } from '../operations/node-context.ts'
 import type { Outcome, Settlement } from '../queues/work.ts'
+import { ReadLease } from '../read-memory.ts'
 import { CircuitBreaker, type RequestKind } from './circuit-breaker.ts'
 import type { Endpoint, Posted } from './endpoint.ts'
 import { Filter } from './filter.ts'
@@ -36,6 +38,9 @@ const GONE_MS = 1000
 
 /** Backoff after leasing has failed. */
 const TROUBLE_PAUSE_MS = 1000
+
+/** How often a delivery that holds records checks whether the node has read memory for more. */
+const MEMORY_PAUSE_MS = 100
 
 /** Largest batch leased while no record matches the filter. */
 const FILTER_BATCH_MAX = 500
@@ -104,6 +109,8 @@ export class Delivery {
   #bypass: readonly ReceivedJob[] = []
   /** Records that are leased and not settled yet. */
   #leasedCount = 0
+  /** The memory of those records. */
+  readonly #memory: ReadLease
   #underWay = 0
   #trouble = ''
   /** Grows while no record matches the filter. */
@@ -120,6 +127,7 @@ export class Delivery {
     this.#broker = broker
     this.#endpoint = endpoint
     this.#history = history
+    this.#memory = new ReadLease(broker.readMemory)
     this.#filter = new Filter(filter)
     this.#worker = { topic, group: name, worker: `push-${broker.config.nodeId}-${broker.runtime.random.bytes(6).toString('hex')}` }
     this.#access = ownerAccess(broker.guard, deletedOwnerOf(subscription) ?? subscription.owner, subscription.ownerHost)
@@ -186,8 +194,14 @@ export class Delivery {
       if (waitMs > 0) await this.#pause(Number.isFinite(waitMs) ? Math.ceil(waitMs) : undefined)
       else if (isOpen ? this.#underWay >= concurrency : room < concurrency) await this.#pause(undefined)
       else if (isOpen) await this.#probe()
+      else if (!this.#hasMemory) await this.#pause(MEMORY_PAUSE_MS)
       else await this.#prefetch(room)
     }
+  }
+
+  /** A slow endpoint must not make the records of its subscription fill the read memory of the node. */
+  get #hasMemory(): boolean {
+    return !this.#memory.isCharged || this.#broker.readMemory.hasSpare()
   }
 
   async #prefetch(room: number): Promise<void> {
@@ -215,7 +229,7 @@ export class Delivery {
   async #scan(): Promise<readonly ReceivedJob[]> {
     const found: ReceivedJob[] = []
     let [count, bytes] = [0, 0]
-    while (count < SCAN_RECORDS_MAX && bytes < SCAN_BYTES_MAX && this.#breaker.isOpen) {
+    while (count < SCAN_RECORDS_MAX && bytes < SCAN_BYTES_MAX && (count === 0 || this.#hasMemory) && this.#breaker.isOpen) {
       const jobs = await this.#lease(Math.min(BATCH_MAX, SCAN_RECORDS_MAX - count), count === 0 ? WAIT_MS : 0)
       if (jobs.length === 0) break
       count += jobs.length
@@ -236,6 +250,7 @@ export class Delivery {
       const jobs = await receiveJobs(context, this.#broker, this.#worker, wanted, waitMs)
       this.#trouble = ''
       this.#leasedCount += jobs.length
+      this.#memory.resize(this.#memory.bytes + memoryOfJobs(jobs))
       this.#leases.keep(jobs)
       return jobs
     } catch (error) {
@@ -340,6 +355,7 @@ export class Delivery {
 
   #settle(jobs: readonly ReceivedJob[], outcome: Outcome): void {
     for (const job of jobs) this.#leases.release(job)
+    this.#memory.resize(this.#memory.bytes - memoryOfJobs(jobs))
     for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) {
       const settlements = own.map(({ record, attempt }) => ({ offset: record.offset, attempt, outcome }))
       void this.#settler.settle(partition, settlements).then(() => {

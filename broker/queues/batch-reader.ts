@@ -3,8 +3,10 @@
  * records are missing from a batch.
  */
 import { readBaseOffset, readLastOffset, readLastOffsetDelta, readRecordCount } from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
+import { splitBatches } from '../../protocol/batch-reader.ts'
+import { scanBatch } from '../../protocol/record-scanner.ts'
 import type { Partition } from '../partition.ts'
+import type { ReadMemory } from '../read-memory.ts'
 import type { DecidedAnswer } from './coordinator.ts'
 import type { Packed } from './partition-queue.ts'
 import type { Settlement } from './work.ts'
@@ -15,10 +17,15 @@ const STEP_BYTES = 256 * 1024
 /** Reading ahead ends behind the batch with which so many bytes are reached. */
 const AHEAD_BYTES = 4 * 1024 * 1024
 
+/** Reading ahead includes the rest of the last batch, up to this many records. A compressed batch can hold millions. */
+const REST_RECORDS_MAX = 20_000
+
 export class BatchReader {
   readonly #partition: Partition
+  readonly #memory: ReadMemory
 
-  constructor(partition: Partition) {
+  constructor(partition: Partition, memory: ReadMemory) {
+    this.#memory = memory
     this.#partition = partition
   }
 
@@ -33,8 +40,7 @@ export class BatchReader {
       if (batches.length === 0) upTo = highWatermark
       for (const batch of batches) {
         if (offsets.length >= count) break
-        for (const offset of await offsetsOf(batch)) if (offset >= upTo) offsets.push(offset)
-        upTo = readLastOffset(batch) + 1
+        upTo = await this.#addOffsets(batch, upTo, offsets, count + REST_RECORDS_MAX)
         readBytes += batch.length
       }
     }
@@ -55,13 +61,23 @@ export class BatchReader {
     }
     return found
   }
-}
 
-async function offsetsOf(batch: Buffer): Promise<readonly number[]> {
-  const base = readBaseOffset(batch)
-  const count = readLastOffsetDelta(batch) + 1
-  if (readRecordCount(batch) === count) return Array.from({ length: count }, (_, at) => base + at)
-  return (await readRecords(batch)).map(({ offset }) => offset)
+  /** Appends the offsets of the records from `from` on, until there are `max`. Returns the offset at which the next read continues. */
+  async #addOffsets(batch: Buffer, from: number, offsets: number[], max: number): Promise<number> {
+    const endOffset = readLastOffset(batch) + 1
+    let next = Math.max(from, readBaseOffset(batch))
+    if (readRecordCount(batch) === readLastOffsetDelta(batch) + 1) {
+      while (next < endOffset && offsets.length < max) offsets.push(next++)
+      return next
+    }
+    const select = (offset: number): 'skip' | 'stop' => {
+      next = offset
+      if (offsets.length >= max) return 'stop'
+      if (offset >= from) offsets.push(offset)
+      return 'skip'
+    }
+    return (await scanBatch(batch, { select }, this.#memory.scannerOptions)) ? endOffset : next
+  }
 }
 
 /** `batches`: in order, among them those that have the records. */

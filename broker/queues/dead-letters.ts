@@ -5,8 +5,8 @@
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { patchProducer, readLeaderEpoch } from '../../protocol/batch-header.ts'
-import { readRecords, type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
+import { patchProducer, readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
+import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { compressToFit } from '../../protocol/batch-rewrite.ts'
 import {
   createDeadLetterTopic,
@@ -19,6 +19,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import { fetchPartition } from '../operations/fetch.ts'
 import { withNodeStamp, writeAsNode } from '../records/append.ts'
+import { recordPortions } from '../records/read-batches.ts'
 import type { RemoteNode } from '../records/remote-node.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Job, QueuePlace } from './queue-state.ts'
@@ -60,29 +61,34 @@ export class DeadLetters {
     // It was deleted, and its records with it.
     if (source === undefined) return new Set()
     const place = { topic: source.name, topicId, partition, group }
-    const records = await this.#read(source, dead)
-    if (records.size === 0) return new Set()
-    const topic = await this.#topicFor(source, group)
-    const target = partition % topic.partitions.length
-    const bytesMax = Math.min(BATCH_BYTES, topic.config.maxMessageBytes)
+    const jobs = new Map(dead.jobs.map((job) => [job.offset, job]))
+    const copied = new Set<number>()
+    let topic: TopicMetadata | undefined
     let builder = new BatchBuilder()
-    const nowMs = time.atMost()
-    for (const { offset, attempts, reason } of dead.jobs) {
-      const record = records.get(offset)
-      if (record === undefined) continue
-      const { key, value, timestampMs } = record
+    for await (const record of this.#read(source, dead)) {
+      topic ??= await this.#topicFor(source, group)
+      const { offset, key, value, timestampMs } = record
+      const { attempts, reason } = jobs.get(offset) as DeadJob
       const headers = deadHeaders(record.headers, { ...place, offset, attempts, reason, timestampMs }, verifiedHistory(record))
+      const bytesMax = Math.min(BATCH_BYTES, topic.config.maxMessageBytes)
       if (builder.recordCount > 0 && builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) {
-        await this.#write(topic, target, builder)
+        await this.#write(topic, partition, builder)
         builder = new BatchBuilder()
       }
-      builder.append(key, value, nowMs, headers)
+      builder.append(key, value, time.atMost(), headers)
+      copied.add(offset)
+      // A large letter is written while its original still counts in the read memory.
+      if (builder.sizeBytes > bytesMax) {
+        await this.#write(topic, partition, builder)
+        builder = new BatchBuilder()
+      }
     }
-    if (builder.recordCount > 0) await this.#write(topic, target, builder)
-    return new Set(records.keys())
+    if (topic !== undefined && builder.recordCount > 0) await this.#write(topic, partition, builder)
+    return copied
   }
 
-  async #write({ name, topicId, config }: TopicMetadata, partition: number, builder: BatchBuilder): Promise<void> {
+  async #write({ name, topicId, config, partitions }: TopicMetadata, sourcePartition: number, builder: BatchBuilder): Promise<void> {
+    const partition = sourcePartition % partitions.length
     const plain = builder.buildSync()
     // The leader refuses a batch that does not fit, with an error that names the limit.
     const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain
@@ -92,20 +98,18 @@ export class DeadLetters {
     })
   }
 
-  /** Those of the records that are still there. */
-  async #read(source: TopicMetadata, { place, leaderEpoch, jobs }: DeadJobs): Promise<ReadonlyMap<number, RecordView>> {
-    const wanted = new Set(jobs.map(({ offset }) => offset))
-    const records = new Map<number, RecordView>()
+  /** Those of the records that are still there, in order. */
+  async *#read(source: TopicMetadata, { place, leaderEpoch, jobs }: DeadJobs): AsyncGenerator<RecordView> {
+    const wanted = { offsets: new Set(jobs.map(({ offset }) => offset)), upTo: (jobs.at(-1)?.offset ?? 0) + 1 }
+    let readUpTo = 0
     for (const { offset } of jobs) {
-      if (!wanted.has(offset)) continue
-      wanted.delete(offset)
+      if (offset < readUpTo) continue
       const [batch] = (await this.#batchAt(source, place.partition, offset)).flatMap(splitBatches)
-      // The partition has lost the record, and another one is in its place.
-      if (batch !== undefined && readLeaderEpoch(batch) > (leaderEpoch ?? Number.POSITIVE_INFINITY)) continue
-      for (const record of batch === undefined ? [] : await readRecords(batch))
-        if (record.offset === offset || wanted.delete(record.offset)) records.set(record.offset, record)
+      // With a later epoch, the partition has lost the record, and another one is in its place.
+      if (batch === undefined || readLeaderEpoch(batch) > (leaderEpoch ?? Number.POSITIVE_INFINITY)) continue
+      for await (const records of recordPortions(this.#broker.readMemory, batch, { ...wanted, from: offset })) yield* records
+      readUpTo = readLastOffset(batch) + 1
     }
-    return records
   }
 
   /** The batch with the record, or behind it when that was deleted. Throws when the leader does not know yet that the record is committed. */

@@ -13,10 +13,11 @@ import type { Clock, Log, Random, Timer, Timers } from '../../runtime/runtime.ts
 import type { Deadline, Deadlines } from '../deadlines.ts'
 import type { Partition } from '../partition.ts'
 import type { ParkedFetch, Purgatory } from '../purgatory.ts'
+import type { ReadMemory } from '../read-memory.ts'
 import { BatchReader, packBatches } from './batch-reader.ts'
 import type { Decided, DecidedAnswer } from './coordinator.ts'
 import type { ScannedRange } from './intake.ts'
-import { RecordReader } from './record-reader.ts'
+import { type Found, RecordReader } from './record-reader.ts'
 import { MIXED_ORDERING_WINDOW_MS } from './warnings.ts'
 import type { Leader, Settlement, Wanted, WorkerCall, WorkRequest } from './work.ts'
 
@@ -98,6 +99,7 @@ export interface PartitionQueueParts {
   readonly random: Random
   readonly purgatory: Purgatory
   readonly deadlines: Deadlines
+  readonly readMemory: ReadMemory
   /** Nobody gets jobs until `setPaused` says otherwise. */
   readonly isPaused: boolean
   /** Asks the coordinator of the queue, whichever node that is. */
@@ -149,9 +151,9 @@ const NO_JOBS: Wanted = { max: 0, leaseMs: 0, attemptsMax: 0 }
 
 export class PartitionQueue {
   readonly #parts: PartitionQueueParts
-  #reader: RecordReader
+  readonly #reader: RecordReader
   /** For the backlogs of keys, which are behind the records that `reader` keeps. */
-  #rescanner: RecordReader
+  readonly #rescanner: RecordReader
   readonly #batches: BatchReader
   /** In the order in which they came. */
   #calls: Call[] = []
@@ -163,12 +165,15 @@ export class PartitionQueue {
   #changeAtMs = Number.POSITIVE_INFINITY
   /** Records were there, and none of them was taken in: too many are unfinished. */
   #isAtLimit = false
+  /** The last round has leased jobs and had no read memory for any of them. */
+  #isShortOfMemory = false
   #recordBytes = 0
   /** When (monotonic) a worker last asked for jobs with and without ordering by key. */
   readonly #askedMs = { ordered: Number.NEGATIVE_INFINITY, unordered: Number.NEGATIVE_INFINITY }
   #isAtWork = false
   #isPaused: boolean
   #isClosed = false
+  #keepsRecords = true
   #parked: ParkedFetch | undefined
   #timer: Timer | undefined
   /** When (monotonic) somebody last asked. */
@@ -177,9 +182,9 @@ export class PartitionQueue {
   constructor(parts: PartitionQueueParts) {
     this.#parts = parts
     this.#isPaused = parts.isPaused
-    this.#reader = new RecordReader(parts.partition)
-    this.#rescanner = new RecordReader(parts.partition)
-    this.#batches = new BatchReader(parts.partition)
+    this.#reader = new RecordReader(parts.partition, parts.readMemory)
+    this.#rescanner = new RecordReader(parts.partition, parts.readMemory)
+    this.#batches = new BatchReader(parts.partition, parts.readMemory)
     this.usedMs = parts.clock.monotonic()
   }
 
@@ -196,6 +201,8 @@ export class PartitionQueue {
       for (const other of this.#calls) if (other.request.worker === request.worker && !changesQueue(other.request)) other.answer(NOTHING)
     const call = new Call(request, this.usedMs, answered, () => this.#expire(call))
     this.#calls.push(call)
+    // Settlements must not wait for memory: their leases might expire.
+    if (changesQueue(request)) this.#stopWaitingForMemory()
     if (request.deadlineMs > this.usedMs) deadlines.add(call)
     void this.#work()
     return {
@@ -229,6 +236,31 @@ export class PartitionQueue {
   close(reason: TidemarkError): void {
     this.#isClosed = true
     this.#dismiss(reason)
+    this.#stopWaitingForMemory()
+    this.dropRecords()
+  }
+
+  /** The queue is no longer used. Frees the records that it has read ahead, at the latest when its rounds end. */
+  dropRecords(): void {
+    this.#keepsRecords = false
+    if (!this.#isAtWork) this.#releaseMemory()
+  }
+
+  #stopWaitingForMemory(): void {
+    this.#reader.stopWaiting()
+    this.#rescanner.stopWaiting()
+  }
+
+  #releaseMemory(): void {
+    for (const reader of [this.#reader, this.#rescanner]) {
+      if (this.#keepsRecords) reader.idle()
+      else reader.close()
+    }
+  }
+
+  /** A round waits for memory only while no call settles anything. */
+  get #mayWaitForMemory(): boolean {
+    return !this.#isClosed && !this.#calls.some(({ isOver, request }) => !isOver && changesQueue(request))
   }
 
   #noteOrdering({ isOrdered }: JobRequest): void {
@@ -277,6 +309,7 @@ export class PartitionQueue {
     } finally {
       this.#isAtWork = false
     }
+    if (!this.#keepsRecords) this.#releaseMemory()
     this.#sweep()
     this.#wait()
   }
@@ -320,8 +353,8 @@ export class PartitionQueue {
   #beginEpoch(leaderEpoch: number): void {
     this.#leaderEpoch = leaderEpoch
     this.#known = undefined
-    this.#reader = new RecordReader(this.#parts.partition)
-    this.#rescanner = new RecordReader(this.#parts.partition)
+    this.#reader.close()
+    this.#rescanner.close()
   }
 
   async #round(): Promise<void> {
@@ -334,8 +367,8 @@ export class PartitionQueue {
       partition.checkLeadership(leader.epoch)
       partition.checkWatermarkKnown()
       const isFirst = !this.#isHeard
-      const seen = await this.#look(calls)
       const rescanned = await this.#rescan()
+      const seen = await this.#look(calls)
       // What was read may be of another epoch otherwise.
       partition.checkLeadership(leader.epoch)
       const { decided, askedMs } = await this.#decide(calls, {
@@ -356,6 +389,7 @@ export class PartitionQueue {
       const known = TidemarkError.from(error)
       for (const call of calls) call.answer(known)
     }
+    this.#releaseMemory()
     this.#sweep()
   }
 
@@ -403,7 +437,8 @@ export class PartitionQueue {
 
   /** The calls of the next round. Those that settle something do not queue behind those that only wait for jobs. */
   #next(): Call[] {
-    const mayGet = this.mayHaveJobs
+    // A round that settles cannot wait for memory. It would lease the same jobs and release them again, without end.
+    const mayGet = this.mayHaveJobs && (!this.#isShortOfMemory || this.#mayWaitForMemory)
     let [settledCount, wantedCount] = [0, 0]
     const calls: Call[] = []
     for (const call of this.#calls) {
@@ -454,7 +489,7 @@ export class PartitionQueue {
       const { upTo, offsets } = await this.#batches.ahead(from, missingCount)
       return { from, upTo, jobs: offsets.map((offset) => ({ offset, key: 0 })) }
     }
-    const { upTo, records } = await this.#reader.ahead(from, missingCount)
+    const { upTo, records } = await this.#reader.ahead(from, missingCount, this.#mayWaitForMemory)
     return { from, upTo, jobs: records.map(({ offset, key }) => ({ offset, key: isOrdered ? hashOf(key) : 0 })) }
   }
 
@@ -462,7 +497,10 @@ export class PartitionQueue {
   async #rescan(): Promise<ScannedRange | undefined> {
     const offset = this.#known?.rescanOffset
     if (offset === undefined || !this.#isHeard) return undefined
-    const { from, upTo, records } = await this.#rescanner.ahead(Math.max(offset, this.#parts.partition.log.logStartOffset), ORDERED_AHEAD)
+    const start = Math.max(offset, this.#parts.partition.log.logStartOffset)
+    const { from, upTo, records } = await this.#rescanner.ahead(start, ORDERED_AHEAD, this.#mayWaitForMemory)
+    // The other reader may have to wait for this memory.
+    this.#rescanner.idle()
     return { from, upTo, jobs: records.map((record) => ({ offset: record.offset, key: hashOf(record.key) })) }
   }
 
@@ -494,12 +532,14 @@ export class PartitionQueue {
         .flatMap(({ request }, at) => ((request.takesBatches ?? false) === takesBatches ? (answers[at]?.leased ?? []) : []))
         .map(({ offset }) => offset)
         .sort((a, b) => a - b)
-    let records: ReadonlyMap<number, RecordView>
+    let found: Found
     let batches: readonly Buffer[]
     try {
       const [single, ofBatches] = [offsetsFor(false), offsetsFor(true)]
       this.#checkReached(Math.max(single.at(-1) ?? -1, ofBatches.at(-1) ?? -1))
-      records = single.length === 0 ? new Map() : await this.#reader.at(single)
+      const maxBytes = calls.reduce((sum, { request }) => sum + request.maxBytes, 0)
+      found = await this.#reader.at(single, maxBytes, this.#mayWaitForMemory)
+      this.#isShortOfMemory = found.records.size === 0 && Number.isFinite(found.upTo)
       batches = ofBatches.length === 0 ? [] : await this.#batches.at(ofBatches)
     } catch (error) {
       calls.forEach(({ request }, at) => this.giveBack(request.worker, answers[at]?.leased ?? []))
@@ -516,7 +556,7 @@ export class PartitionQueue {
       }
       const { tooMany, gone, ...packed } = call.request.takesBatches
         ? packBatches(leased, batches, maxBytes)
-        : pack(leased, records, maxBytes, nowMs - askedMs)
+        : pack(leased, found, maxBytes, nowMs - askedMs)
       const count = packed.jobs.length + (packed.leased?.length ?? 0)
       this.giveBack(worker, tooMany)
       if (gone.length > 0) this.#settle(worker, gone)
@@ -581,19 +621,20 @@ export function changesQueue({ settlements, retryNow }: WorkerCall): boolean {
 }
 
 export interface Packed extends Omit<JobAnswer, 'lost' | 'waitedMs'> {
-  /** They do not fit into the answer. */
+  /** They do not fit into the answer, or into the read memory of the node. */
   readonly tooMany: DecidedAnswer['leased']
   /** Their records were deleted meanwhile. */
   readonly gone: readonly Settlement[]
 }
 
 /** `spentMs`: of the leases. */
-function pack(leased: DecidedAnswer['leased'], records: ReadonlyMap<number, RecordView>, maxBytes: number, spentMs: number): Packed {
+function pack(leased: DecidedAnswer['leased'], { records, upTo }: Found, maxBytes: number, spentMs: number): Packed {
   const jobs: TakenJob[] = []
   const gone: Settlement[] = []
   let bytes = 0
   for (const [at, { offset, attempt, leaseMs, isSuspect, isLast }] of leased.entries()) {
     const record = records.get(offset)
+    if (record === undefined && offset >= upTo) return { jobs, bytes, tooMany: leased.slice(at), gone }
     if (record === undefined) {
       gone.push({ offset, attempt, outcome: { kind: 'gone' } })
       continue

@@ -63,7 +63,8 @@ export class Queues {
     const key = queueKey(place)
     const known = this.#queues.get(key)
     if (known?.partition === partition) return known.queue
-    const { runtime, purgatory, view } = this.#broker
+    known?.queue.dropRecords()
+    const { runtime, purgatory, view, readMemory } = this.#broker
     const queue = new PartitionQueue({
       partition,
       clock: runtime.clock,
@@ -71,6 +72,7 @@ export class Queues {
       random: runtime.random,
       purgatory,
       deadlines: this.#deadlines,
+      readMemory,
       isPaused: groupConfigOf(view.image, group).paused,
       decide: (request) => this.#decide(partition.topic, place, request),
       isAddedLater: () => this.#isAddedLater(place),
@@ -145,7 +147,11 @@ export class Queues {
 
   #forgetIdle(): void {
     const nowMs = this.#broker.runtime.clock.monotonic()
-    for (const [key, { queue }] of this.#queues) if (queue.waitingCount === 0 && nowMs - queue.usedMs > IDLE_MS) this.#queues.delete(key)
+    for (const [key, { queue }] of this.#queues) {
+      if (queue.waitingCount > 0 || nowMs - queue.usedMs <= IDLE_MS) continue
+      queue.dropRecords()
+      this.#queues.delete(key)
+    }
     if (this.#queues.size > 0) return
     this.#review?.cancel()
     this.#review = undefined

@@ -1,91 +1,160 @@
 /**
- * Reads the records of one partition for its workers: what comes next in the log, and single ones that are handed out again.
+ * Reads the records of one partition for its workers: the next ones in the log, and single ones that are redelivered.
  *
- * What was read ahead is kept, because workers take a few records of a batch at a time.
+ * Records that were decoded ahead are kept, because workers take a few records of a batch at a time. The results count in the node's read
+ * memory until `idle` or `close`. One call may be in progress at a time.
  */
 import { readLastOffset } from '../../protocol/batch-header.ts'
-import { readRecords, type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
+import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
 import type { Partition } from '../partition.ts'
+import { ReadLease, type ReadMemory } from '../read-memory.ts'
+import { type Decoded, decodeRecords, type Selection, WINDOW_BYTES } from '../records/decode-records.ts'
 
 /** How many bytes are read from the log at once. */
 const STEP_BYTES = 256 * 1024
 
-/** Reading ahead ends behind the batch with which so many bytes are reached. */
-const AHEAD_BYTES = 4 * 1024 * 1024
-
-/** Records that lie one behind the other, although some offsets between them may have none. */
+/** All records between two offsets. Some offsets may have none. */
 export interface Ahead {
   readonly from: number
-  /** Behind the last one. */
+  /** Exclusive. */
   readonly upTo: number
   readonly records: readonly RecordView[]
 }
 
+export interface Found {
+  readonly records: ReadonlyMap<number, RecordView>
+  /** Offsets from here on were not read, for lack of memory. An earlier one that has no record was deleted. */
+  readonly upTo: number
+}
+
+const NOTHING: Ahead = { from: 0, upTo: 0, records: [] }
+
 export class RecordReader {
   readonly #partition: Partition
-  /** All that the log has between two offsets. */
-  #kept: Ahead = { from: 0, upTo: 0, records: [] }
+  #kept: Ahead = NOTHING
+  /** The memory of `#kept`, and of the other records that `at` has read. */
+  readonly #keptLease: ReadLease
+  readonly #foundLease: ReadLease
+  #waiting: AbortController | undefined
 
-  constructor(partition: Partition) {
+  constructor(partition: Partition, memory: ReadMemory) {
     this.#partition = partition
+    this.#keptLease = new ReadLease(memory)
+    this.#foundLease = new ReadLease(memory)
   }
 
-  /** At least `count` records from `from` on, or as many as are committed, or as many as may be read at once. */
-  async ahead(from: number, count: number): Promise<Ahead> {
-    const { log } = this.#partition
+  /**
+   * `count` records from `from` on, or as many as are committed or fit into memory. With `mayWait` it waits for memory for the first
+   * one, and rejects with `BUSY` if there is none.
+   */
+  async ahead(from: number, count: number, mayWait: boolean): Promise<Ahead> {
+    const lease = this.#keptLease
     const isKept = from >= this.#kept.from && from <= this.#kept.upTo
-    const records = isKept ? this.#kept.records.slice(indexOf(this.#kept.records, from)) : []
+    const dropped = isKept ? this.#kept.records.slice(0, indexOf(this.#kept.records, from)) : this.#kept.records
+    let records = this.#kept.records.slice(dropped.length)
     let upTo = isKept ? this.#kept.upTo : from
+    this.#kept = { from, upTo, records }
+    lease.resize(records.length === 0 ? 0 : lease.bytes - dropped.reduce((sum, record) => sum + memoryOf(record), 0))
+    const windowBytes = WINDOW_BYTES + count * RECORD_OVERHEAD_BYTES
     const endOffset = this.#partition.highWatermark
-    for (let readBytes = 0; records.length < count && upTo < endOffset && readBytes < AHEAD_BYTES; ) {
-      const batches = (await log.read(upTo, STEP_BYTES, endOffset)).flatMap(splitBatches)
-      // Nothing is left of what was there.
-      if (batches.length === 0) upTo = endOffset
-      for (const batch of batches) {
-        const first = upTo
-        for (const record of await this.#recordsOf(batch)) if (record.offset >= first) records.push(record)
-        upTo = readLastOffset(batch) + 1
-        readBytes += batch.length
+    while (records.length < count && upTo < endOffset) {
+      const selection = { from: upTo, maxBytes: windowBytes - lease.bytes, needsFirst: records.length === 0 }
+      const decoded = await this.#read(lease, STEP_BYTES, endOffset, selection).catch(unlessAfter(records.length))
+      if (decoded === undefined) break
+      records = records.concat(decoded.records)
+      upTo = decoded.nextOffset
+      this.#kept = { from, upTo, records }
+      if (decoded.stoppedAtMs !== undefined && !(records.length === 0 && mayWait && (await this.#waitForRoom(lease)))) break
+    }
+    const next = records[count]
+    return next === undefined ? { from, upTo, records } : { from, upTo: next.offset, records: records.slice(0, count) }
+  }
+
+  /** The records at `offsets`, which are in order. Reads about `maxBytes` in addition to the kept records. `mayWait` is as for `ahead`. */
+  async at(offsets: readonly number[], maxBytes: number, mayWait: boolean): Promise<Found> {
+    const lease = this.#foundLease
+    const { log, highWatermark } = this.#partition
+    const records = new Map<number, RecordView>()
+    const selection = { offsets: new Set(offsets), upTo: (offsets.at(-1) ?? 0) + 1 }
+    const windowBytes = maxBytes + offsets.length * RECORD_OVERHEAD_BYTES
+    lease.resize(0)
+    let readUpTo = 0
+    for (const offset of offsets) {
+      const kept = this.#kept.records[indexOf(this.#kept.records, offset)]
+      if (kept?.offset === offset) records.set(offset, kept)
+      while (!records.has(offset) && offset >= readUpTo && offset >= log.logStartOffset) {
+        const limits = { maxBytes: windowBytes - lease.bytes, needsFirst: records.size === 0 }
+        const decoded = await this.#read(lease, 1, highWatermark, { ...selection, ...limits, from: offset }).catch(
+          unlessAfter(records.size),
+        )
+        for (const record of decoded?.records ?? []) records.set(record.offset, record)
+        readUpTo = decoded?.nextOffset ?? offset
+        if (readUpTo > offset) break
+        if (records.size > 0 || !mayWait) return { records, upTo: offset }
+        this.#forget()
+        if (!(await this.#waitForRoom(lease))) return { records, upTo: offset }
       }
     }
-    this.#kept = { from, upTo, records }
-    const next = records[count]
-    return next === undefined ? this.#kept : { from, upTo: next.offset, records: records.slice(0, count) }
+    return { records, upTo: Number.POSITIVE_INFINITY }
   }
 
-  /** Those of the records that are still there, by offset. `offsets` are in order. */
-  async at(offsets: readonly number[]): Promise<ReadonlyMap<number, RecordView>> {
-    const found = new Map<number, RecordView>()
-    const wanted = new Set(offsets)
-    const take = (records: readonly RecordView[]): void => {
-      for (const record of records) if (wanted.delete(record.offset)) found.set(record.offset, record)
-    }
-    const [first, last] = [offsets[0] ?? 0, offsets.at(-1) ?? -1]
-    const { records } = this.#kept
-    take(records.slice(indexOf(records, first), indexOf(records, last + 1)))
-    const { log, highWatermark } = this.#partition
-    for (const offset of offsets) {
-      if (!wanted.has(offset) || offset < log.logStartOffset) continue
-      const [batch] = (await log.read(offset, 1, highWatermark)).flatMap(splitBatches)
-      if (batch !== undefined) take(await this.#recordsOf(batch))
-    }
-    return found
+  /** A call that is waiting for memory returns without records. */
+  stopWaiting(): void {
+    this.#waiting?.abort()
   }
 
-  async #recordsOf(batch: Buffer): Promise<readonly RecordView[]> {
+  /** The caller no longer uses the results. The node may take back the memory of the kept records. */
+  idle(): void {
+    this.#foundLease.resize(0)
+    this.#keptLease.cache(() => this.#forget())
+  }
+
+  close(): void {
+    this.#foundLease.resize(0)
+    this.#forget()
+  }
+
+  #forget(): void {
+    this.#kept = NOTHING
+    this.#keptLease.resize(0)
+  }
+
+  #waitForRoom(lease: ReadLease): Promise<boolean> {
+    this.#waiting = new AbortController()
+    return lease.waitForRoom(this.#waiting.signal)
+  }
+
+  async #read(lease: ReadLease, stepBytes: number, endOffset: number, selection: Selection): Promise<Decoded> {
+    const { log } = this.#partition
+    const { logReads } = lease.memory
+    await logReads.acquire()
     try {
-      return await readRecords(batch)
-    } catch (error) {
-      const known = TidemarkError.from(error)
-      // Reading again with checksums makes the log find the damage. This replica is then given up, so that a sound one leads.
-      if (known.code === 'CORRUPT_BATCH') await this.#partition.log.read(readLastOffset(batch), 1, this.#partition.highWatermark, true)
-      throw known
+      const batches = (await log.read(selection.from, stepBytes, endOffset)).flatMap(splitBatches)
+      const last = batches.at(-1)
+      // Compaction has removed all records from there on.
+      if (last === undefined) return { records: [], nextOffset: Math.max(endOffset, selection.from + 1), stoppedAtMs: undefined }
+      return await decodeRecords(lease, batches, selection).catch(async (error: unknown) => {
+        // Reading again with checksums makes the log find the damage. This replica is then given up, so that a sound one leads.
+        if (TidemarkError.from(error).code === 'CORRUPT_BATCH') await log.read(selection.from, stepBytes, readLastOffset(last) + 1, true)
+        throw TidemarkError.from(error)
+      })
+    } finally {
+      logReads.release()
     }
   }
 }
 
-/** The place of the first record that is at `offset` or behind it. */
+/** An error ends a read that has found `count` records without failing it. The next read begins there, and fails. */
+function unlessAfter(count: number): (error: unknown) => undefined {
+  return (error) => {
+    if (count === 0) throw error
+    return undefined
+  }
+}
+
+/** The index of the first record that is at `offset` or after it. */
 function indexOf(records: readonly RecordView[], offset: number): number {
   let [from, to] = [0, records.length]
   while (from < to) {

@@ -1,21 +1,19 @@
 /** Reads committed batches for the node's own use, whichever node leads the partition. One attempt per call; errors are for the caller to retry. */
 import { isChecksumRight } from '../../protocol/batch-header.ts'
-import { readRecords, type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
-import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
+import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import { fetchPartition } from '../operations/fetch.ts'
 import { askPositions } from '../operations/log-positions.ts'
 import type { Partition } from '../partition.ts'
+import { ReadLease, type ReadMemory } from '../read-memory.ts'
+import { decodeRecords, type Selection, WINDOW_BYTES } from './decode-records.ts'
 import { type Target, THIS_NODE } from './router.ts'
 
 const TIMEOUT_MS = 10_000
 
 /** Bytes per read. */
 export const READ_STEP_BYTES: number = 256 * 1024
-
-/** A dead letter is larger than its original by its headers. */
-const DECOMPRESSED_BYTES_MAX = DECOMPRESSED_BYTES_MAX_DEFAULT + 1024 * 1024
 
 const UNREADABLE: ReadonlySet<ErrorCode> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED'])
 
@@ -68,16 +66,39 @@ export async function readLocalBatches(partition: Partition, offset: number, max
   }
 }
 
+type Wanted = Pick<Selection, 'from' | 'upTo' | 'offsets'>
+
 /**
- * The records of a batch, or none if its producer sent undecodable data: nodes do not look into compressed batches when they append them.
- * Rejects if the batch was damaged afterwards.
+ * The wanted records of a batch, a few MiB at a time. Each portion counts in the read memory until the next one is requested. Rejects with
+ * `BUSY` if that memory is exhausted.
  */
-export async function decodableRecords(batch: Buffer): Promise<readonly RecordView[]> {
+export async function* recordPortions(memory: ReadMemory, batch: Buffer, wanted: Wanted): AsyncGenerator<readonly RecordView[]> {
+  const lease = new ReadLease(memory)
   try {
-    return await readRecords(batch, { maxDecompressedBytes: DECOMPRESSED_BYTES_MAX })
+    for (let { from } = wanted; from < (wanted.upTo ?? Number.POSITIVE_INFINITY); ) {
+      const selection = { ...wanted, from, maxBytes: WINDOW_BYTES, needsFirst: true }
+      const { records, nextOffset, stoppedAtMs } = await decodeRecords(lease, [batch], selection)
+      from = nextOffset
+      if (records.length > 0) {
+        yield records
+        lease.resize(0)
+      } else await lease.waitForRoom()
+      if (stoppedAtMs === undefined) return
+    }
+  } finally {
+    lease.resize(0)
+  }
+}
+
+/**
+ * Like `recordPortions`, but ends without an error at data that its producer sent undecodable: earlier versions did not check compressed
+ * batches when they appended them. Rejects if the batch was damaged afterwards.
+ */
+export async function* decodablePortions(memory: ReadMemory, batch: Buffer, wanted: Wanted): AsyncGenerator<readonly RecordView[]> {
+  try {
+    yield* recordPortions(memory, batch, wanted)
   } catch (error) {
-    if (UNREADABLE.has(TidemarkError.from(error).code) && isChecksumRight(batch)) return []
-    throw error
+    if (!UNREADABLE.has(TidemarkError.from(error).code) || !isChecksumRight(batch)) throw error
   }
 }
 

@@ -1,7 +1,6 @@
 /** Reads partitions of a topic from their leaders as one sequence of records, for clients that do not know the leaders. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
-import { readLastOffset } from '../../protocol/batch-header.ts'
-import { readRecords, type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
+import { splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { pause } from '../../protocol/retry.ts'
 import { linkAbort } from '../../runtime/abort.ts'
@@ -9,8 +8,10 @@ import type { Timer } from '../../runtime/runtime.ts'
 import type { Broker } from '../broker.ts'
 import { fetch, type FetchAnswer, fetchPartition, type FetchRequest, type FetchResult } from '../operations/fetch.ts'
 import type { RequestContext } from '../operations/request-context.ts'
+import { ReadLease } from '../read-memory.ts'
 import { ResponseShare } from '../response-memory.ts'
 import { presentTopic } from './present-topic.ts'
+import { type ReadRecord, RecordMerge } from './record-merge.ts'
 import { LONG_POLL_GRACE_MS } from './router.ts'
 
 /** Partitions per reader. Its cursor names all of them, and a stream sends the cursor with every event. */
@@ -27,10 +28,6 @@ const STRAGGLER_MS = 1000
 /** Backoff after a partition has returned a retriable error. */
 const BACKOFF_MS = 100
 
-export interface ReadRecord extends RecordView {
-  readonly partition: number
-}
-
 /** The next offset to read, by partition. */
 export type Positions = ReadonlyMap<number, number>
 
@@ -42,6 +39,8 @@ export interface ReadStart {
 }
 
 export class TopicReader {
+  /** The memory of the decoded records. */
+  readonly lease: ReadLease
   readonly #context: RequestContext
   readonly #broker: Broker
   readonly #topic: TopicMetadata
@@ -49,17 +48,19 @@ export class TopicReader {
   readonly #positions: Map<number, number>
   readonly #memory: ResponseShare
   #heldBytes = 0
-  /** Fetched records that were not returned yet: one list per partition. */
-  #ahead: ReadRecord[][] = []
+  /** Fetched records that were not returned yet. */
+  readonly #ahead: RecordMerge
 
-  /** Throws `INVALID_REQUEST` for too many partitions. */
-  constructor(context: RequestContext, broker: Broker, { topic, positions, followsGrowth }: ReadStart) {
+  /** `readsAhead`: `next` will be called repeatedly. Throws `INVALID_REQUEST` for too many partitions. */
+  constructor(context: RequestContext, broker: Broker, { topic, positions, followsGrowth }: ReadStart, readsAhead: boolean) {
     this.#context = context
     this.#broker = broker
     this.#topic = topic
     this.#followsGrowth = followsGrowth
     this.#positions = new Map(positions)
     this.#memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
+    this.lease = new ReadLease(broker.readMemory)
+    this.#ahead = new RecordMerge(this.lease, readsAhead, (partition, offset) => this.#positions.set(partition, offset))
     this.#followTopic()
   }
 
@@ -70,7 +71,7 @@ export class TopicReader {
 
   /**
    * The next records, at most `max`, those of each partition in order and otherwise by time. Waits at most `maxWaitMs` while there are none,
-   * and longer only for a failover. The buffers of the records belong to the reader until it is called again or closed.
+   * and longer only for a failover or for memory. The records count in `lease` until the reader is called again or closed.
    */
   async next(max: number, maxWaitMs: number): Promise<ReadRecord[]> {
     const { runtime, router } = this.#broker
@@ -80,15 +81,19 @@ export class TopicReader {
     /** The last round has shown that there is nothing to read, so the next one is a long poll. */
     let isIdle = false
     let wasIdle = false
-    while (this.#ahead.length === 0 && !signal.aborted) {
+    this.#ahead.trim()
+    while (this.#ahead.isEmpty && !signal.aborted) {
       this.close()
       this.#followTopic()
       const results = await this.#fetch(stepBytes, isIdle ? Math.ceil(Math.max(0, startedMs + maxWaitMs - runtime.clock.monotonic())) : 0)
       const error = firstError(results)
       if (error?.retriable === false) throw error
-      this.#ahead = await this.#decode(results)
+      const fetched = results
+        .filter(({ batches }) => batches.length > 0)
+        .map(({ partition, batches }) => ({ partition, from: this.#offsetOf(partition), batches: batches.flatMap(splitBatches) }))
+      await this.#ahead.load(fetched, max)
       // Batches without a wanted record, as compaction leaves them, have still moved the positions.
-      if (results.some(({ batches }) => batches.length > 0)) continue
+      if (fetched.length > 0) continue
       const waitedMs = runtime.clock.monotonic() - startedMs
       isIdle = error === undefined
       wasIdle ||= isIdle
@@ -100,12 +105,14 @@ export class TopicReader {
       if (waitedMs >= Math.max(maxWaitMs, router.failoverMs)) throw error
       await pause(BACKOFF_MS, runtime.timers, signal).catch(() => {})
     }
+    const records = await this.#ahead.take(max, signal)
     // Records that were fetched ahead may be older than a revocation.
     this.#context.access.check('read', 'topic', this.#topic.name)
-    return this.#take(max)
+    return records
   }
 
   close(): void {
+    this.#ahead.clear()
     this.#memory.release(this.#heldBytes)
     this.#heldBytes = 0
   }
@@ -202,44 +209,6 @@ export class TopicReader {
     this.#memory.take(bytes)
     this.#heldBytes += bytes
     return results
-  }
-
-  /** Moves the positions of partitions whose batches have no record that is wanted. */
-  async #decode(results: readonly FetchResult[]): Promise<ReadRecord[][]> {
-    const decoded = await Promise.all(
-      results.map(async ({ partition, batches }) => {
-        const from = this.#offsetOf(partition)
-        const records: ReadRecord[] = []
-        for (const batch of batches.flatMap(splitBatches)) {
-          for (const record of await readRecords(batch)) if (record.offset >= from) records.push({ ...record, partition })
-          if (records.length === 0) this.#positions.set(partition, readLastOffset(batch) + 1)
-        }
-        return records
-      }),
-    )
-    return decoded.filter(({ length }) => length > 0)
-  }
-
-  /** The next ones by time, as far as the order of each partition allows. */
-  #take(max: number): ReadRecord[] {
-    const taken: ReadRecord[] = []
-    const next = this.#ahead.map(() => 0)
-    while (taken.length < max) {
-      let first: ReadRecord | undefined
-      let from = 0
-      for (const [place, list] of this.#ahead.entries()) {
-        const record = list[next[place] as number]
-        if (record === undefined || (first !== undefined && record.timestampMs >= first.timestampMs)) continue
-        first = record
-        from = place
-      }
-      if (first === undefined) break
-      taken.push(first)
-      next[from] = (next[from] as number) + 1
-      this.#positions.set(first.partition, first.offset + 1)
-    }
-    this.#ahead = this.#ahead.map((list, place) => list.slice(next[place])).filter(({ length }) => length > 0)
-    return taken
   }
 }
 

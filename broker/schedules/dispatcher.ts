@@ -100,9 +100,16 @@ export class Dispatcher {
   }
 
   async #dispatch(offsets: readonly number[]): Promise<void> {
+    for (let done = 0; done < offsets.length; ) {
+      const { records, count } = await this.#host.readFirst(offsets.slice(done))
+      await this.#assign(records)
+      done += count
+    }
+  }
+
+  async #assign(records: readonly DueRecord[]): Promise<void> {
     const { view, catchUp } = this.#broker
     const turn = ++this.#turn
-    const records = await this.#host.read(offsets)
     // The metadata of a new leader may not have the topic yet.
     const isCurrent = records.every(({ topicId }) => view.image.topicNamesById.has(topicId)) || (await catchUp.present())
     const assigned = new Map<string, { readonly topicId: string; readonly partition: number; readonly offsets: number[] }>()

@@ -42,11 +42,19 @@ const REFUSALS: ReadonlySet<ErrorCode> = new Set([
 /** A record, read again when its turn has come. */
 export interface DueRecord extends WaitingRecord, Position {}
 
+export interface FirstRecords {
+  readonly records: readonly DueRecord[]
+  /** The number of offsets that were read. */
+  readonly count: number
+}
+
 /** What a lane needs of the log in which its records wait. */
 export interface LaneHost {
   readonly isClosed: boolean
   /** The records at these offsets, in this order. Omits cancelled records that compaction has removed. */
   read(offsets: readonly number[]): Promise<DueRecord[]>
+  /** Like `read`, for as many of the first offsets as fit into a few MiB, and at least one. */
+  readFirst(offsets: readonly number[]): Promise<FirstRecords>
   /** False once the record is cancelled or the host is closed. */
   isPending(record: Position): boolean
   /** Resolves with the offset of the move when it is committed. From the call on, its records cannot be cancelled. */
@@ -131,9 +139,10 @@ export class Lane {
   async #moveNext(): Promise<void> {
     const topic = await this.#topic()
     const producer = (this.#producer ??= { id: await this.#broker.producerIds.take(), sequence: 0 })
-    const candidates = this.#offsets.slice(0, this.#recordsMax)
+    const first = await this.#host.readFirst(this.#offsets.slice(0, this.#recordsMax))
+    const candidates = this.#offsets.slice(0, first.count)
     // There must be no `await` between this check and `begin`: a record could be cancelled in between.
-    const pending = (await this.#host.read(candidates)).filter((record) => this.#host.isPending(record))
+    const pending = first.records.filter((record) => this.#host.isPending(record))
     if (pending.length === 0) {
       this.#offsets = this.#offsets.slice(candidates.length)
       return

@@ -11,10 +11,11 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import { type EncodedRecord, PartitionShardLog } from '../coordinator/shard-log.ts'
 import type { Partition } from '../partition.ts'
-import { RecordReader } from '../queues/record-reader.ts'
+import { type Found, RecordReader } from '../queues/record-reader.ts'
+import { WINDOW_BYTES } from '../records/decode-records.ts'
 import { Dispatcher } from './dispatcher.ts'
 import type { IndexEntry, Position } from './due-index.ts'
-import type { DueRecord, LaneHost } from './lane.ts'
+import type { DueRecord, FirstRecords, LaneHost } from './lane.ts'
 import type { PendingRecords } from './pending-records.ts'
 import {
   decodeKey,
@@ -53,7 +54,6 @@ export class ScheduleShard implements LaneHost, RunnerHost {
   readonly #broker: Broker
   readonly #broken: (error: TidemarkError) => void
   readonly #log: PartitionShardLog
-  readonly #reader: RecordReader
   /** Undefined while the log is being read, and after the shard is closed. */
   #active: { readonly pending: PendingRecords; readonly dispatcher: Dispatcher } | undefined
   readonly #pauses = new Set<() => void>()
@@ -67,7 +67,6 @@ export class ScheduleShard implements LaneHost, RunnerHost {
     this.nowMs = nowMs
     this.#broken = broken
     this.#log = new PartitionShardLog(partition, broker.runtime, broker.time)
-    this.#reader = new RecordReader(partition)
     this.recurring = new ScheduleRunner(broker, this)
     this.loaded = this.#load().then(
       () => undefined,
@@ -153,7 +152,38 @@ export class ScheduleShard implements LaneHost, RunnerHost {
   }
 
   async read(offsets: readonly number[]): Promise<DueRecord[]> {
-    const found = await this.#reader.at([...offsets].sort((a, b) => a - b))
+    const records: DueRecord[] = []
+    for (let done = 0; done < offsets.length; ) {
+      const first = await this.readFirst(offsets.slice(done))
+      records.push(...first.records)
+      done += first.count
+    }
+    return records
+  }
+
+  async readFirst(offsets: readonly number[]): Promise<FirstRecords> {
+    const { records, upTo } = await this.#find(offsets.toSorted((a, b) => a - b))
+    const unread = offsets.findIndex((offset) => offset >= upTo)
+    if (unread === 0) return this.readFirst(offsets.slice(0, Math.ceil(offsets.length / 8)))
+    const count = unread < 0 ? offsets.length : unread
+    return { records: this.#dueRecords(offsets.slice(0, count), records), count }
+  }
+
+  /** Waits for read memory as long as necessary. */
+  async #find(offsets: readonly number[]): Promise<Found> {
+    const reader = new RecordReader(this.partition, this.#broker.readMemory)
+    for (;;) {
+      try {
+        return await reader.at(offsets, WINDOW_BYTES, true)
+      } catch (error) {
+        if (this.isClosed || TidemarkError.from(error).code !== 'BUSY') throw error
+      } finally {
+        reader.close()
+      }
+    }
+  }
+
+  #dueRecords(offsets: readonly number[], found: Found['records']): DueRecord[] {
     return offsets.flatMap((offset) => {
       const record = found.get(offset)
       const key = record && decodeKey(record.key)

@@ -22,4 +22,6 @@ export interface StreamCall<Request, Response> {
   /** Ends the stream once everything is sent. */
   end(): void
   fail(error: TidemarkError): void
+  /** Ends the stream at once, and drops what is not sent yet. */
+  abort(): void
 }

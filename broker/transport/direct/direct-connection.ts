@@ -101,6 +101,7 @@ export class DirectConnection {
       send: (response, sent) => this.#write(messageFrame(method.responseSerialize, response), sent),
       end: () => void this.#socket.end(),
       fail: (error) => this.#fail(error),
+      abort: () => void this.#socket.destroy(),
     }
   }
 

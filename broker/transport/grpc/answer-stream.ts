@@ -7,6 +7,7 @@
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
+import { ReadLease } from '../../read-memory.ts'
 import { ResponseShare } from '../../response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'
 import { watchEnds } from '../stream-ends.ts'
@@ -18,8 +19,8 @@ export interface Pending {
 }
 
 export interface Answering<Response> {
-  /** `bytes` of `memory` are the stream's to release. */
-  answer(response: Response, bytes: number): void
+  /** `bytes` of `memory` are the stream's to release. `decodedBytes` count in the read memory until the response is sent. */
+  answer(response: Response, bytes: number, decodedBytes?: number): void
   fail(error: TidemarkError): void
 }
 
@@ -40,6 +41,9 @@ export class AnswerStream<Request, Response> {
   readonly #pending = new Set<Pending>()
   /** Bytes of answers that the connection has not taken yet. */
   #unsentBytes = 0
+  /** The decoded records in those answers. */
+  readonly #lease: ReadLease
+  #decodedBytes = 0
   #isHalfClosed = false
   #isAbandoned = false
 
@@ -47,6 +51,7 @@ export class AnswerStream<Request, Response> {
     this.#broker = broker
     this.#call = call
     this.#handle = handle
+    this.#lease = new ReadLease(broker.readMemory)
     // Room for two answers: one is on its way to the socket while the next is read.
     this.#memory = new ResponseShare(broker.responseMemory, 2 * broker.config.limits.fetchBytesMax)
   }
@@ -73,9 +78,9 @@ export class AnswerStream<Request, Response> {
       if (begun.pending !== undefined && this.#pending.delete(begun.pending) && this.#pending.size === limit - 1) this.#call.resume()
     }
     begun.pending = this.#handle(this.#call.context, this.#broker, this.#memory, request, {
-      answer: (response, bytes) => {
+      answer: (response, bytes, decodedBytes = 0) => {
         over()
-        this.#send(response, bytes)
+        this.#send(response, bytes, decodedBytes)
       },
       fail: (error) => {
         over()
@@ -87,14 +92,17 @@ export class AnswerStream<Request, Response> {
     if (this.#pending.size >= limit) this.#call.pause()
   }
 
-  #send(response: Response, bytes: number): void {
+  #send(response: Response, bytes: number, decodedBytes: number): void {
     this.#unsentBytes += bytes
     if (this.#isAbandoned) {
       this.#sent(bytes)
       return
     }
+    this.#countDecoded(decodedBytes)
     this.#call.send(response, () => {
-      if (!this.#isAbandoned) this.#sent(bytes)
+      if (this.#isAbandoned) return
+      this.#countDecoded(-decodedBytes)
+      this.#sent(bytes)
     })
     this.#endWhenDone()
   }
@@ -102,6 +110,13 @@ export class AnswerStream<Request, Response> {
   #sent(bytes: number): void {
     this.#unsentBytes -= bytes
     this.#memory.release(bytes)
+  }
+
+  #countDecoded(moreBytes: number): void {
+    if (moreBytes === 0) return
+    this.#decodedBytes += moreBytes
+    this.#lease.resize(this.#decodedBytes)
+    this.#lease.awaitClient(() => this.#call.abort())
   }
 
   #halfClose(): void {
@@ -118,6 +133,7 @@ export class AnswerStream<Request, Response> {
     this.#isAbandoned = true
     for (const pending of this.#pending) pending.cancel()
     this.#pending.clear()
+    this.#countDecoded(-this.#decodedBytes)
     this.#sent(this.#unsentBytes)
   }
 }

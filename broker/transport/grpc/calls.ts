@@ -1,6 +1,7 @@
 /** Connects calls of grpc-js with operations: it finds out who calls, and makes handlers of unary calls from async functions. */
 import type * as grpc from '@grpc/grpc-js'
 import { CALLER_HEADER, FORWARDED_HEADER, VERSION_TRAILER } from '../../../protocol/forwarding.ts'
+import { serverStreamOf } from '../../../protocol/grpc-inside.ts'
 import type { Access } from '../../access/access.ts'
 import { decodeCaller, type ForwardedCaller, unauthenticatedAccess } from '../../access/forwarded-caller.ts'
 import type { ByteBudget } from '../../backpressure.ts'
@@ -94,6 +95,11 @@ export function signalOf(call: Pick<Call, 'cancelled' | 'once'>): AbortSignal {
   if (call.cancelled) abort.abort()
   else call.once('cancelled', () => abort.abort())
   return abort.signal
+}
+
+/** Resets the HTTP/2 stream of a call. Unlike a status, that does not wait behind unsent messages. */
+export function abortCall(call: object): void {
+  serverStreamOf(call)?.destroy(new Error('the client does not read its responses'))
 }
 
 function isForwarded({ metadata }: Pick<Call, 'metadata'>): boolean {

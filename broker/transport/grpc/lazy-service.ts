@@ -116,5 +116,6 @@ function open({ definition, streams = {} }: LoadedService, method: string, call:
     send: (response, sent) => call.send(responseSerialize(response), sent),
     end: () => call.end(),
     fail: (error) => call.fail(error),
+    abort: () => call.abort(),
   })
 }

@@ -1,16 +1,19 @@
 /** The `Queues` service: one handler stands behind the unary call and the streams of workers. */
+import type * as grpc from '@grpc/grpc-js'
 import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { audited } from '../../audit/audited.ts'
 import { QUEUE_DELETION, QUEUE_PURGE, QUEUE_RESET } from '../../audit/operation-changes.ts'
 import type { Broker } from '../../broker.ts'
 import { describeQueues, peekJobs, purgeQueues } from '../../operations/describe-queues.ts'
+import { memoryOfJobs } from '../../operations/job-search.ts'
 import { work } from '../../operations/queues.ts'
 import { deleteQueue, resetQueue } from '../../operations/reset-queues.ts'
+import { ReadLease } from '../../read-memory.ts'
 import { ResponseShare } from '../../response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'
 import { AnswerStream, type Begin } from './answer-stream.ts'
-import { GrpcContext, handlersFor, same } from './calls.ts'
+import { abortCall, GrpcContext, handlersFor, same, unary } from './calls.ts'
 import {
   decodeResetRequest,
   decodeWorkRequest,
@@ -26,12 +29,27 @@ const beginWork: Begin<WorkRequest, WorkResponse> = (context, broker, memory, me
   const { correlationId } = message
   try {
     return work(context, broker, memory, decodeWorkRequest(message), (result) =>
-      answer(encodeWorkAnswer(correlationId, result), TidemarkError.is(result) ? 0 : result.bytes),
+      TidemarkError.is(result)
+        ? answer(encodeWorkAnswer(correlationId, result), 0)
+        : answer(encodeWorkAnswer(correlationId, result), result.bytes, memoryOfJobs(result.jobs)),
     )
   } catch (error) {
     answer(encodeWorkAnswer(correlationId, TidemarkError.from(error)), 0)
     return undefined
   }
+}
+
+/** Counts the records of a unary response in the read memory until the call has ended, which grpc-js reports as `cancelled`. */
+function holdUntilSent(
+  { readMemory }: Broker,
+  call: Pick<grpc.ServerUnaryCall<unknown, unknown>, 'cancelled' | 'once'>,
+  bytes: number,
+): void {
+  if (call.cancelled) return
+  const lease = new ReadLease(readMemory)
+  lease.resize(bytes)
+  lease.awaitClient(() => abortCall(call))
+  call.once('cancelled', () => lease.resize(0))
 }
 
 export function createQueueStreams(broker: Broker) {
@@ -46,14 +64,19 @@ export function createQueuesService(
   const handle = handlersFor(broker)
   return {
     describeQueues: handle(same, describeQueues, encodeQueueDescriptions),
-    peekJobs: handle(same, (...asked) => peekJobs(...asked).catch(TidemarkError.from), encodePeekedJobs),
+    peekJobs: unary(async (request, call) => {
+      const jobs = await peekJobs(new GrpcContext(call, broker), broker, request).catch(TidemarkError.from)
+      if (!TidemarkError.is(jobs)) holdUntilSent(broker, call, memoryOfJobs(jobs))
+      return encodePeekedJobs(jobs)
+    }),
     purgeQueues: handle(same, audited(purgeQueues, QUEUE_PURGE), encodePurgeResults),
     resetQueue: handle(decodeResetRequest, audited(resetQueue, QUEUE_RESET), (partitions) => ({ partitions })),
     deleteQueue: handle(same, audited(deleteQueue, QUEUE_DELETION), () => ({})),
     work: (call, callback) => {
       const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
       const pending = beginWork(new GrpcContext(call, broker), broker, memory, call.request, {
-        answer: (response, bytes) => {
+        answer: (response, bytes, decodedBytes = 0) => {
+          holdUntilSent(broker, call, decodedBytes)
           callback(null, response)
           memory.release(bytes)
         },

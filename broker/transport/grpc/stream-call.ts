@@ -2,7 +2,7 @@
 import type * as grpc from '@grpc/grpc-js'
 import type { Broker } from '../../broker.ts'
 import type { StreamCall } from '../stream-call.ts'
-import { GrpcContext } from './calls.ts'
+import { abortCall, GrpcContext } from './calls.ts'
 import { failCall } from './status.ts'
 
 export function streamCallOf<Request, Response>(
@@ -26,5 +26,6 @@ export function streamCallOf<Request, Response>(
     },
     end: () => void call.end(),
     fail: (error) => failCall(call, error),
+    abort: () => abortCall(call),
   }
 }

@@ -2,15 +2,17 @@
  * Records as server-sent events (SSE). The id of an event is the cursor after its record, so a client that reconnects with `Last-Event-ID`
  * misses no record and gets none twice.
  */
-import { once } from 'node:events'
 import type http from 'node:http'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { ReadRecord, TopicReader } from '../../records/topic-reader.ts'
+import type { ReadRecord } from '../../records/record-merge.ts'
+import type { TopicReader } from '../../records/topic-reader.ts'
 import { interruptionOf } from './long-request.ts'
 import { formatCursor } from './read-position.ts'
+import { RecordOutput } from './record-output.ts'
+import { surround, type Text } from './record-text.ts'
 import { errorBody } from './status.ts'
 
-/** Events per write. */
+/** Events per read. */
 const EVENTS_MAX = 1000
 
 /** An idle stream sends a comment this often, because proxies close silent connections. */
@@ -24,28 +26,34 @@ export function wantsEvents({ method, headers }: http.IncomingMessage): boolean 
 export async function streamEvents(
   response: http.ServerResponse,
   reader: TopicReader,
-  textOf: (record: ReadRecord) => string,
+  textOf: (record: ReadRecord) => Text,
   signal: AbortSignal,
 ): Promise<void> {
   writeHead(response)
-  let cursor = new Map(reader.positions)
-  response.write(`id: ${formatCursor(cursor)}\n: this is where it begins\n\n`)
+  response.write(`id: ${formatCursor(reader.positions)}\n: this is where it begins\n\n`)
+  const output = new RecordOutput(response, reader.lease, signal)
+  // A function of its own, so that the records are unreachable while the next read waits.
+  const sendNext = async (): Promise<void> => {
+    const cursor = new Map(reader.positions)
+    const records = await reader.next(EVENTS_MAX, KEEP_ALIVE_MS).catch(waitOutRetriable)
+    await output.write(records.length === 0 ? [': alive\n\n'] : eventsOf(records, cursor, textOf))
+    await output.flush()
+  }
   let failure: TidemarkError | undefined
   try {
-    while (!signal.aborted) {
-      const records = await reader.next(EVENTS_MAX, KEEP_ALIVE_MS).catch(waitOutRetriable)
-      const events = records.map((record) => {
-        cursor.set(record.partition, record.offset + 1)
-        return `id: ${formatCursor(cursor)}\ndata: ${textOf(record)}\n\n`
-      })
-      cursor = new Map(reader.positions)
-      if (!response.write(events.join('') || ': alive\n\n')) await once(response, 'drain', { signal })
-    }
+    while (!signal.aborted) await sendNext()
   } catch (error) {
     failure = TidemarkError.from(error)
   }
   const error = signal.aborted ? interruptionOf(signal) : failure
   response.end(error === undefined || error.code === 'SHUTTING_DOWN' ? undefined : errorEvent(error))
+}
+
+function* eventsOf(records: readonly ReadRecord[], cursor: Map<number, number>, textOf: (record: ReadRecord) => Text): Generator<Text> {
+  for (const record of records) {
+    cursor.set(record.partition, record.offset + 1)
+    yield surround(`id: ${formatCursor(cursor)}\ndata: `, textOf(record), '\n\n')
+  }
 }
 
 /**

@@ -145,6 +145,24 @@ const SAMPLES: readonly Sample[] = [
     read: (broker) => broker.responseMemory.usedBytes,
   },
   {
+    name: 'tidemark_read_memory_bytes',
+    help: 'Bytes of decoded records that count against limits.read_memory',
+    type: 'gauge',
+    read: (broker) => broker.readMemory.budget.usedBytes,
+  },
+  {
+    name: 'tidemark_read_memory_refused_total',
+    help: 'Reads refused with BUSY because limits.read_memory was exhausted',
+    type: 'counter',
+    read: (broker) => broker.readMemory.budget.refusedCount,
+  },
+  {
+    name: 'tidemark_read_memory_disconnects_total',
+    help: 'Slow clients that were disconnected because other readers needed their share of limits.read_memory',
+    type: 'counter',
+    read: (broker) => broker.readMemory.disconnectedCount,
+  },
+  {
     name: 'tidemark_compaction_runs_total',
     help: 'Compactions of a log that came to their end',
     type: 'counter',

@@ -1,15 +1,16 @@
 /** `/queues/TOPIC/…`: takes jobs of a topic and settles them. A receipt stands for a job in the hands of who has taken it. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
-import { type JobsWanted, type ReceivedJob, receiveJobs, settleJobs, type Worker } from '../../operations/jobs.ts'
+import { type JobsWanted, type ReceivedJob, receiveJobs, reserveJobs, settleJobs, type Worker } from '../../operations/jobs.ts'
 import { workPermissions } from '../../operations/queues.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
 import type { Outcome, Settlement } from '../../queues/work.ts'
-import { reply, replyError, replyJson } from './exchange.ts'
+import { replyError, replyJson } from './exchange.ts'
 import { badRequest, durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
-import { recordText } from './record-json.ts'
+import { replyRecords } from './record-output.ts'
+import { recordText, type Text } from './record-text.ts'
 import { type BodyExchange, contentType, wrongType } from './request-body.ts'
 
 const BODY_BYTES_MAX = 1024 * 1024
@@ -42,11 +43,13 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
     throwIfRevoked(caller.signal)
     const warning = jobs.find((job) => job.warning !== undefined)?.warning
     const warned = warning === undefined ? '' : `,"warning":${JSON.stringify(warning)}`
-    reply(exchange, 200, 'application/json', `{"jobs":[${jobs.map((job) => textOf(worker, job)).join(',\n')}]${warned}}\n`)
+    const lease = reserveJobs(broker, worker, jobs)
+    const list = { before: '{"jobs":[', items: jobs, textOf: (job: ReceivedJob) => textOf(worker, job), after: `]${warned}}\n` }
+    await replyRecords(exchange, lease, list).finally(() => lease.resize(0))
   })
 }
 
-function textOf(worker: Worker, { partition, attempt, leaseMs, record }: ReceivedJob): string {
+function textOf(worker: Worker, { partition, attempt, leaseMs, record }: ReceivedJob): Text {
   const { offset, timestampMs: timestamp } = record
   const receipt = encodeReceipt({ ...worker, partition, offset, attempt })
   return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs }, record)

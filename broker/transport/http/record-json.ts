@@ -1,11 +1,6 @@
-/**
- * Records as people write them in JSON, and as they get them back: a value that is text stands as a string, an object or a list as itself,
- * everything else in base64. What was read can be written again.
- */
-import type { RecordView } from '../../../protocol/batch-reader.ts'
+/** Parses records that are written as JSON. It accepts everything that `record-text.ts` produces, so what was read can be written again. */
 import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
 import { type DueTime, dueTimeOf } from '../../../protocol/delays.ts'
-import { recordJson } from '../../../protocol/record-json.ts'
 import { parseTime } from '../../../protocol/times.ts'
 import { nearestName } from '../../../protocol/topic-config.ts'
 import { compactJson, elementSources, memberSources } from '../../json-source.ts'
@@ -103,24 +98,4 @@ function bytesOf(text: unknown, what: string, encoding: 'utf8' | 'base64'): Buff
   if (encoding === 'base64' && !/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) throw badRequest(`${what} is not base64`)
   if (!text.isWellFormed()) throw badRequest(`${what} has half a character, which UTF-8 cannot store`)
   return Buffer.from(text, encoding)
-}
-
-/** A record on one line, with `place` before it. An object or a list stands as it was stored, every digit of it. */
-export function recordText(place: JsonObject, record: Pick<RecordView, 'key' | 'value' | 'headers'>): string {
-  const json = recordJson(record)
-  const inside = structureOf(json.value)
-  if (inside === undefined) return JSON.stringify({ ...place, ...json })
-  const { value: _, ...rest } = json
-  return `${JSON.stringify({ ...place, ...rest }).slice(0, -1)},"value":${inside}}`
-}
-
-/** The text of an object or a list, without ends of lines, which JSON has only between its parts. */
-function structureOf(text: string | null | undefined): string | undefined {
-  if (text === null || text === undefined || !/^\s*[[{]/.test(text)) return undefined
-  try {
-    JSON.parse(text)
-    return text.replace(/[\r\n]/g, ' ')
-  } catch {
-    return undefined
-  }
 }

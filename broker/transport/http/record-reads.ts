@@ -1,17 +1,18 @@
 /** `GET /topics/NAME/records`: a page of records with the URL of the next one, a stream of events, or the value of one record. */
 import { once } from 'node:events'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { recordJson } from '../../../protocol/record-json.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../operations/request-context.ts'
-import { type ReadRecord, TopicReader } from '../../records/topic-reader.ts'
+import type { ReadRecord } from '../../records/record-merge.ts'
+import { TopicReader } from '../../records/topic-reader.ts'
 import { streamEvents, wantsEvents } from './event-stream.ts'
 import { type Exchange, pathOf, reply } from './exchange.ts'
 import { badRequest, durationOf } from './json.ts'
 import { interruptionOf, runLongRequest, throwIfRevoked } from './long-request.ts'
 import { numberOf, queryOf } from './query.ts'
 import { ALL_PARTITIONS, formatCursor, resolveStart } from './read-position.ts'
-import { recordText } from './record-json.ts'
+import { replyRecords } from './record-output.ts'
+import { characterStart, quotedRecordText, recordText, type Text } from './record-text.ts'
 
 const LIMIT_DEFAULT = 100
 const LIMIT_MAX = 10_000
@@ -28,24 +29,24 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
     throw badRequest('a value alone is that of one record: name its partition and its offset, as in ?partition=0&from=17')
   const limit = numberOf(asked.limit, 'limit', 1, LIMIT_MAX) ?? LIMIT_DEFAULT
   const preview = numberOf(asked.preview, 'preview', 0, PREVIEW_MAX)
-  const textOf = (record: ReadRecord): string => (preview === undefined ? recordLine(record) : previewLine(record, preview))
+  const textOf = (record: ReadRecord): Text => (preview === undefined ? recordLine(record) : previewLine(record, preview))
   const waitMs = Math.min(durationOf(asked.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
   const from = asked.from || (isLive ? 'latest' : 'earliest')
   const lastEventId = isLive ? request.headers['last-event-id']?.toString() : undefined
   await runLongRequest(broker, caller, [['read', 'topic', topic]], async (context) => {
     const { signal } = context
     const start = await resolveStart(context, broker, topic, { partition: asked.partition, from, lastEventId })
-    const reader = new TopicReader(context, broker, start)
+    const reader = new TopicReader(context, broker, start, isLive)
     try {
       if (isLive) await streamEvents(response, reader, textOf, signal)
       else if (isAlone) await replyValue(exchange, reader, Number(from), signal)
       else {
-        const records = (await reader.next(limit, waitMs)).map(textOf)
+        const items = await reader.next(limit, waitMs)
         throwIfRevoked(signal)
         const { from: _, ...others } = asked
         const query = new URLSearchParams({ ...others, ...(start.followsGrowth && { partition: ALL_PARTITIONS }), from: '' })
         const next = `${pathOf(request)}?${query.toString()}${formatCursor(reader.positions)}`
-        reply(exchange, 200, 'application/json', `{"records":[${records.join(',\n')}],"next":${JSON.stringify(next)}}\n`)
+        await replyRecords(exchange, reader.lease, { before: '{"records":[', items, textOf, after: `],"next":${JSON.stringify(next)}}\n` })
       }
     } finally {
       reader.close()
@@ -53,17 +54,14 @@ export async function readRecords(exchange: Exchange, broker: Broker, caller: Re
   })
 }
 
-function recordLine({ partition, offset, timestampMs: timestamp, ...record }: ReadRecord): string {
+function recordLine({ partition, offset, timestampMs: timestamp, ...record }: ReadRecord): Text {
   return recordText({ partition, offset, timestamp }, record)
 }
 
 /** For people who look through records: the beginning of the value as it was stored, JSON too, and how long the whole is. */
-function previewLine({ partition, offset, timestampMs: timestamp, key, value, headers }: ReadRecord, bytesMax: number): string {
-  let end = Math.min(bytesMax, value?.length ?? 0)
-  // Not within a letter.
-  while (end > 0 && ((value?.[end] ?? 0) & 0xc0) === 0x80) end--
-  const record = recordJson({ key, value: value && value.subarray(0, end), headers })
-  return JSON.stringify({ partition, offset, timestamp, valueBytes: value?.length ?? 0, ...record })
+function previewLine({ partition, offset, timestampMs: timestamp, key, value, headers }: ReadRecord, bytesMax: number): Text {
+  const beginning = value && value.subarray(0, characterStart(value, Math.min(bytesMax, value.length)))
+  return quotedRecordText({ partition, offset, timestamp, valueBytes: value?.length ?? 0 }, { key, value: beginning, headers })
 }
 
 /** The bytes as they are stored. Who opens them in a browser gets a file: a page in them must not run as one of this node. */
@@ -74,7 +72,8 @@ async function replyValue(exchange: Exchange, reader: TopicReader, offset: numbe
   const { response } = exchange
   response.setHeader('content-disposition', 'attachment')
   response.setHeader('x-content-type-options', 'nosniff')
-  const isSent = once(response, 'close')
+  const isSent = response.closed ? undefined : once(response, 'close')
+  reader.lease.awaitClient(() => response.destroy())
   reply(exchange, 200, 'application/octet-stream', record.value ?? '')
   await isSent
 }

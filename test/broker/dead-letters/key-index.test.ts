@@ -2,6 +2,7 @@
 import { expect, it, vi } from 'vitest'
 import { KeyIndexes } from '../../../broker/dead-letters/key-index.ts'
 import type { Partition } from '../../../broker/partition.ts'
+import { ReadMemory } from '../../../broker/read-memory.ts'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import { createWorld, NOW, openDir, openOrders } from '../../log/support.ts'
 
@@ -21,7 +22,7 @@ async function partitionWith(count: number, windowKeys: number) {
     partition.highWatermark = log.logEndOffset
   }
   await write([...Array(count).keys()])
-  const indexes = new KeyIndexes(world.runtime, windowKeys)
+  const indexes = new KeyIndexes({ ...world.runtime, readMemory: new ReadMemory(1024 * 1024, world.runtime) }, windowKeys)
   const covering = (offset: number) => indexes.covering(partition as unknown as Partition, offset)
   return { partition, write, covering }
 }

@@ -2,6 +2,7 @@
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
 import { DeadLetters } from '../../../broker/queues/dead-letters.ts'
+import { ReadMemory } from '../../../broker/read-memory.ts'
 import { Router } from '../../../broker/records/router.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
 import { patchBatch } from '../../../protocol/batch-header.ts'
@@ -39,6 +40,7 @@ function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLett
       connect: () => expect.unreachable(),
     }),
     time: { atMost: () => 0 },
+    readMemory: new ReadMemory(1024 * 1024, nodeRuntime()),
     partitions: { find: () => partition },
     controller: { ask: () => Promise.reject(COPIED) },
   } as unknown as Broker)

@@ -6,18 +6,25 @@ import type { Partition } from '../../../broker/partition.ts'
 import { Purgatory } from '../../../broker/purgatory.ts'
 import { type JobAnswer, type JobRequest, PartitionQueue, type PartitionQueueParts } from '../../../broker/queues/partition-queue.ts'
 import type { WorkRequest } from '../../../broker/queues/work.ts'
+import { ReadLease, ReadMemory } from '../../../broker/read-memory.ts'
+import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { silentLog } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 
+const MIB = 1024 * 1024
 const NO_MORE = { nextOffset: 6, readyCount: 0, hasMore: false, isFull: false, nextChangeMs: undefined, hasBacklogs: false }
 
+interface Options extends Pick<PartitionQueueParts, 'decide' | 'isPaused'> {
+  readonly checkLeadership?: () => void
+  readonly readMemory?: ReadMemory
+  /** The result of every read from the log. */
+  readonly batches?: readonly Buffer[]
+}
+
 /** A queue of a partition with five records. */
-function queueWith(
-  time: VirtualTime,
-  { checkLeadership = () => {}, ...parts }: Pick<PartitionQueueParts, 'decide' | 'isPaused'> & { readonly checkLeadership?: () => void },
-): PartitionQueue {
-  const log = { logStartOffset: 0, read: () => Promise.resolve([]) }
+function queueWith(time: VirtualTime, { checkLeadership = () => {}, batches = [], ...parts }: Options): PartitionQueue {
+  const log = { logStartOffset: 0, read: () => Promise.resolve(batches) }
   const partition = { name: 'jobs-0', highWatermark: 5, log, parked: new Set(), checkLeadership, checkWatermarkKnown() {} }
   return new PartitionQueue({
     partition: partition as unknown as Partition,
@@ -26,6 +33,7 @@ function queueWith(
     random: { float: Math.random, bytes: randomBytes },
     purgatory: new Purgatory(time, time, 10),
     deadlines: new Deadlines(time, time),
+    readMemory: new ReadMemory(MIB, { clock: time, timers: time }),
     isAddedLater: () => Promise.resolve(false),
     mixedOrdering: '',
     log: silentLog,
@@ -227,4 +235,38 @@ it.each([
   queue.ask({ ...requestAt(time), settlements }, (answer) => answers.push(answer))
   await time.advance(1000)
   expect(answers).toMatchObject([{ code, outcome }])
+})
+
+it('waits for read memory instead of leasing and releasing the same job in a loop', async () => {
+  const time = new VirtualTime()
+  const readMemory = new ReadMemory(MIB, { clock: time, timers: time })
+  const other = new ReadLease(readMemory)
+  other.resize(2 * MIB)
+  const builder = new BatchBuilder()
+  builder.append(null, Buffer.alloc(MIB), 0)
+  let leaseCount = 0
+  const queue = queueWith(time, {
+    isPaused: false,
+    readMemory,
+    batches: [builder.buildSync()],
+    decide: ({ calls }) => {
+      const answers = calls.map(({ wanted }) => ({
+        lost: [],
+        leased: wanted.max > 0 && ++leaseCount < 10 ? [{ offset: 0, attempt: 1, leaseMs: 1000, isSuspect: false }] : [],
+      }))
+      return Promise.resolve({ answers, ...NO_MORE, hasMore: leaseCount < 10 })
+    },
+  })
+  let answer: JobAnswer | TidemarkError | undefined
+  queue.ask(requestAt(time), (result) => (answer = result))
+  await time.advance(100)
+  // A settlement interrupts the wait for memory.
+  queue.giveBack('other', [{ offset: 1, attempt: 1 }])
+  await time.advance(100)
+  expect([answer, leaseCount]).toEqual([undefined, 2])
+  other.resize(0)
+  await time.advance(100)
+  expect(answer).toMatchObject({ jobs: [{ record: { offset: 0 } }] })
+  queue.close(new TidemarkError('NOT_LEADER'))
+  expect(readMemory.budget.usedBytes).toBe(0)
 })

@@ -5,10 +5,10 @@
  * until its time is up.
  */
 import { BATCH_HEADER_BYTES, codecOf, isChecksumRight, readAttributes, readBatchSize } from '../../../../protocol/batch-header.ts'
-import { readRecords } from '../../../../protocol/batch-reader.ts'
 import { codecNumber } from '../../../../protocol/compression.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
+import { type RecordSelector, scanBatch } from '../../../../protocol/record-scanner.ts'
 import { isCompacted } from '../../../../protocol/topic-config.ts'
 import { createDeferred, type Deferred } from '../../../../runtime/deferred.ts'
 import type { ByteBudget } from '../../../backpressure.ts'
@@ -221,6 +221,9 @@ function isRecordWrong({ error }: ProduceResult): boolean {
   return error?.code === 'INVALID_RECORD'
 }
 
+/** A compressed batch can hold millions of invalid records. The client fails the records that are not listed with the error of the batch. */
+const RECORD_ERRORS_MAX = 10_000
+
 /** A compacted topic refuses a batch for its records without a key. Clients tell those who sent the others that these were not at fault. */
 async function wrongRecords(
   { broker }: Call,
@@ -228,9 +231,17 @@ async function wrongRecords(
   result: ProduceResult,
 ): Promise<RecordError[]> {
   if (!isRecordWrong(result) || !isCompacted(broker.partitions.find(topic, partition, undefined).config)) return []
-  return (await readRecords(batch)).flatMap(({ key }, batchIndex) =>
-    key === null ? [{ batchIndex, batchIndexErrorMessage: 'it has no key, and the topic is compacted' }] : [],
-  )
+  const errors: RecordError[] = []
+  let batchIndex = 0
+  const selector: RecordSelector = {
+    select: () => (errors.length < RECORD_ERRORS_MAX ? 'take' : 'stop'),
+    accept: ({ key }) => {
+      if (key === null) errors.push({ batchIndex, batchIndexErrorMessage: 'it has no key, and the topic is compacted' })
+      batchIndex++
+    },
+  }
+  await scanBatch(batch, selector, broker.readMemory.scannerOptions)
+  return errors
 }
 
 /** What was damaged on the way a producer sends again; a batch that was made wrongly it gives up. */

@@ -1,0 +1,79 @@
+/**
+ * Looks up offsets and timestamps of records in the logs of this node. One scrape of `/metrics` asks for the oldest record of every lagging
+ * queue and group, so lookups run a few at a time, decode no records, and share their results.
+ */
+import { freeRead } from '../../log/read-memory.ts'
+import type { TimedOffset } from '../../log/time-lookup.ts'
+import { codecOf, readAttributes, readLastOffset } from '../../protocol/batch-header.ts'
+import { splitBatches } from '../../protocol/batch-reader.ts'
+import { scanBatch } from '../../protocol/record-scanner.ts'
+import { isCompacted } from '../../protocol/topic-config.ts'
+import { Semaphore } from '../../runtime/semaphore.ts'
+import type { Partition } from '../partition.ts'
+import type { ReadMemory } from '../read-memory.ts'
+
+const CONCURRENT_MAX = 4
+const RESULTS_MAX = 10_000
+
+type Lookup = Promise<TimedOffset | undefined>
+
+export class OffsetLookups {
+  readonly #memory: ReadMemory
+  readonly #turns = new Semaphore(CONCURRENT_MAX)
+  /** Lookups by offset, oldest first: those in progress, and results that cannot change. Not used for compacted topics. */
+  readonly #results = new Map<string, Lookup>()
+
+  constructor(memory: ReadMemory) {
+    this.#memory = memory
+  }
+
+  /** Runs a lookup that reads batches, when few others do. */
+  async inTurn(lookUp: () => Lookup): Lookup {
+    await this.#turns.acquire()
+    try {
+      return await lookUp()
+    } finally {
+      this.#turns.release()
+    }
+  }
+
+  /** The first committed record at `offset` or after it. */
+  async recordAt(partition: Partition, offset: number): Lookup {
+    const from = Math.max(offset, partition.log.logStartOffset)
+    if (from >= partition.highWatermark) return undefined
+    if (isCompacted(partition.config)) return this.inTurn(() => this.#read(partition, from))
+    const key = `${partition.topicId}/${partition.partition}/${partition.leaderEpoch}/${from}`
+    const known = this.#results.get(key)
+    if (known !== undefined) return known
+    const lookup = this.inTurn(() => this.#read(partition, from))
+    this.#results.set(key, lookup)
+    if (this.#results.size > RESULTS_MAX) this.#results.delete(this.#results.keys().next().value as string)
+    let found: TimedOffset | undefined
+    try {
+      found = await lookup
+      return found
+    } finally {
+      if (found === undefined) this.#results.delete(key)
+    }
+  }
+
+  async #read({ log, highWatermark }: Partition, from: number): Lookup {
+    let found: TimedOffset | undefined
+    const select = (offset: number, timestampMs: number): 'skip' | 'stop' => {
+      if (offset < from) return 'skip'
+      found = { offset, timestampMs }
+      return 'stop'
+    }
+    // Compaction may have removed every record of a batch.
+    for (let next = from, isMissing = true; isMissing; ) {
+      next = Math.max(next, log.logStartOffset)
+      const [batch] = next < highWatermark ? (await log.read(next, 1, highWatermark)).flatMap(splitBatches) : []
+      if (batch === undefined) break
+      isMissing = await scanBatch(batch, { select }, this.#memory.scannerOptions)
+      next = readLastOffset(batch) + 1
+      // A decompressor on the thread pool may still be reading a compressed batch.
+      if (codecOf(readAttributes(batch)) === 0) freeRead(batch)
+    }
+    return found
+  }
+}

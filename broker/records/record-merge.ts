@@ -1,0 +1,145 @@
+/** Merges the fetched batches of several partitions by timestamp, and decodes only about the records that are taken. */
+import { readLastOffset } from '../../protocol/batch-header.ts'
+import type { RecordView } from '../../protocol/batch-reader.ts'
+import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
+import type { ReadLease } from '../read-memory.ts'
+import { decodeRecords, WINDOW_BYTES } from './decode-records.ts'
+
+export interface ReadRecord extends RecordView {
+  readonly partition: number
+}
+
+export interface FetchedPartition {
+  readonly partition: number
+  readonly from: number
+  readonly batches: readonly Buffer[]
+}
+
+interface Source {
+  readonly partition: number
+  batches: readonly Buffer[]
+  /** Decoded records. Those before `index` have been taken. */
+  records: readonly RecordView[]
+  index: number
+  /** Where decoding continues, and the timestamp of the record there. Undefined: the batches have no more records. */
+  nextOffset: number
+  nextMs: number | undefined
+}
+
+export class RecordMerge {
+  readonly #lease: ReadLease
+  readonly #readsAhead: boolean
+  readonly #advance: (partition: number, offset: number) => void
+  #sources: Source[] = []
+
+  /** `readsAhead`: `take` will be called repeatedly. `advance` is told where a partition continues. */
+  constructor(lease: ReadLease, readsAhead: boolean, advance: (partition: number, offset: number) => void) {
+    this.#lease = lease
+    this.#readsAhead = readsAhead
+    this.#advance = advance
+  }
+
+  get isEmpty(): boolean {
+    return this.#sources.length === 0
+  }
+
+  /** Replaces the contents. `max` is as for `take`. Rejects if the first record of a partition cannot be read. */
+  async load(fetched: readonly FetchedPartition[], max: number): Promise<void> {
+    this.clear()
+    const sources: Source[] = []
+    const shareBytes = this.#windowBytes(max) / fetched.length
+    for (const { partition, from, batches } of fetched) {
+      const source: Source = { partition, batches, records: [], index: 0, nextOffset: from, nextMs: undefined }
+      await this.#decode(source, max, shareBytes, fetched.length === 1)
+      if (timestampOf(source) !== undefined) sources.push(source)
+    }
+    this.#sources = sources
+  }
+
+  /** Frees the memory of the records that were taken. */
+  trim(): void {
+    let bytes = 0
+    for (const source of this.#sources) {
+      source.records = source.records.slice(source.index)
+      source.index = 0
+      for (const record of source.records) bytes += memoryOf(record)
+    }
+    this.#lease.resize(bytes)
+  }
+
+  clear(): void {
+    this.#sources = []
+    this.#lease.resize(0)
+  }
+
+  /**
+   * The next records by time, as far as the order of each partition allows: at most `max`, and fewer if they are large or memory is short.
+   * Rejects with `BUSY` if there is no memory for the first one.
+   */
+  async take(max: number, signal: AbortSignal): Promise<ReadRecord[]> {
+    const taken: ReadRecord[] = []
+    for (let source = this.#earliest(); source !== undefined && taken.length < max; source = this.#earliest()) {
+      const record = source.records[source.index]
+      if (record !== undefined) {
+        source.index++
+        taken.push({ ...record, partition: source.partition })
+        this.#advance(source.partition, record.offset + 1)
+      } else if (taken.length === 0) {
+        if (!(await this.#decodeNeeded(source, max, signal))) break
+      } else {
+        const leftBytes = this.#windowBytes(max) - this.#lease.bytes
+        // An error comes up again in the next call, after the caller has got the records before it.
+        await this.#decode(source, max - taken.length, leftBytes / Math.min(2, this.#sources.length), false).catch(() => {})
+        if (source.index === source.records.length) break
+      }
+    }
+    this.#sources = this.#sources.filter((source) => timestampOf(source) !== undefined)
+    return taken
+  }
+
+  /** Leaves room for `max` records even if their objects take more memory than their bytes. */
+  #windowBytes(max: number): number {
+    return this.#lease.available(WINDOW_BYTES + max * RECORD_OVERHEAD_BYTES)
+  }
+
+  #earliest(): Source | undefined {
+    let earliest: Source | undefined
+    let earliestMs = Number.POSITIVE_INFINITY
+    for (const source of this.#sources) {
+      const timestampMs = timestampOf(source)
+      if (timestampMs === undefined || timestampMs >= earliestMs) continue
+      earliest = source
+      earliestMs = timestampMs
+    }
+    return earliest
+  }
+
+  /** Decodes at least the next record of `source`, if necessary in place of the records of other partitions. False if `signal` aborts. */
+  async #decodeNeeded(source: Source, max: number, signal: AbortSignal): Promise<boolean> {
+    for (;;) {
+      await this.#decode(source, max, this.#windowBytes(max) / this.#sources.length, true)
+      if (source.records.length > 0 || source.nextMs === undefined) return true
+      for (const other of this.#sources) forgetRecords(other)
+      if (!(await this.#lease.waitForRoom(signal))) return false
+    }
+  }
+
+  async #decode(source: Source, max: number, maxBytes: number, needsFirst: boolean): Promise<void> {
+    const selection = { from: source.nextOffset, maxBytes, needsFirst, ...(!this.#readsAhead && { maxRecords: max }) }
+    const { records, nextOffset, stoppedAtMs } = await decodeRecords(this.#lease, source.batches, selection)
+    source.batches = source.batches.filter((batch) => readLastOffset(batch) >= selection.from)
+    Object.assign(source, { records, index: 0, nextOffset, nextMs: stoppedAtMs })
+    // Compaction leaves batches without a wanted record.
+    if (records.length === 0 && stoppedAtMs === undefined) this.#advance(source.partition, nextOffset)
+  }
+}
+
+function timestampOf({ records, index, nextMs }: Source): number | undefined {
+  return records[index]?.timestampMs ?? nextMs
+}
+
+/** The records that were not taken are decoded again later. */
+function forgetRecords(source: Source): void {
+  const next = source.records[source.index]
+  Object.assign(source, { records: [], index: 0 }, next && { nextOffset: next.offset, nextMs: next.timestampMs })
+}

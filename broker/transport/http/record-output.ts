@@ -1,0 +1,89 @@
+/** Writes records to a response with back pressure, so that a slow client holds the records and only a small part of their text. */
+import { once } from 'node:events'
+import type http from 'node:http'
+import type { ReadLease } from '../../read-memory.ts'
+import { type Exchange, reply, signalOf } from './exchange.ts'
+import { surround, type Text } from './record-text.ts'
+
+/** Characters per write. */
+const WRITE_LENGTH = 128 * 1024
+
+export class RecordOutput {
+  readonly #response: http.ServerResponse
+  readonly #lease: ReadLease
+  readonly #signal: AbortSignal
+  #pending = ''
+
+  /** `lease` counts the records that are written. Waiting for the client rejects when `signal` aborts. */
+  constructor(response: http.ServerResponse, lease: ReadLease, signal: AbortSignal) {
+    this.#response = response
+    this.#lease = lease
+    this.#signal = signal
+  }
+
+  /** Writes all but a remainder, which `flush` writes and `takeRest` returns. Closes the connection if it fails within a text. */
+  async write(texts: Iterable<Text>): Promise<void> {
+    for (const text of texts) {
+      if (typeof text === 'string') this.#pending += text
+      else await this.#writePieces(text)
+      if (this.#pending.length >= WRITE_LENGTH) await this.flush()
+    }
+  }
+
+  async flush(): Promise<void> {
+    const response = this.#response
+    if (response.write(this.takeRest())) return
+    this.#lease.awaitClient(() => response.destroy())
+    await once(response, 'drain', { signal: this.#signal })
+  }
+
+  takeRest(): string {
+    const rest = this.#pending
+    this.#pending = ''
+    return rest
+  }
+
+  async #writePieces(pieces: Iterable<string>): Promise<void> {
+    try {
+      for (const piece of pieces) {
+        this.#pending += piece
+        if (this.#pending.length >= WRITE_LENGTH) await this.flush()
+      }
+    } catch (error) {
+      // Whatever was written next would become a part of the unfinished record.
+      this.#response.destroy()
+      throw error
+    }
+  }
+}
+
+export interface RecordList<Item> {
+  /** The JSON before the first item, and after the last one. */
+  readonly before: string
+  readonly after: string
+  readonly items: readonly Item[]
+  readonly textOf: (item: Item) => Text
+}
+
+/** Responds with status 200 and JSON that contains a list of records. Resolves when the records are no longer needed. */
+export async function replyRecords<Item>(exchange: Exchange, lease: ReadLease, list: RecordList<Item>): Promise<void> {
+  const { response } = exchange
+  response.setHeader('content-type', 'application/json').setHeader('cache-control', 'no-store')
+  const output = new RecordOutput(response, lease, signalOf(response))
+  try {
+    await output.write(textsOf(list))
+  } catch (error) {
+    const hasClientLeft = response.destroyed
+    response.destroy()
+    if (hasClientLeft) return
+    throw error
+  }
+  if (response.headersSent) response.end(output.takeRest())
+  else reply(exchange, 200, 'application/json', output.takeRest())
+}
+
+function* textsOf<Item>({ before, after, items, textOf }: RecordList<Item>): Generator<Text> {
+  yield before
+  for (const [index, item] of items.entries()) yield surround(index === 0 ? '' : ',\n', textOf(item), '')
+  yield after
+}

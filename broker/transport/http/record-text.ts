@@ -1,0 +1,110 @@
+/**
+ * The JSON text of a record in a response. Escaping can make it six times as large as the record, so the text of a large record is produced
+ * in pieces, as the client accepts them.
+ */
+import { isUtf8 } from 'node:buffer'
+import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { recordJson } from '../../../protocol/record-json.ts'
+import { isJson, skipSpace } from '../../json-check.ts'
+import type { JsonObject } from './json.ts'
+
+/** A multiple of three, so that pieces of base64 can be concatenated. */
+const PIECE_BYTES = 48 * 1024
+
+const OPENING = Buffer.from('[{')
+
+export type Text = string | Generator<string>
+
+type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
+
+/** A record on one line, after the members of `place`. A value that is a JSON object or array is embedded as stored, with every digit. */
+export function recordText(place: JsonObject, record: Content): Text {
+  const { key, value, headers } = record
+  const isEmbedded = value !== null && OPENING.includes(value[skipSpace(value, 0)] ?? 0) && isUtf8(value) && isJson(value)
+  if (!isEmbedded) return quotedRecordText(place, record)
+  if (isLarge(record)) return recordPieces(place, record, true)
+  const { value: _, ...rest } = recordJson({ key, value: null, headers })
+  return `${JSON.stringify({ ...place, ...rest }).slice(0, -1)},"value":${onOneLine(value.toString())}}`
+}
+
+/** Like `recordText`, but the value is always a string. */
+export function quotedRecordText(place: JsonObject, record: Content): Text {
+  return isLarge(record) ? recordPieces(place, record, false) : JSON.stringify({ ...place, ...recordJson(record) })
+}
+
+export function surround(before: string, text: Text, after: string): Text {
+  return typeof text === 'string' ? before + text + after : surroundPieces(before, text, after)
+}
+
+function* surroundPieces(before: string, pieces: Iterable<string>, after: string): Generator<string> {
+  yield before
+  yield* pieces
+  yield after
+}
+
+/** The largest position up to `end` that is not within a UTF-8 character. */
+export function characterStart(bytes: Buffer, end: number): number {
+  let at = end
+  while (at > 0 && ((bytes[at] ?? 0) & 0xc0) === 0x80) at--
+  return at
+}
+
+function isLarge({ key, value, headers }: Content): boolean {
+  let bytes = (key?.length ?? 0) + (value?.length ?? 0)
+  for (const [name, content] of headers) bytes += 8 + name.length + (content?.length ?? 0)
+  return bytes > PIECE_BYTES
+}
+
+/** JSON has line breaks only between its tokens. */
+function onOneLine(json: string): string {
+  return json.replace(/[\r\n]/g, ' ')
+}
+
+/** The same JSON value as `recordJson` makes. */
+function* recordPieces(place: JsonObject, { key, value, headers }: Content, isEmbedded: boolean): Generator<string> {
+  yield JSON.stringify(place).slice(0, -1)
+  yield* fieldPieces('key', key)
+  if (isEmbedded && value !== null) {
+    yield ',"value":'
+    for (const text of textPieces(value)) yield onOneLine(text)
+  } else yield* fieldPieces('value', value)
+  const byName = [...Map.groupBy(headers, ([name]) => name)]
+  const { utf8 = [], base64 } = Object.groupBy(byName, ([, all]) => (all.every(([, content]) => isText(content)) ? 'utf8' : 'base64'))
+  yield* surroundPieces(',"headers":{', headerPieces(utf8, 'utf8'), '}')
+  if (base64 !== undefined) yield* surroundPieces(',"headersBase64":{', headerPieces(base64, 'base64'), '}')
+  yield '}'
+}
+
+function fieldPieces(name: string, content: Buffer | null): Generator<string> {
+  const encoding = isText(content) ? 'utf8' : 'base64'
+  return surroundPieces(`,"${name}${encoding === 'utf8' ? '' : 'Base64'}":`, stringPieces(content, encoding), '')
+}
+
+function* headerPieces(byName: readonly (readonly [string, Content['headers']])[], encoding: 'utf8' | 'base64'): Generator<string> {
+  for (const [index, [name, all]] of byName.entries()) {
+    yield* surroundPieces(index === 0 ? '' : ',', stringPieces(Buffer.from(name), 'utf8'), all.length > 1 ? ':[' : ':')
+    for (const [at, [, content]] of all.entries()) yield* surroundPieces(at === 0 ? '' : ',', stringPieces(content, encoding), '')
+    if (all.length > 1) yield ']'
+  }
+}
+
+function* stringPieces(content: Buffer | null, encoding: 'utf8' | 'base64'): Generator<string> {
+  yield content === null ? 'null' : '"'
+  if (content === null) return
+  if (encoding === 'utf8') for (const text of textPieces(content)) yield JSON.stringify(text).slice(1, -1)
+  else for (let at = 0; at < content.length; at += PIECE_BYTES) yield content.toString('base64', at, at + PIECE_BYTES)
+  yield '"'
+}
+
+/** `bytes` must be valid UTF-8. */
+function* textPieces(bytes: Buffer): Generator<string> {
+  for (let at = 0; at < bytes.length; ) {
+    const end = characterStart(bytes, at + PIECE_BYTES)
+    yield bytes.toString('utf8', at, end)
+    at = end
+  }
+}
+
+function isText(content: Buffer | null): boolean {
+  return content === null || isUtf8(content)
+}
