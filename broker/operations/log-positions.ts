@@ -69,6 +69,6 @@ function positionOf(results: readonly ListOffsetsResult[]): LogPosition | Tidema
   return {
     logStartOffset: earliest.found.offset,
     highWatermark: latest.found.offset,
-    found: looked.found && { offset: looked.found.offset, timestampMs: looked.found.timestampMs ?? 0 },
+    found: looked.found && { offset: looked.found.offset, timestampMs: Math.max(0, looked.found.timestampMs ?? 0) },
   }
 }

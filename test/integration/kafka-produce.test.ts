@@ -7,6 +7,8 @@ import type { CompressionName } from '../../protocol/compression.ts'
 import { RawClient } from '../../scripts/raw-kafka-client.ts'
 import { kafkaClient } from './auth/raw-clients.ts'
 import { valuesIn } from './cluster-support.ts'
+import { post } from './http/http-support.ts'
+import { ALLOW_RECEIVERS, Receiver, subscribe } from './push/push-support.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'
 
 const CODE = { none: 0, timedOut: 7, tooLarge: 10, invalidTimestamp: 32, outOfOrder: 45 }
@@ -30,7 +32,7 @@ async function batchOf(value: string, { producer, timestamp = Date.now(), compre
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
   beforeAll(async () => {
-    cluster = await deploy({ shared: true, failover: true, settings: { retentionCheckMs: 50 } })
+    cluster = await deploy({ shared: true, failover: true, settings: { ...ALLOW_RECEIVERS, retentionCheckMs: 50 } })
     return () => cluster.close()
   })
 
@@ -100,6 +102,29 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       .queue('times', { group: 'g' })
       .work(({ timestamp }) => void (worked.push(timestamp) === timestamps.length && stop.abort()), { signal: stop.signal })
     expect(worked.sort((a, b) => a - b)).toEqual(timestamps.map((timestamp) => Math.max(0, timestamp)))
+  })
+
+  it('the earliest and the latest timestamp pass through lag, queue stats, HTTP jobs, dead letters and webhooks', async () => {
+    const timestamps = [-8.64e15, 8.64e15]
+    const { send } = await producerFor('extremes', UNLIMITED_FUTURE)
+    for (const timestamp of timestamps) expect(await send('v', { timestamp, compression: 'gzip' })).toMatchObject({ errorCode: CODE.none })
+    const { groups, queues } = cluster.tm.admin
+    await groups.resetOffsets('lagging', 'earliest', { topics: [{ topic: 'extremes' }] })
+    const isAgeSince1970 = expect.closeTo(Date.now(), -6)
+    expect(await groups.describe('lagging')).toMatchObject({ partitions: [{ lagMs: isAgeSince1970 }] })
+    const queue = { topic: 'extremes', group: 'http' }
+    await queues.reset(queue, 'earliest')
+    expect(await queues.describe(queue)).toMatchObject([{ oldestMs: isAgeSince1970 }])
+    const { body } = await post(cluster, '/queues/extremes/receive', { group: 'http', max: 2, wait: '10s' })
+    const { jobs } = body as { jobs: { receipt: string; timestamp: number }[] }
+    // A job from another node has passed through an unsigned field.
+    expect(jobs.map(({ timestamp }) => Math.max(0, timestamp))).toEqual([0, 8.64e15])
+    await post(cluster, '/queues/extremes/reject', { receipts: jobs.map(({ receipt }) => receipt) })
+    await expect.poll(() => valuesIn(cluster.tm, 'extremes.http.dead').catch(() => [])).toEqual(['v', 'v'])
+    const receiver = await Receiver.start()
+    await subscribe({ cluster, topic: 'extremes', name: 'hook' }, receiver.url, {}, { fromStart: true })
+    await receiver.count(2)
+    expect(new Set(receiver.received.map(({ headers }) => Number(headers['tidemark-timestamp'])))).toEqual(new Set(timestamps))
   })
 
   it('a timestamp in nanoseconds is refused with its value, because readers cannot represent it', async () => {
