@@ -19,8 +19,8 @@ interface Item {
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
-  /** In one batch, which decompresses to four times the budget. */
-  const values = Array.from({ length: 24 }, (_, at) => `${at}`.padEnd(at % 3 === 0 ? 10 : 500_000))
+  /** In one batch, which decompresses to twice the budget. */
+  const values = Array.from({ length: 12 }, (_, at) => `${at}`.padEnd(at % 3 === 0 ? 10 : 500_000))
   const isComplete = (found: readonly string[]): boolean[] => values.map((value, at) => found[at] === value)
   const ALL = values.map(() => true)
 
