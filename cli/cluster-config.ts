@@ -1,9 +1,14 @@
 /** `tidemark cluster config`: shows and changes the cluster-wide topic defaults and the replication throttles. */
 import type { Command } from 'commander'
+import type { ConfigEntry } from '../client/index.ts'
+import { clusterKeyOf } from '../protocol/cluster-config.ts'
 import { TidemarkError } from '../protocol/errors.ts'
+import { isCompacted, isRetentionLimited, parseTopicConfig } from '../protocol/topic-config.ts'
+import { formatDuration, formatSize } from '../protocol/units.ts'
 import { collect, pairOf, wholeNumber } from './arguments.ts'
 import { type GlobalOptions, withClient } from './context.ts'
 import { note, printRows } from './output.ts'
+import { confirm } from './prompt.ts'
 
 interface ConfigFlags {
   readonly config?: readonly string[]
@@ -29,8 +34,14 @@ function configure({ config = [], reset = [], node, dryRun = false }: ConfigFlag
   const target = node === undefined ? {} : { nodeId: wholeNumber(node, '--node') }
   const set = Object.fromEntries(config.map(pairOf))
   return withClient(options, async ({ admin }) => {
-    if (isChange) await admin.alterClusterConfigs({ set, reset }, { ...target, validateOnly: dryRun })
-    if (dryRun) return note('the change is valid; nothing was changed (--dry-run)')
+    if (isChange) {
+      await admin.alterClusterConfigs({ set, reset }, { ...target, validateOnly: true })
+      const deletions = node === undefined ? newDeletions(await admin.describeClusterConfigs(), set, reset) : []
+      const effect = `delete ${deletions.join(' and ')} in every topic that inherits the default`
+      if (dryRun) return note(`the change is valid${deletions.length > 0 ? ` and would ${effect}` : ''}; nothing was changed (--dry-run)`)
+      if (deletions.length > 0) await confirm(effect, options)
+      await admin.alterClusterConfigs({ set, reset }, target)
+    }
     const entries = await admin.describeClusterConfigs(target)
     const shown = isChange ? entries.filter(({ source }) => source !== 'default') : entries
     await printRows(
@@ -38,4 +49,20 @@ function configure({ config = [], reset = [], node, dryRun = false }: ConfigFlag
       options.output,
     )
   })
+}
+
+/** The records that the current defaults keep and the changed ones delete. */
+function newDeletions(current: readonly ConfigEntry[], set: Readonly<Record<string, string>>, reset: readonly string[]): string[] {
+  const entries = current.map(({ key, value }) => [key, value] as const)
+  const kept = entries.filter(([key]) => !reset.map(clusterKeyOf).includes(key))
+  const changed = Object.entries(set).map(([name, value]) => [clusterKeyOf(name), value] as const)
+  const before = parseTopicConfig({}, Object.fromEntries(entries))
+  const after = parseTopicConfig({}, Object.fromEntries([...kept, ...changed]))
+  const isLowered = (limit: 'retentionMs' | 'retentionBytes'): boolean =>
+    after[limit] < (isRetentionLimited(after) && !isRetentionLimited(before) ? Number.POSITIVE_INFINITY : before[limit])
+  return [
+    ...(isLowered('retentionMs') ? [`records older than ${formatDuration(after.retentionMs)}`] : []),
+    ...(isLowered('retentionBytes') ? [`the oldest records beyond ${formatSize(after.retentionBytes)} per partition`] : []),
+    ...(isCompacted(after) && !isCompacted(before) ? ['all but the newest record of each key'] : []),
+  ]
 }

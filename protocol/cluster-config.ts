@@ -131,10 +131,15 @@ export function clusterNumber(configs: Readonly<Record<string, string>>, key: st
 /** Throws `INVALID_CONFIG` unless `key` is a cluster setting. */
 export function checkClusterKey(key: string): void {
   if (clusterSetting(key) !== undefined || isTopicDefault(key) || KEPT_BROKER_SETTINGS.has(key)) return
+  throw new TidemarkError('INVALID_CONFIG', `${JSON.stringify(key.slice(0, 80))} cannot be changed at run time; ${alternativeTo(key)}`)
+}
+
+function alternativeTo(key: string): string {
+  if (key === 'auto.create.topics.enable') return 'set auto_create_topics in the configuration of each node'
   const inMilliseconds = key.replace(/\.(hours|minutes)$/, '.ms')
-  const nearest = nearestName(inMilliseconds, [...Object.keys(CLUSTER_SETTINGS), ...Object.keys(TOPIC_SETTINGS), ...BROKER_NAMES.values()])
-  const hint = nearest === undefined ? 'only topic defaults and replication throttles can' : `did you mean ${nearest}?`
-  throw new TidemarkError('INVALID_CONFIG', `${JSON.stringify(key.slice(0, 80))} cannot be changed at run time; ${hint}`)
+  if (KEYS_BY_BROKER_NAME.has(inMilliseconds)) return `use ${inMilliseconds}, and convert the value to milliseconds`
+  const nearest = nearestName(key, [...Object.keys(CLUSTER_SETTINGS), ...Object.keys(TOPIC_SETTINGS), ...BROKER_NAMES.values()])
+  return nearest === undefined ? 'only topic defaults and replication throttles can' : `did you mean ${nearest}?`
 }
 
 /** Validates new values of cluster settings. Throws `INVALID_CONFIG`. */

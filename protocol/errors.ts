@@ -80,7 +80,7 @@ export const ERRORS = {
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
     text: 'a timestamp is out of range',
-    help: 'Timestamps are milliseconds since 1970, within the topic\'s `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.',
+    help: "Timestamps are milliseconds since 1970, within the topic's `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.",
   },
   UNSUPPORTED_COMPRESSION: {
     number: 76,

@@ -140,7 +140,7 @@ function clusterDefaultsSection(): string[] {
     '## Cluster-wide defaults',
     '',
     'A topic takes each setting from the first of these that has it: the topic itself, the cluster-wide default, the built-in default above.',
-    'A change applies at once to existing topics too, so **a shorter default retention deletes records**.',
+    'A change applies at once to existing topics too, so **a shorter default retention deletes records**. The CLI asks first.',
     '`tidemark topic config NAME` shows the effective value and the source of each setting.',
     '',
     '```sh',

@@ -2,7 +2,7 @@
 import { checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { nodeIdOf, storedConfigs } from '../../controller/metadata/node-configs.ts'
-import { configLayers } from '../../controller/metadata/topic-defaults.ts'
+import { builtInDefaults, configLayers } from '../../controller/metadata/topic-defaults.ts'
 import type {
   AlterConfig,
   AlterConfigResult,
@@ -10,7 +10,7 @@ import type {
   AlterConfigsResponse,
   ConfigResource,
 } from '../../controller/requests.ts'
-import { CLUSTER_SETTINGS, clusterKeyOf } from '../../protocol/cluster-config.ts'
+import { CLUSTER_SETTINGS, clusterKeyOf, clusterNumber } from '../../protocol/cluster-config.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { GROUP_SETTINGS } from '../../protocol/group-config.ts'
 import { splitList } from '../../protocol/java-values.ts'
@@ -239,7 +239,9 @@ function clusterEntries(broker: Broker, name: string): ConfigEntry[] {
       ['cluster', inherited],
     ])
   }
+  const replicas = clusterNumber(image.clusterConfigs, 'default.replication.factor') ?? defaultReplicas(broker)
   const configured = {
+    ...builtInDefaults(replicas),
     'num.partitions': String(broker.config.defaultPartitions),
     'default.replication.factor': String(defaultReplicas(broker)),
   }

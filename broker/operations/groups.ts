@@ -271,10 +271,10 @@ export async function fetchOffsets(
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
   await catchUpOn(broker, access, 'describe', partitions)
   const shard = await broker.groups.shardOf(group)
-  return shard.change(group, ({ state, classic, changedOffset }) => {
+  return shard.change(group, ({ state, type, changedOffset }) => {
     const { topics } = broker.groups
     const isKafka = memberEpoch !== undefined
-    if (isKafka && classic.members.size === 0) checkEpoch(memberOf(state, memberId), memberEpoch)
+    if (isKafka && type === 'consumer') checkEpoch(memberOf(state, memberId), memberEpoch)
     const member = isKafka ? undefined : memberOf(state, memberId)
     const offsets = (): FetchOffsetsResult[] =>
       partitions.length === 0

@@ -29,7 +29,12 @@ export function configLayers(clusterConfigs: Texts, topic: TopicMetadata): Confi
 
 /** The layers of a new topic, which this node may not know yet. */
 export function plannedLayers(clusterConfigs: Texts, name: string, own: Texts, replicas: number): ConfigLayers {
-  return { own, cluster: inheritedConfigs(clusterConfigs, { name, internal: false }), builtIn: replicas >= REPLICAS_USUAL ? IMPLICIT : {} }
+  return { own, cluster: inheritedConfigs(clusterConfigs, { name, internal: false }), builtIn: builtInDefaults(replicas) }
+}
+
+/** The `builtIn` layer of a topic that is created with this replication factor. */
+export function builtInDefaults(replicas: number): Texts {
+  return replicas >= REPLICAS_USUAL ? IMPLICIT : {}
 }
 
 export function effectiveConfig(clusterConfigs: Texts, topic: TopicMetadata): TopicConfig {

@@ -114,9 +114,11 @@ class Plan {
   }
 
   /** Throws `INVALID_REPLICATION_FACTOR` when there are fewer nodes than replicas. */
-  checkReplicas(replicas: number): void {
+  checkReplicas(replicas: number, isDefault = false): void {
     if (replicas > this.#placesCount) {
-      throw new TidemarkError('INVALID_REPLICATION_FACTOR', `${replicas} replicas need as many nodes, ${this.#placesCount} may get some`)
+      const source = isDefault ? ' (the default: default.replication.factor or default_replicas)' : ''
+      const message = `${replicas} replicas${source} need as many nodes, ${this.#placesCount} may get some`
+      throw new TidemarkError('INVALID_REPLICATION_FACTOR', message)
     }
   }
 
@@ -186,7 +188,7 @@ function createTopic(image: MetadataImage, plan: Plan, wanted: CreateTopic, cont
   const replicas = places?.[0]?.length ?? wanted.replicas ?? defaultReplicas
   plan.checkPartitions(partitions, partitions)
   if (places !== undefined) plan.checkPlaces(wanted.name, 0, replicas, places)
-  plan.checkReplicas(replicas)
+  plan.checkReplicas(replicas, places === undefined && wanted.replicas === undefined)
   if (ownConfigs !== undefined && Object.keys(wanted.configs).length > 0)
     throw new TidemarkError('INVALID_CONFIG', `topic ${wanted.name} is kept by tidemark itself, and its settings are fixed`)
   // The partitioner cannot change later, so the topic keeps the default that applies now.

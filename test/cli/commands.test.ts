@@ -15,14 +15,27 @@ describe('cluster config', () => {
     expect(await json('cluster', 'config')).toContainEqual(builtIn)
     expect(await json(...change)).toEqual([{ key: 'retention.ms', value: '30d', source: 'cluster' }])
     expect(await cli([...change, '--node', '1'])).toMatchObject({ code: 2, stderr: expect.stringContaining('for node 1 alone') })
-    expect(await json('cluster', 'config', '--reset', 'retention.ms')).toEqual([])
+    expect(await json('cluster', 'config', '--reset', 'retention.ms', '--yes')).toEqual([])
+  })
+
+  it('asks before a change that deletes records, and shows how it has read the value', async () => {
+    const asks = async (change: readonly string[], effect: string): Promise<void> =>
+      expect(await cli(['cluster', 'config', ...change])).toMatchObject({ code: 2, stderr: expect.stringContaining(`delete ${effect}`) })
+    await asks(['-c', 'log.retention.ms=30'], 'records older than 30ms in every topic')
+    await asks(['-c', 'retention.bytes=1GiB'], 'the oldest records beyond 1GiB')
+    await asks(['-c', 'cleanup.policy=compact'], 'all but the newest record')
+    expect(await json('cluster', 'config', '-c', 'retention.ms=unlimited', '-c', 'cleanup.policy=')).toHaveLength(2)
+    await asks(['--reset', 'log.retention.ms'], 'records older than 7d')
+    await json('cluster', 'config', '--reset', 'retention.ms', '--yes')
+    await asks(['--reset', 'cleanup.policy'], 'records older than 7d')
+    expect(await json('cluster', 'config', '--reset', 'cleanup.policy', '--yes')).toEqual([])
   })
 
   it('is listed by `topic config` as the source of an inherited setting', async () => {
     await json('topic', 'create', 'inheriting', '-c', 'segment.ms=1d')
     await json('cluster', 'config', '-c', 'retention.ms=30d', '-c', 'segment.ms=2d')
     const settings = await json('topic', 'config', 'inheriting')
-    await json('cluster', 'config', '--reset', 'retention.ms', '--reset', 'segment.ms')
+    await json('cluster', 'config', '--reset', 'retention.ms', '--reset', 'segment.ms', '--yes')
     expect(settings).toContainEqual({ key: 'segment.ms', value: '1d', source: 'topic' })
     expect(settings).toContainEqual({ key: 'retention.ms', value: '30d', source: 'cluster' })
     expect(settings).toContainEqual({ key: 'cleanup.policy', value: 'delete', source: 'default' })

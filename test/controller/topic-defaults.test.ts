@@ -105,7 +105,9 @@ describe('a cluster-wide default', () => {
   })
 
   it.each([
-    [ofCluster({ 'log.retention.hours': '1' }), /^INVALID_CONFIG.*did you mean log.retention.ms/],
+    [ofCluster({ 'log.retention.hours': '1' }), /^INVALID_CONFIG.*use log.retention.ms, and convert the value to milliseconds/],
+    [ofCluster({ 'log.retention.m': '1' }), /^INVALID_CONFIG.*did you mean log.retention.ms/],
+    [ofCluster({ 'auto.create.topics.enable': 'true' }), /^INVALID_CONFIG.*set auto_create_topics/],
     [ofCluster({ 'ssl.key.password': 'x' }), /^INVALID_CONFIG.*cannot be changed at run time/],
     [ofCluster({ 'retention.ms': '-2' }), /^INVALID_CONFIG.*0ms or more/],
     [ofCluster({ [RATE]: '0' }), /^INVALID_CONFIG.*1B or more/],

@@ -147,11 +147,6 @@ export const EXPLAINED: readonly Explained[] = [
     what: /^a member for OffsetCommit|^generation 2 of a member$/,
     reason: 'The generations of a group that had offsets before it had members begin later.',
   },
-  {
-    api: 'OffsetFetch',
-    what: /^member (nobody|null) in epoch/,
-    reason: 'An empty group has no protocol, so a member epoch is always validated. Kafka ignores it for a classic group.',
-  },
   { api: 'OffsetDelete', what: /^an unknown partition$/, reason: 'There is nothing to delete, and so nothing to refuse.' },
 ]
 
