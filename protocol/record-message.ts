@@ -6,8 +6,8 @@ export type RecordContent = Pick<RecordView, 'timestampMs' | 'key' | 'value' | '
 
 export function toRecordMessage({ timestampMs, key, value, headers }: RecordContent): RecordMessage {
   return {
-    // Kafka's clients may send records without a time.
     timestampMs: Math.max(0, timestampMs),
+    negativeTimestampMs: timestampMs < 0 ? timestampMs : undefined,
     key: key ?? undefined,
     value: value ?? undefined,
     headers: headers.map(([name, bytes]) => ({ name, value: bytes ?? undefined })),
@@ -15,6 +15,11 @@ export function toRecordMessage({ timestampMs, key, value, headers }: RecordCont
 }
 
 export function fromRecordMessage(record: RecordMessage | undefined): RecordContent {
-  const { timestampMs = 0, key = null, value = null, headers = [] } = record ?? {}
-  return { timestampMs, key, value, headers: headers.map(({ name, value: bytes }) => [name, bytes ?? null] as const) }
+  const { timestampMs = 0, negativeTimestampMs, key = null, value = null, headers = [] } = record ?? {}
+  return {
+    timestampMs: negativeTimestampMs ?? timestampMs,
+    key,
+    value,
+    headers: headers.map(({ name, value: bytes }) => [name, bytes ?? null] as const),
+  }
 }

@@ -101,7 +101,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await cluster.tm
       .queue('times', { group: 'g' })
       .work(({ timestamp }) => void (worked.push(timestamp) === timestamps.length && stop.abort()), { signal: stop.signal })
-    expect(worked.sort((a, b) => a - b)).toEqual(timestamps.map((timestamp) => Math.max(0, timestamp)))
+    expect(worked.sort((a, b) => a - b)).toEqual(timestamps)
   })
 
   it('the earliest and the latest timestamp pass through lag, queue stats, HTTP jobs, dead letters and webhooks', async () => {
@@ -117,8 +117,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await queues.describe(queue)).toMatchObject([{ oldestMs: isAgeSince1970 }])
     const { body } = await post(cluster, '/queues/extremes/receive', { group: 'http', max: 2, wait: '10s' })
     const { jobs } = body as { jobs: { receipt: string; timestamp: number }[] }
-    // A job from another node has passed through an unsigned field.
-    expect(jobs.map(({ timestamp }) => Math.max(0, timestamp))).toEqual([0, 8.64e15])
+    expect(jobs.map(({ timestamp }) => timestamp)).toEqual([-8.64e15, 8.64e15])
     await post(cluster, '/queues/extremes/reject', { receipts: jobs.map(({ receipt }) => receipt) })
     await expect.poll(() => valuesIn(cluster.tm, 'extremes.http.dead').catch(() => [])).toEqual(['v', 'v'])
     const receiver = await Receiver.start()

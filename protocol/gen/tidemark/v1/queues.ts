@@ -136,11 +136,13 @@ export interface LeasedJob {
 
 /** A record as its producer wrote it. */
 export interface Record {
-  /** Milliseconds since 1970. */
+  /** Milliseconds since 1970. 0 if negative_timestamp_ms is set. */
   timestampMs: number;
   key?: Buffer | undefined;
   value?: Buffer | undefined;
   headers: RecordHeader[];
+  /** The timestamp if it is before 1970, or -1 if the record has none. Only Kafka clients can produce such records. */
+  negativeTimestampMs?: number | undefined;
 }
 
 /** A header of a record. */
@@ -926,7 +928,7 @@ export const LeasedJob: MessageFns<LeasedJob> = {
 };
 
 function createBaseRecord(): Record {
-  return { timestampMs: 0, key: undefined, value: undefined, headers: [] };
+  return { timestampMs: 0, key: undefined, value: undefined, headers: [], negativeTimestampMs: undefined };
 }
 
 export const Record: MessageFns<Record> = {
@@ -942,6 +944,9 @@ export const Record: MessageFns<Record> = {
     }
     for (const v of message.headers) {
       RecordHeader.encode(v!, writer.uint32(34).fork()).join();
+    }
+    if (message.negativeTimestampMs !== undefined) {
+      writer.uint32(40).int64(message.negativeTimestampMs);
     }
     return writer;
   },
@@ -991,6 +996,14 @@ export const Record: MessageFns<Record> = {
             message.headers.push(RecordHeader.decode(reader, reader.uint32()));
             continue;
           }
+          case 5: {
+            if (tag !== 40) {
+              break;
+            }
+
+            message.negativeTimestampMs = longToNumber(reader.int64());
+            continue;
+          }
         }
         if ((tag & 7) === 4 || tag === 0) {
           break;
@@ -1012,6 +1025,7 @@ export const Record: MessageFns<Record> = {
     message.key = object.key ?? undefined;
     message.value = object.value ?? undefined;
     message.headers = object.headers?.map((e) => RecordHeader.fromPartial(e)) || [];
+    message.negativeTimestampMs = object.negativeTimestampMs ?? undefined;
     return message;
   },
 };
