@@ -9,6 +9,7 @@ import { beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vit
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { DescribeTopicsRequest } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { DelayRecordsRequest, SchedulesService } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { startTidemark } from '../../testing/index.ts'
 import { callGrpc, targetOf } from './grpc-support.ts'
 import { anonymous, call, post } from './http/http-support.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'
@@ -138,4 +139,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(liveCount() - before).toBeLessThan((STREAMS * ROUNDS) / 2)
     for (const reader of readers) await reader?.cancel()
   })
+})
+
+it('sends the response headers of a quorum stream at once, so that the sender need not retain its messages', async () => {
+  await using node = await startTidemark()
+  const session = http2.connect(`http://${node.address}`)
+  const stream = session.request({ ':method': 'POST', ':path': '/tidemark.v1.Quorum/Send', 'content-type': 'application/grpc' })
+  const [headers] = await once(stream, 'response').finally(() => session.destroy())
+  expect(headers).not.toHaveProperty('grpc-status')
 })

@@ -162,6 +162,9 @@ export class ServerCall extends EventEmitter {
     for (const done of [...this.#unwritten]) done()
     this.emit('close')
   }
+
+  /** Response headers are not simulated. */
+  sendMetadata(): void {}
 }
 
 /** One call at the client. */

@@ -4,6 +4,7 @@ import { messageFromWire } from '../../../controller/quorum-codec.ts'
 import type { QuorumReceiver } from '../../../controller/quorum-transport.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { QuorumMessage, QuorumServer } from '../../../protocol/gen/tidemark/v1/quorum.ts'
+import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
 /** A snapshot that says that it is larger is refused. */
@@ -13,6 +14,8 @@ const SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
 export function createQuorumService(receiver: () => QuorumReceiver | undefined): QuorumServer {
   return {
     send(call, callback) {
+      // Until it has the response headers, the sender's grpc-js retains every message for a retry, each with its slab of the buffer pool.
+      call.sendMetadata(new (grpcJs().Metadata)())
       const pieces = new SnapshotPieces()
       let isOver = false
       const end = (error: unknown): void => {

@@ -136,7 +136,7 @@ class Voter {
 
   /** Everything on one stream, as it comes from the network. Returns what the stream ended with. */
   hearAll(messages: readonly Buffer[]): TidemarkError | undefined {
-    const call = new EventEmitter()
+    const call = Object.assign(new EventEmitter(), { sendMetadata: () => {} })
     let refusal: TidemarkError | undefined
     const ended = (error: grpc.ServiceError | grpc.StatusObject | null): void => {
       const [detail] = error?.metadata?.get(ERROR_TRAILER) ?? []
