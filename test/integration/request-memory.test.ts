@@ -6,7 +6,6 @@ import https from 'node:https'
 import { queryObjects } from 'node:v8'
 import { gzipSync } from 'node:zlib'
 import { beforeAll, beforeEach, describe, expect, it, onTestFinished } from 'vitest'
-import type { TidemarkError } from '../../protocol/errors.ts'
 import { DescribeTopicsRequest } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { DelayRecordsRequest, SchedulesService } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { startTidemark } from '../../testing/index.ts'
@@ -109,15 +108,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       topic,
       records: [{ record: { value: Buffer.alloc(300 * KIB) }, due: { $case: 'delayMs', value: 3_600_000 } }],
     })
-    const send = (): Promise<TidemarkError | undefined> =>
-      callGrpc(targetOf(cluster), SchedulesService.delayRecords, request).then(
-        () => undefined,
-        (error: TidemarkError) => error,
-      )
-    const errors = await Promise.all(times(8, send))
-    expect(errors).toContain(undefined)
-    expect(errors).toContainEqual(expect.objectContaining({ code: 'BUSY', message: expect.stringContaining('delayed records') }))
-    expect(await send()).toBeUndefined()
+    const message = DelayRecordsRequest.encode(request).finish()
+    const calls = times(8, () => announce(SchedulesService.delayRecords.path, message.length))
+    // The last bytes are sent together, so that the calls overlap.
+    await Promise.all(calls.map(({ stream }) => new Promise((resolve) => stream.write(message.subarray(0, -1), resolve))))
+    for (const { stream } of calls) stream.end(message.subarray(-1))
+    const statuses = await Promise.all(calls.map(({ status }) => status))
+    expect(statuses).toContain('OK')
+    expect(statuses).toContainEqual(expect.stringMatching(/^BUSY.*delayed records/))
+    await expect(callGrpc(targetOf(cluster), SchedulesService.delayRecords, request)).resolves.toBeDefined()
   })
 
   it('retains no promises for the events that an open SSE stream has delivered', async () => {
