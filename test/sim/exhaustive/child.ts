@@ -2,6 +2,9 @@
 import { spawn } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 
+/** A search allocates many short-lived states. A large young generation without helper threads saves a quarter of its CPU time. */
+const V8_FLAGS = ['--min-semi-space-size=64', '--max-semi-space-size=64', '--single-threaded-gc']
+
 export interface Found {
   /** The last line. */
   readonly outcome: Readonly<Record<string, unknown>>
@@ -10,7 +13,8 @@ export interface Found {
 }
 
 export async function runChild(file: string, args: readonly string[] = []): Promise<Found> {
-  const child = spawn(process.execPath, [fileURLToPath(new URL(file, import.meta.url)), ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
+  const program = fileURLToPath(new URL(file, import.meta.url))
+  const child = spawn(process.execPath, [...V8_FLAGS, program, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
   let output = ''
   let errors = ''
   child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
