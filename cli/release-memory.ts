@@ -6,21 +6,16 @@
  *
  * Compiled code is written to disk before that, for the next start.
  */
-import { createRequire } from 'node:module'
 import { writeFileAtomic } from '../runtime/atomic-file.ts'
 import { nodeFiles } from '../runtime/node-files.ts'
 import { countBuffersApart } from './external-memory.ts'
+import { collectGarbage } from './garbage-limit.ts'
 import { compiledCode } from './kept-code.ts'
 
 const LOOK_EVERY_MS = 1000
 
 /** The collection takes tens of milliseconds, so nothing may be waiting. */
 const IDLE_BELOW = 0.05
-
-interface CollectionOptions {
-  readonly type: 'major'
-  readonly flavor: 'last-resort'
-}
 
 /** Settles once, as soon as the process is idle. `stop` does at least what the next start needs. */
 export function settleOnceIdle(): { stop(): Promise<void> } {
@@ -33,7 +28,7 @@ export function settleOnceIdle(): { stop(): Promise<void> } {
     if (utilization >= IDLE_BELOW) return
     clearInterval(timer)
     kept = keepCompiled(true)
-    void kept.then(release)
+    void kept.then(() => collectGarbage('last-resort'))
   }, LOOK_EVERY_MS).unref()
   return {
     stop: () => {
@@ -52,15 +47,4 @@ async function keepCompiled(isOver: boolean): Promise<void> {
   const files = compiledCode(isOver)
   countBuffersApart()
   for (const { directory, name, content } of files) await writeFileAtomic(nodeFiles, directory, name, content).catch(() => {})
-}
-
-/** V8 shows its collector only to code that begins after the flag was set. So this code runs in a context of its own. */
-function release(): void {
-  const require = createRequire(import.meta.url)
-  const v8 = require('node:v8') as typeof import('node:v8')
-  const vm = require('node:vm') as typeof import('node:vm')
-  v8.setFlagsFromString('--expose-gc')
-  const collect = vm.runInNewContext('gc') as (options: CollectionOptions) => void
-  v8.setFlagsFromString('--no-expose-gc')
-  collect({ type: 'major', flavor: 'last-resort' })
 }

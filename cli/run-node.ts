@@ -6,6 +6,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import type { Log } from '../runtime/runtime.ts'
 import { EXIT } from './exit-codes.ts'
 import { countBuffersApart } from './external-memory.ts'
+import { limitGarbage } from './garbage-limit.ts'
 import { onInterrupt } from './interrupts.ts'
 import { useNativeChecksumOnceNeeded } from './native-checksum.ts'
 import { settleOnceIdle } from './release-memory.ts'
@@ -30,8 +31,9 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
     stop.abort()
     stopping.resolve('signal')
   })
+  const runtime = nodeRuntime(log)
   const node = await startUnlessStopped(
-    () => startNode(config, nodeRuntime(log), { configEntries: entries, signal: stop.signal, openConsole }),
+    () => startNode(config, runtime, { configEntries: entries, signal: stop.signal, openConsole }),
     stop.signal,
   )
   if (node === undefined) return
@@ -40,12 +42,14 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   // The first requests do not wait for what makes the many after them cheaper.
   const tuning = setTimeout(countBuffersApart, TUNED_AFTER_MS)
   const settling = settleOnceIdle()
+  const garbageLimit = limitGarbage(runtime.timers)
   const reason = await Promise.race([stopping.promise, node.failed])
   if (reason !== 'signal') {
     process.exitCode = EXIT.failed
     giveUpLate(config.shutdownTimeoutMs, log)
   }
   clearTimeout(tuning)
+  garbageLimit.cancel()
   await node.close()
   await settling.stop()
 }
