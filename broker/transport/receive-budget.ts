@@ -105,7 +105,7 @@ export class ReceiveBudget {
 
   /** The `BUSY` error for a request that gets no room. */
   refuse(share: ReceiveShare, finalSize: number): TidemarkError {
-    return this.#bytes.refuse(finalSize - chargeOf(share.size))
+    return this.#bytes.refuse(Math.ceil(this.#roomFor(finalSize)) - chargeOf(share.size))
   }
 
   #grow(share: ReceiveShare, size: number, finalSize: number): boolean {
