@@ -11,6 +11,9 @@ const HEAVY = ['test/faults/heavy/**/*.test.ts']
 /** Do what a user does: clone, install, pack, paste commands. Minutes rather than seconds. */
 const E2E = ['test/e2e/**/*.test.ts']
 
+/** Minutes of pure computation in child processes. `.ci/run` runs them at low priority beside the other tests. */
+const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 'test/crash/crash.test.ts']
+
 /** Take a minute or more. Begun last, they would keep one worker busy and leave the other with nothing to do. */
 const LONG = /(raft-search|replica-search|crash\/crash|chaos\/run|integration\/cluster|e2e\/bootstrap)\.test\.ts$/
 
@@ -31,7 +34,8 @@ export default defineConfig({
   test: {
     pool: 'forks',
     // Node runs the TypeScript itself, as in production, and caches the compiled modules. That halves the start of a test file.
-    experimental: { viteModuleRunner: false, nodeLoader: false },
+    // The oldest supported Node, on which the TLS tests run too, cannot strip types.
+    experimental: { viteModuleRunner: !process.features.typescript, nodeLoader: false },
     execArgv: process.env['TIDEMARK_MUTANT'] === undefined ? [] : ['--import', new URL('test/sim/mutants/plant.ts', import.meta.url).href],
     // More than processors: a third of the tests mostly wait, for processes and time-outs.
     maxWorkers: 3,
@@ -46,7 +50,7 @@ export default defineConfig({
         test: {
           name: 'unit',
           include: ['test/**/*.test.ts'],
-          exclude: [...INTEGRATION, ...HEAVY, ...E2E],
+          exclude: [...INTEGRATION, ...HEAVY, ...E2E, ...SEARCHES],
           testTimeout: 180_000,
           hookTimeout: 60_000,
           // A process loads the modules of the project once, not once for each file. A test that needs them new resets them.
@@ -67,6 +71,7 @@ export default defineConfig({
         extends: true,
         test: { name: 'mocking', include: MOCKING, testTimeout: 180_000, hookTimeout: 180_000, experimental: { viteModuleRunner: true } },
       },
+      { extends: true, test: { name: 'searches', include: SEARCHES, testTimeout: 3_600_000 } },
       ...(process.env['TIDEMARK_HEAVY_TESTS'] === undefined ? [] : [heavy]),
       {
         extends: true,

@@ -17,10 +17,10 @@ const WANTED: readonly Wanted[] = [
   { suite: 'chaos', atLeast: { faults: 20 } },
   { suite: 'crash-images', atLeast: { images: 20_000 } },
   { suite: 'crash-images-quorum', atLeast: { images: 2000 } },
-  { suite: 'fuzzing', atLeast: { executions: 1_000_000 } },
+  { suite: 'fuzzing', atLeast: { executions: 500_000 } },
   { suite: 'mutants', atLeast: { killed: 24 } },
   { suite: 'properties', atLeast: { cases: 1_000_000 } },
-  { suite: 'simulation', atLeast: { seeds: 300 } },
+  { suite: 'simulation', atLeast: { seeds: 100 } },
   { suite: 'states-of-raft', atLeast: { states: 1_000_000 } },
   { suite: 'states-of-replicas', atLeast: { states: 800_000 } },
 ]

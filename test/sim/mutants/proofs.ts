@@ -30,7 +30,9 @@ const PASSED: Outcome = { kind: 'passed', where: '', what: '' }
 /** `mutant`: the mistake to plant; undefined: the code as it is. */
 export async function runTests(tests: readonly string[], mutant: string | undefined): Promise<Outcome> {
   const vitest = join(root, 'node_modules/vitest/vitest.mjs')
-  return outcomeOfTests(await run([vitest, 'run', '--project', 'unit', '--reporter=json', '--bail=1', ...tests], mutant))
+  return outcomeOfTests(
+    await run([vitest, 'run', '--project', 'unit', '--project', 'searches', '--reporter=json', '--bail=1', ...tests], mutant),
+  )
 }
 
 export async function playSeedsWith(mutant: string, seeds: string): Promise<Outcome> {
