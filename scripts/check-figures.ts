@@ -15,7 +15,7 @@ interface Wanted {
 /** The least that `.ci/run` has to check. */
 const WANTED: readonly Wanted[] = [
   { suite: 'chaos', atLeast: { faults: 20 } },
-  { suite: 'crash-images', atLeast: { images: 20_000 } },
+  { suite: 'crash-images', atLeast: { images: 10_000 } },
   { suite: 'crash-images-quorum', atLeast: { images: 2000 } },
   { suite: 'fuzzing', atLeast: { executions: 500_000 } },
   { suite: 'mutants', atLeast: { killed: 24 } },

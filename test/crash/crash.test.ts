@@ -9,13 +9,15 @@ import { runCrashes } from './run.ts'
 /** No test depends on speed: this is for a machine that does much else. */
 const PATIENCE_MS = 3_600_000
 
+const IMAGES = Number(process.env['TIDEMARK_CRASH_IMAGES'] ?? 20_000)
+
 describe('a log at work', () => {
   it(
-    'loses nothing that was acknowledged, has nothing that was not written, and is sound, in 20,000 states that a crash may leave',
+    `loses nothing that was acknowledged, has nothing that was not written, and is sound, in ${IMAGES.toLocaleString('en-US')} states that a crash may leave`,
     () => {
       // A planted mistake is planted in that process, too.
       const plant = join(import.meta.dirname, '../sim/mutants/plant.ts')
-      const args = ['--import', plant, join(import.meta.dirname, 'main.ts'), '--images', '20000', '--first-failure']
+      const args = ['--import', plant, join(import.meta.dirname, 'main.ts'), '--images', String(IMAGES), '--first-failure']
       const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
       console.log(stdout.trim())
       expect(stderr).not.toMatch(/^seed/m)
