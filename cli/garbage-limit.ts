@@ -52,14 +52,22 @@ const THIS_PROCESS: ProcessMemory = {
 
 export function limitGarbage(timers: Pick<Timers, 'after'>, memory: ProcessMemory = THIS_PROCESS): Timer {
   let lowestBytes = 0
+  /** Returns whether the process is large. */
+  const collectIfDue = (): boolean => {
+    if (memory.residentBytes() <= RESIDENT_BYTES_MIN) return false
+    const bytes = memory.bufferBytes()
+    const isDue = bytes - lowestBytes > Math.max(GROWTH_BYTES_MIN, lowestBytes * GROWTH_SHARE)
+    // Buffers are freed shortly after a collection, and the next check sees the lower level.
+    lowestBytes = isDue ? bytes : Math.min(lowestBytes, bytes)
+    if (isDue) memory.collect()
+    return true
+  }
   const check = (): void => {
-    const isLarge = memory.residentBytes() > RESIDENT_BYTES_MIN
-    if (isLarge) {
-      const bytes = memory.bufferBytes()
-      const isDue = bytes - lowestBytes > Math.max(GROWTH_BYTES_MIN, lowestBytes * GROWTH_SHARE)
-      // Buffers are freed shortly after a collection, and the next check sees the lower level.
-      lowestBytes = isDue ? bytes : Math.min(lowestBytes, bytes)
-      if (isDue) memory.collect()
+    let isLarge = false
+    try {
+      isLarge = collectIfDue()
+    } catch {
+      // Reading the resident size opens a file, which fails without a free descriptor or without /proc.
     }
     timer = timers.after(isLarge ? FAST_CHECK_MS : SLOW_CHECK_MS, check)
   }
