@@ -25,7 +25,9 @@ async function sweep(max: number, ...leaders: Leader[]) {
       const sentMs = time.monotonic()
       await pause(delayMs, time)
       if (error !== undefined) throw error
-      const leased = Array.from({ length: Math.min(jobs, request.max) }, () => ({ attempt: 1, leaseMs: LEASE_MS, isSuspect }) as TakenJob)
+      const record = { offset: 0, timestampMs: 0, key: null, value: null, headers: [] }
+      const job = { attempt: 1, leaseMs: LEASE_MS, isSuspect, record } as TakenJob
+      const leased = Array.from({ length: Math.min(jobs, request.max) }, () => ({ ...job }))
       return { sentMs, answer: { jobs: leased, bytes: 0, lost: [], waitedMs: 0 } }
     },
     release: async (partition: number, jobs: readonly TakenJob[]) => void released.push(...jobs.map(() => partition)),

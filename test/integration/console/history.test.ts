@@ -7,7 +7,8 @@ import { deployConsole, open } from './console-support.ts'
 const LOOK_EVERY_MS = 30_000
 function lookSoon(cluster: Deployment): Promise<void> {
   return cluster.restart(() => {
-    const aheadMs = LOOK_EVERY_MS - (Date.now() % LOOK_EVERY_MS) - (cluster.isSecured ? 7000 : 3000)
+    // Never negative: grpc-js compares deadlines with the real clock, so calls from a node whose clock is behind would expire at once.
+    const aheadMs = LOOK_EVERY_MS - ((Date.now() + (cluster.isSecured ? 7000 : 3000)) % LOOK_EVERY_MS)
     for (const node of cluster.nodes) node.aheadMs = aheadMs
   })
 }
