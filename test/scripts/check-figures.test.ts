@@ -29,12 +29,12 @@ describe('the figures of .ci/run', () => {
 
   it('are shown beside what they are to reach', () => {
     noteFigures('simulation', { seeds: 1000, seconds: 7 })
-    expect(check().lines[0]).toMatch(/^simulation +1,000 seeds \(at least 100\), 7 seconds$/)
+    expect(check().lines[0]).toMatch(/^simulation +1,000 seeds \(at least 50\), 7 seconds$/)
   })
 
   it('fail where a suite has done less, or nothing', () => {
-    expect(missedOf('simulation', { seeds: 99 })).toEqual(['TOO LITTLE simulation: 99 seeds of 100'])
-    expect(missedOf('simulation', { seeds: 100 })).toEqual([])
+    expect(missedOf('simulation', { seeds: 49 })).toEqual(['TOO LITTLE simulation: 49 seeds of 50'])
+    expect(missedOf('simulation', { seeds: 50 })).toEqual([])
     const { code, lines } = check()
     expect(code).toBe(1)
     expect(lines).toContain('TOO LITTLE states-of-raft: it has noted nothing')
@@ -42,7 +42,7 @@ describe('the figures of .ci/run', () => {
 
   it('are noted nowhere when nobody asks for them', () => {
     vi.stubEnv('TIDEMARK_FIGURES', '')
-    noteFigures('simulation', { seeds: 100 })
+    noteFigures('simulation', { seeds: 50 })
     expect(check().lines).toContain('TOO LITTLE simulation: it has noted nothing')
   })
 })
