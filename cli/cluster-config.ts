@@ -54,7 +54,8 @@ function configure({ config = [], reset = [], node, dryRun = false }: ConfigFlag
 /** The records that the current defaults keep and the changed ones delete. */
 function newDeletions(current: readonly ConfigEntry[], set: Readonly<Record<string, string>>, reset: readonly string[]): string[] {
   const entries = current.map(({ key, value }) => [key, value] as const)
-  const kept = entries.filter(([key]) => !reset.map(clusterKeyOf).includes(key))
+  const resetKeys = reset.map(clusterKeyOf)
+  const kept = entries.filter(([key]) => !resetKeys.includes(key))
   const changed = Object.entries(set).map(([name, value]) => [clusterKeyOf(name), value] as const)
   const before = parseTopicConfig({}, Object.fromEntries(entries))
   const after = parseTopicConfig({}, Object.fromEntries([...kept, ...changed]))

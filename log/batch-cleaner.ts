@@ -25,6 +25,7 @@ import {
 } from '../protocol/compression.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { RecordCursor } from '../protocol/record-cursor.ts'
+import { decompressIfSmall } from '../protocol/record-scanner.ts'
 import { varintSize, writeVarint } from '../protocol/varint.ts'
 import { BATCH_BYTES_MAX } from './batch-walk.ts'
 import type { CompactionPace } from './compaction-pace.ts'
@@ -119,14 +120,9 @@ export async function readPlain(batch: Buffer, pace: CompactionPace, signal: Abo
 }
 
 async function decompress(name: CompressionName, packed: Buffer): Promise<Buffer> {
-  if (packed.length <= INLINE_INPUT_BYTES_MAX) {
-    try {
-      return (await loadCodec(name)).decompress(packed, INLINE_OUTPUT_BYTES_MAX)
-    } catch (error) {
-      if (!TidemarkError.is(error) || error.code !== 'LIMIT_EXCEEDED') throw error
-    }
-  }
-  return decompressAside(name, packed, DECOMPRESSED_BYTES_MAX_DEFAULT)
+  const plain =
+    packed.length <= INLINE_INPUT_BYTES_MAX ? decompressIfSmall(await loadCodec(name), packed, INLINE_OUTPUT_BYTES_MAX) : undefined
+  return plain ?? decompressAside(name, packed, DECOMPRESSED_BYTES_MAX_DEFAULT)
 }
 
 async function compress(name: CompressionName, plain: Buffer): Promise<Buffer> {

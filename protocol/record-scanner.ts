@@ -253,7 +253,8 @@ export class RecordScanner {
   }
 }
 
-function decompressIfSmall(codec: Codec, packed: Buffer, maxBytes: number): Buffer | undefined {
+/** Decompresses in one synchronous call. Undefined if the result exceeds `maxBytes`, or probably would. */
+export function decompressIfSmall(codec: Codec, packed: Buffer, maxBytes: number): Buffer | undefined {
   if (packed.length * LOW_RATIO > maxBytes) return undefined
   try {
     return codec.decompress(packed, maxBytes)

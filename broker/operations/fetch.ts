@@ -8,6 +8,7 @@
  * Batches are never cut. The first one is returned even when it is larger than the limits, so that no record can block a consumer.
  */
 import { readBatchSize, readLastOffset } from '../../protocol/batch-header.ts'
+import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
 import type { Partition } from '../partition.ts'
@@ -172,7 +173,7 @@ class FetchOperation implements PendingFetch {
         return
       }
       results.push(result)
-      bytes += bytesOf(result.batches)
+      bytes += totalBytes(result.batches)
     }
     this.#finish(results, bytes)
   }
@@ -180,7 +181,7 @@ class FetchOperation implements PendingFetch {
   #resume(index: number, late: FetchResult, results: FetchResult[], bytesBefore: number): void {
     if (this.#isOver) return
     results.push(late)
-    this.#read(index + 1, results, bytesBefore + bytesOf(late.batches))
+    this.#read(index + 1, results, bytesBefore + totalBytes(late.batches))
   }
 
   /** Undefined: the answer needs the disk, or the controller. */
@@ -304,7 +305,7 @@ function checkContinues({ log, name }: Partition, { offset, lastEpoch }: FetchPa
 
 /** Only the first batch of an answer may pass the budget. */
 function withinBudget(batches: Buffer[], budgetBytes: number, isFirst: boolean): Buffer[] {
-  return !isFirst && bytesOf(batches) > budgetBytes ? [] : batches
+  return !isFirst && totalBytes(batches) > budgetBytes ? [] : batches
 }
 
 /**
@@ -317,10 +318,6 @@ function isCutShort({ batches, highWatermark }: FetchResult, { offset }: FetchPa
   let at = 0
   while (at + readBatchSize(last, at) < last.length) at += readBatchSize(last, at)
   return readLastOffset(last, at) + 1 < highWatermark
-}
-
-function bytesOf(batches: readonly Buffer[]): number {
-  return batches.reduce((bytes, { length }) => bytes + length, 0)
 }
 
 function resultOf(partition: Partition, batches: readonly Buffer[]): FetchResult {

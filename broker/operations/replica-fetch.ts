@@ -5,6 +5,7 @@
  * log is not a prefix of the leader's; else when something is written. A request with `maxBytes` 0 only reports progress, and is answered
  * at once. Records that a throttle holds back count as absent until the throttle lets them through.
  */
+import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { Broker } from '../broker.ts'
@@ -247,7 +248,7 @@ class ReplicaFetch {
       const batches = cached ?? (await log.read(fetchOffset, maxBytes, log.writtenOffset, suspect))
       // Another node may have begun to lead meanwhile, and what was read may have been cut off.
       partition.checkLeadership(entry.leaderEpoch)
-      limit?.charge(batches.reduce((sum, { length }) => sum + length, 0))
+      limit?.charge(totalBytes(batches))
       return { ...known, batches, sparseBelow: log.compactor.sparseBelow, lateAppendMs: log.lateAppendMsAt(fetchOffset) }
     } catch (error) {
       return { ...result, logStartOffset, error: TidemarkError.from(error) }

@@ -9,6 +9,7 @@
  * wait for the replica, and it ignores the limit from then on.
  */
 import { splitBatches } from '../../protocol/batch-reader.ts'
+import { totalBytes } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { LinkPace } from '../../protocol/link-pace.ts'
 import type { ReplicaFetchRequest } from '../../protocol/gen/tidemark/v1/replica.ts'
@@ -139,7 +140,7 @@ interface PendingFetch {
   /** Where each log ended when the fetch was sent. */
   readonly asked: ReadonlyMap<Partition, number>
   readonly askedMs: number
-  /** Of the throttled replicas, by `keyOf`. */
+  /** The byte allowance of each throttled replica, keyed by `keyOf`. */
   readonly grants: ReadonlyMap<string, Grant>
 }
 
@@ -323,8 +324,8 @@ export class ReplicaFetcher {
     this.#fetch = undefined
     this.#silence?.cancel()
     const nowMs = this.#node.runtime.clock.monotonic()
-    const bytes = response.partitions.reduce((sum, { batches }) => sum + bytesOf(batches), 0)
-    if (grants.size > 0) for (const result of response.partitions) grants.get(keyOf(result))?.charge(bytesOf(result.batches))
+    const bytes = response.partitions.reduce((sum, { batches }) => sum + totalBytes(batches), 0)
+    if (grants.size > 0) for (const result of response.partitions) grants.get(keyOf(result))?.charge(totalBytes(result.batches))
     this.#pace.answered({ bytes, askedMs, nowMs, mayHaveWaited: false })
     this.#silenceMs = Math.max(SILENCE_MS, 2 * (nowMs - askedMs))
     this.#take(response, asked)
@@ -432,10 +433,6 @@ export class ReplicaFetcher {
 /** All appended records are written to the file. */
 function isWritten({ partition: { log } }: Followed): boolean {
   return log.writtenOffset === log.logEndOffset
-}
-
-function bytesOf(batches: readonly Buffer[]): number {
-  return batches.reduce((sum, { length }) => sum + length, 0)
 }
 
 function keyOf({ topicId, partition }: { readonly topicId: string; readonly partition: number }): string {

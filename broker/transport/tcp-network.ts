@@ -98,10 +98,10 @@ async function openHttp(node: HttpNode): Promise<ProtocolServer> {
 }
 
 async function openKafka(broker: () => Broker | undefined, log: Log): Promise<ProtocolServer> {
-  const { openKafkaServer } = await import('./kafka/kafka-server.ts')
+  const { KafkaServer } = await import('./kafka/kafka-server.ts')
   const present = broker()
   if (present === undefined) throw new TidemarkError('UNAVAILABLE', 'the node is starting')
-  return openKafkaServer(present, log)
+  return new KafkaServer(present, log)
 }
 
 export const tcpNetwork: NodeNetwork = {

@@ -1,6 +1,5 @@
 /** All connections of Kafka clients: what a node loads with the first of them. */
 import type net from 'node:net'
-import { loadCodec } from '../../../protocol/compression.ts'
 import type { Log } from '../../../runtime/runtime.ts'
 import type { Broker } from '../../broker.ts'
 import { OpenConnections } from '../open-connections.ts'
@@ -38,13 +37,4 @@ export class KafkaServer {
   drain(graceMs: number): Promise<void> {
     return this.#connections.drain(graceMs)
   }
-}
-
-/**
- * Codecs come along: a log that checks compressed batches for their keys refuses them until it has the codec, and Kafka's clients have no
- * answer that means so.
- */
-export async function openKafkaServer(broker: Broker, log: Log): Promise<KafkaServer> {
-  await Promise.allSettled((['gzip', 'snappy', 'lz4', 'zstd'] as const).map(loadCodec))
-  return new KafkaServer(broker, log)
 }
