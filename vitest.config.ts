@@ -33,7 +33,7 @@ const heavy: TestProjectInlineConfiguration = {
 export default defineConfig({
   test: {
     pool: 'forks',
-    // Node runs the TypeScript itself, as in production, and caches the compiled modules. That halves the start of a test file.
+    // Node runs the TypeScript itself, as in production, and caches the compiled modules.
     // The oldest supported Node, on which the TLS tests run too, cannot strip types.
     experimental: { viteModuleRunner: !process.features.typescript, nodeLoader: false },
     execArgv: process.env['TIDEMARK_MUTANT'] === undefined ? [] : ['--import', new URL('test/sim/mutants/plant.ts', import.meta.url).href],

@@ -26,7 +26,7 @@ interface Session {
   knockedMs: number
   /** Replaces the session timeout while the place is kept only for the process that asked for it. */
   graceMs: number | undefined
-  /** Of a Kafka consumer: the partitions that it last reported, and those sent to it since. Undefined: it has not reported here yet. */
+  /** The partitions that a Kafka consumer last reported, plus those sent to it since. Undefined until its first report. */
   possiblyOwned?: ReadonlySet<PartitionKey>
 }
 

@@ -54,7 +54,7 @@ export interface CommitOffsetsRequest {
   /** Undefined: no member commits. */
   readonly memberId: string | undefined
   readonly instanceId: string | undefined
-  /** Of a Kafka consumer: the generation that it belongs to, or the member epoch that it knows. Negative: it has not joined. */
+  /** A Kafka consumer's generation or member epoch. Negative if it has not joined. */
   readonly generation?: number | undefined
   readonly partitions: readonly PlacedCommit[]
   readonly mayGoBack: boolean

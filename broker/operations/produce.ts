@@ -43,7 +43,7 @@ export interface ProduceRequest {
   readonly isFromNode?: boolean
   /** Timestamps that look like seconds or microseconds are stored as they are, as in Kafka. */
   readonly allowsAnyTimeUnit?: boolean
-  /** Of the connection, for producers that pipeline batches before their first acknowledgement. */
+  /** Per-connection state for producers that pipeline batches before their first acknowledgement. */
   readonly firstBatches?: FirstBatches
 }
 

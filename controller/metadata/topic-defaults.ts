@@ -10,7 +10,7 @@ type Texts = Readonly<Record<string, string>>
 export const MIN_ISR_KEY = 'min.insync.replicas'
 /** With three replicas one may be lost while another is being repaired. */
 export const REPLICAS_USUAL = 3
-/** Of three replicas, two have every acknowledged record. */
+/** With three replicas, every acknowledged record is on at least two. */
 export const USUAL_MIN_ISR = 2
 
 const IMPLICIT: Texts = { [MIN_ISR_KEY]: String(USUAL_MIN_ISR) }

@@ -85,7 +85,7 @@ function normalized(key: string, value: string): string {
 
 type Setting = Omit<TopicSetting, 'field'>
 
-/** Of a topic, a group or the cluster: their names are distinct. */
+/** Looks up a topic, group or cluster setting. Their names do not overlap. */
 function settingOf(key: string): Setting | undefined {
   if (Object.hasOwn(GROUP_SETTINGS, key)) return GROUP_SETTINGS[key]
   return Object.hasOwn(TOPIC_SETTINGS, key) ? TOPIC_SETTINGS[key] : clusterSetting(key)

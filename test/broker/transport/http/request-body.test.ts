@@ -8,7 +8,7 @@ import { silentLog } from '../../../../runtime/node.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
 
 const KIB = 1024
-/** Of each of the two budgets. */
+/** The size of each of the two budgets. */
 const BUDGET = 1000 * KIB
 const BYTES_MAX = 800 * KIB
 
