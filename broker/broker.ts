@@ -10,27 +10,27 @@ import { CONSUMER_OFFSETS_TOPIC, QUEUE_STATE_TOPIC, SCHEDULED_TOPIC } from '../p
 import type { Runtime, Timer } from '../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from './access/access.ts'
 import type { Guard } from './access/guard.ts'
-import type { Audit } from './audit/audit.ts'
-import { ByteBudget } from './backpressure.ts'
-import type { ClusterTime } from './cluster-time.ts'
-import type { ConfigSourceEntry, NodeConfig } from './config.ts'
-import { Counters } from './counters.ts'
-import { MetadataCatchUp } from './metadata-catch-up.ts'
+import type { Audit } from './access/audit/audit.ts'
+import { ByteBudget } from './limits/backpressure.ts'
+import type { ClusterTime } from './membership/cluster-time.ts'
+import type { ConfigSourceEntry, NodeConfig } from './config/config.ts'
+import { Counters } from './limits/counters.ts'
+import { MetadataCatchUp } from './membership/metadata-catch-up.ts'
 import type { GroupCoordinator } from './groups/coordinator.ts'
-import { LazyCoordinator } from './lazy-coordinator.ts'
+import { LazyCoordinator } from './coordinator/lazy-coordinator.ts'
 import { OffsetLookups } from './records/offset-lookups.ts'
-import type { Partition } from './partition.ts'
-import type { PartitionRegistry } from './partition-registry.ts'
-import { ProducerIds } from './producer-ids.ts'
-import { Purgatory } from './purgatory.ts'
-import { Quotas } from './quotas/quotas.ts'
+import type { Partition } from './partitions/partition.ts'
+import type { PartitionRegistry } from './partitions/partition-registry.ts'
+import { ProducerIds } from './membership/producer-ids.ts'
+import { Purgatory } from './partitions/purgatory.ts'
+import { Quotas } from './access/quotas.ts'
 import type { Queues } from './queues/queues.ts'
-import { ReadMemory } from './read-memory.ts'
+import { ReadMemory } from './limits/read-memory.ts'
 import { ProducerPool } from './records/producer-pool.ts'
 import { Router, type RouterParts } from './records/router.ts'
-import type { Pushes } from './push/pushes.ts'
-import type { ShareGroups } from './shares/share-groups.ts'
-import { ResponseMemory } from './response-memory.ts'
+import type { Pushes } from './webhooks/webhooks.ts'
+import type { ShareGroups } from './queues/shares/share-groups.ts'
+import { ResponseMemory } from './limits/response-memory.ts'
 import type { Schedules } from './schedules/schedules.ts'
 
 /** How often waiting acknowledgements are checked against their deadlines, while there are any. */
@@ -156,11 +156,11 @@ export class Broker {
   readonly lazyQueues: LazyCoordinator<Queues>
   readonly lazySchedules: LazyCoordinator<Schedules>
   readonly lazyShares: LazyCoordinator<ShareGroups> = new LazyCoordinator(async () => {
-    const { ShareGroups } = await import('./shares/share-groups.ts')
+    const { ShareGroups } = await import('./queues/shares/share-groups.ts')
     return new ShareGroups(this.runtime, this.config)
   })
   readonly lazyPushes: LazyCoordinator<Pushes> = new LazyCoordinator(async () => {
-    const [{ Pushes }] = await Promise.all([import('./push/pushes.ts'), this.lazyQueues.load()])
+    const [{ Pushes }] = await Promise.all([import('./webhooks/webhooks.ts'), this.lazyQueues.load()])
     return new Pushes(this)
   })
   readonly router: Router

@@ -2,8 +2,11 @@
 import { existsSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { BOOTSTRAP_DEFAULT } from './context.ts'
-import { currentAddresses } from './contexts.ts'
+import { BOOTSTRAP_DEFAULT } from './connection/connect.ts'
+import { currentAddresses } from './connection/contexts.ts'
+
+/** The entry point, for starting child nodes. Resolved here because the build puts all of `cli/` into one directory. */
+export const PROGRAM = fileURLToPath(new URL('./tidemark.mjs', import.meta.url))
 
 /** Includes the addresses of the cluster when a command without them would reach another one, or might in another terminal. */
 export function commandFor(addresses: string): string {

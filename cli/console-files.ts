@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type { ConsoleFiles } from '../broker/node-network.ts'
+import type { ConsoleFiles } from '../broker/transport/node-network.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
 /** In a clone the sources, in the package what is built from them. */

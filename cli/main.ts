@@ -3,39 +3,39 @@ import { Command, CommanderError, Option } from 'commander'
 import { ERRORS, TidemarkError } from '../protocol/errors.ts'
 import { printable } from '../protocol/printable.ts'
 import { VERSION } from '../protocol/version.ts'
-import { BOOTSTRAP_DEFAULT, INTERRUPTED_MAX_MS, TALKS_TO_NOBODY } from './context.ts'
-import { EXIT, exitCodeOf } from './exit-codes.ts'
-import { addLoginOptions } from './login-options.ts'
-import { OUTPUT_FORMATS, OutputError, write } from './output.ts'
-import { addTlsOptions } from './tls-options.ts'
+import { BOOTSTRAP_DEFAULT, INTERRUPTED_MAX_MS, TALKS_TO_NOBODY } from './connection/connect.ts'
+import { EXIT, exitCodeOf } from './terminal/exit-codes.ts'
+import { addLoginOptions } from './connection/auth-options.ts'
+import { OUTPUT_FORMATS, OutputError, write } from './terminal/output.ts'
+import { addTlsOptions } from './connection/tls-options.ts'
 
 type Adding = (program: Command) => void
 
 /** In the order of the help. */
 const COMMANDS: Readonly<Record<string, () => Promise<Adding>>> = {
-  dev: async () => (await import('./dev.ts')).addDev,
-  serve: async () => (await import('./serve.ts')).addServe,
-  topic: async () => (await import('./topic.ts')).addTopic,
-  produce: async () => (await import('./produce.ts')).addProduce,
-  consume: async () => (await import('./consume.ts')).addConsume,
-  group: async () => (await import('./group.ts')).addGroup,
-  quota: async () => (await import('./quota.ts')).addQuota,
-  queue: async () => (await import('./queue.ts')).addQueue,
-  push: async () => (await import('./push.ts')).addPush,
-  delayed: async () => (await import('./delayed.ts')).addDelayed,
-  schedule: async () => (await import('./schedule.ts')).addSchedule,
-  offsets: async () => (await import('./offsets.ts')).addOffsets,
-  user: async () => (await import('./user.ts')).addUser,
-  token: async () => (await import('./token.ts')).addToken,
-  acl: async () => (await import('./acl.ts')).addAcl,
-  cluster: async () => (await import('./cluster.ts')).addCluster,
-  bench: async () => (await import('./bench.ts')).addBench,
-  quorum: async () => (await import('./quorum.ts')).addQuorum,
-  log: async () => (await import('./log.ts')).addLog,
-  config: async () => (await import('./config.ts')).addConfig,
-  cert: async () => (await import('./cert.ts')).addCert,
-  context: async () => (await import('./contexts.ts')).addContexts,
-  completion: async () => (await import('./completion.ts')).addCompletion,
+  dev: async () => (await import('./node/dev.ts')).addDev,
+  serve: async () => (await import('./node/serve.ts')).addServe,
+  topic: async () => (await import('./topics/topic.ts')).addTopic,
+  produce: async () => (await import('./records/produce.ts')).addProduce,
+  consume: async () => (await import('./records/consume.ts')).addConsume,
+  group: async () => (await import('./groups/group.ts')).addGroup,
+  quota: async () => (await import('./security/quota.ts')).addQuota,
+  queue: async () => (await import('./queues/queue.ts')).addQueue,
+  push: async () => (await import('./webhooks/webhook.ts')).addPush,
+  delayed: async () => (await import('./schedules/delayed.ts')).addDelayed,
+  schedule: async () => (await import('./schedules/schedule.ts')).addSchedule,
+  offsets: async () => (await import('./topics/offsets.ts')).addOffsets,
+  user: async () => (await import('./security/user.ts')).addUser,
+  token: async () => (await import('./security/token.ts')).addToken,
+  acl: async () => (await import('./security/acl.ts')).addAcl,
+  cluster: async () => (await import('./cluster/cluster.ts')).addCluster,
+  bench: async () => (await import('./records/bench.ts')).addBench,
+  quorum: async () => (await import('./node/quorum.ts')).addQuorum,
+  log: async () => (await import('./node/log.ts')).addLog,
+  config: async () => (await import('./node/config.ts')).addConfig,
+  cert: async () => (await import('./security/cert.ts')).addCert,
+  context: async () => (await import('./connection/contexts.ts')).addContexts,
+  completion: async () => (await import('./terminal/completion.ts')).addCompletion,
 }
 
 /** Builds the program with all commands. With `only`, builds it with that one, and does not even load the others. */

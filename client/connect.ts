@@ -3,7 +3,7 @@ import { TidemarkError } from '../protocol/errors.ts'
 import { parseDuration } from '../protocol/units.ts'
 import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
 import { parseBootstrap } from './addresses.ts'
-import { Admin } from './admin.ts'
+import { Admin } from './admin/admin.ts'
 import { ClusterClient } from './cluster-client.ts'
 import { Consumer } from './consumer/consumer.ts'
 import { GroupConsumer } from './group/group-consumer.ts'
@@ -12,9 +12,9 @@ import { checkKnown, type KnownOptions } from './known-options.ts'
 import { Producer } from './producer/producer.ts'
 import { Queue } from './queue/queue.ts'
 import type { QueueOptions } from './queue/types.ts'
-import { isTokenCallbackFailure } from './token-callback.ts'
+import { isTokenCallbackFailure } from './auth/token-callback.ts'
 import type { ReadTopic } from './topic.ts'
-import { unreachableReason } from './unreachable.ts'
+import { unreachableReason } from './transport/unreachable.ts'
 import type { ConnectOptions, ConsumerOptions, ProducerOptions } from './types.ts'
 
 const KNOWN: KnownOptions<ConnectOptions> = {
@@ -123,7 +123,7 @@ export class Tidemark implements AsyncDisposable {
 export async function connect(bootstrap: string | number | readonly string[], options: ConnectOptions = {}): Promise<Tidemark> {
   checkKnown(options, KNOWN, 'a connection')
   const addresses = parseBootstrap(bootstrap)
-  const { createGrpcTransport } = await import('./grpc-transport.ts')
+  const { createGrpcTransport } = await import('./transport/grpc-transport.ts')
   const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
   const transport = createGrpcTransport(nodeClock, {
     clientId: options.clientId,
@@ -134,7 +134,7 @@ export async function connect(bootstrap: string | number | readonly string[], op
   const { auth } = options
   const client = new ClusterClient({
     runtime,
-    transport: auth === undefined ? transport : (await import('./logged-in-transport.ts')).logIn(transport, auth, runtime),
+    transport: auth === undefined ? transport : (await import('./auth/authenticated-transport.ts')).logIn(transport, auth, runtime),
     bootstrap: addresses,
     requestTimeoutMs: parseDuration(options.requestTimeout ?? '30s', 'requestTimeout'),
     clientId: options.clientId,

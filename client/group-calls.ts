@@ -4,7 +4,7 @@ import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import { untilAborted, withRetries } from '../protocol/retry.ts'
-import type { UnaryCalls } from './transport.ts'
+import type { UnaryCalls } from './transport/transport.ts'
 import { withAnySignal } from '../runtime/abort.ts'
 
 export type GroupCallName =

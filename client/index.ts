@@ -17,7 +17,7 @@ export type {
   PartitionsCall,
   TopicDescription,
   TopicName,
-} from './admin.ts'
+} from './admin/admin.ts'
 export { connect, Tidemark } from './connect.ts'
 export type { Consumer, Handler, MessageBatch } from './consumer/consumer.ts'
 export type { GroupEvents, GroupListener } from './group/events.ts'
@@ -34,7 +34,7 @@ export type {
   OffsetStore,
   RunOptions,
 } from './group/types.ts'
-export type { GroupAdmin } from './group-admin.ts'
+export type { GroupAdmin } from './admin/group-admin.ts'
 export type {
   CommittedOffset,
   GroupDescription,
@@ -45,10 +45,10 @@ export type {
   ResetOptions,
   ResetResult,
   ResetTarget,
-} from './group-descriptions.ts'
+} from './admin/group-descriptions.ts'
 export { JsonNumber } from './lossless-json.ts'
 export type { Producer } from './producer/producer.ts'
-export type { CreatePushOptions, PushAdmin, PushAttempt, PushDescription, PushSettings, UpdatePushOptions } from './push-admin.ts'
+export type { CreatePushOptions, PushAdmin, PushAttempt, PushDescription, PushSettings, UpdatePushOptions } from './admin/webhook-admin.ts'
 export type {
   DelayedAdmin,
   DelayedCancelOptions,
@@ -57,10 +57,10 @@ export type {
   DelayedFilter,
   DelayedListOptions,
   DelayedRecord,
-} from './delayed-admin.ts'
-export type { ScheduleAdmin, ScheduleDescription, ScheduleOptions } from './schedule-admin.ts'
-export type { QuotaAdmin, QuotaDescription, QuotaLimits, QuotaSubject } from './quota-admin.ts'
-export type { Rule, RuleAdmin, RuleFilter, RuleOperation, RuleResource, Verdict } from './rule-admin.ts'
+} from './admin/delayed-admin.ts'
+export type { ScheduleAdmin, ScheduleDescription, ScheduleOptions } from './admin/schedule-admin.ts'
+export type { QuotaAdmin, QuotaDescription, QuotaLimits, QuotaSubject } from './admin/quota-admin.ts'
+export type { Rule, RuleAdmin, RuleFilter, RuleOperation, RuleResource, Verdict } from './admin/acl-admin.ts'
 export type {
   DeadLetter,
   DeadLetterAdmin,
@@ -107,4 +107,4 @@ export type {
   TlsOptions,
   TokenCallback,
 } from './types.ts'
-export type { TokenInfo, UserAdmin, UserInfo } from './user-admin.ts'
+export type { TokenInfo, UserAdmin, UserInfo } from './admin/user-admin.ts'

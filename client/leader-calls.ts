@@ -7,7 +7,7 @@ import type { TopicPartition } from '../protocol/ids.ts'
 import type { ClusterClient } from './cluster-client.ts'
 import { untilAborted, withRetries } from '../protocol/retry.ts'
 import { leaderAddress, type TopicInfo } from './topic-metadata.ts'
-import type { CallOptions, Connection } from './transport.ts'
+import type { CallOptions, Connection } from './transport/transport.ts'
 
 export interface LeaderCall {
   readonly signal?: AbortSignal | undefined

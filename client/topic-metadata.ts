@@ -18,7 +18,7 @@ import type { PartitionerName } from '../protocol/topic-config.ts'
 import type { Clock } from '../runtime/runtime.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { formatAddress } from '../protocol/addresses.ts'
-import { inRequests } from './transport.ts'
+import { inRequests } from './transport/transport.ts'
 
 export interface PartitionLeader {
   /** The address of the leader. Undefined while there is none. */

@@ -19,10 +19,10 @@ const LIBRARY = ['client/index', 'testing/index']
 const PROGRAM = ['cli/kept-code', 'cli/main']
 
 /** What every command loads, and the little that `serve` adds to it. */
-const COMMANDS = ['cli/main', 'cli/serve', 'cli/run-node']
+const COMMANDS = ['cli/main', 'cli/node/serve', 'cli/node/run-node']
 
 /** What a node loads until it serves. */
-const START = ['broker/server', 'broker/config', 'broker/logging', 'runtime/node', 'controller/level-raft-store']
+const START = ['broker/node/server', 'broker/config/config', 'broker/node/logging', 'runtime/node', 'controller/level-raft-store']
 
 /**
  * These become part of the program, because every start would wait for their files: the package that reads the command line, and the little that

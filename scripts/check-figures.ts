@@ -5,7 +5,7 @@
  *
  * Time is shown and not judged: it says more about the machine.
  */
-import { type Figures, readFigures, textOfFigures } from './figures.ts'
+import { type Figures, readFigures, textOfFigures } from '../test/support/figures.ts'
 
 interface Wanted {
   readonly suite: string

@@ -12,7 +12,7 @@ import { mkdirSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { type ComposeFile, processEnvironment, readComposeFile, SECURE_FILES } from './compose-file.ts'
-import { freePort, NodeProcess } from './node-process.ts'
+import { freePort, NodeProcess } from '../test/support/node-process.ts'
 
 /** From a published port to that for the other nodes, which has no name of its own here. */
 const INSIDE_PORTS = 10_000

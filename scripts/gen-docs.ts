@@ -5,16 +5,16 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { GRPC_RIGHTS, KAFKA_RIGHTS, type Right } from '../broker/access/call-rights.ts'
-import { environmentName } from '../broker/config.ts'
-import { NODE_SETTINGS } from '../broker/node-settings.ts'
+import { environmentName } from '../broker/config/config.ts'
+import { NODE_SETTINGS } from '../broker/config/node-settings.ts'
 import { APIS } from '../broker/transport/kafka/apis.ts'
 import { type AllowedType, allowedValues } from '../protocol/allowed-values.ts'
 import { brokerNameOf, CLUSTER_SETTINGS } from '../protocol/cluster-config.ts'
 import { ERRORS } from '../protocol/errors.ts'
 import { KEPT_SETTINGS } from '../protocol/kept-settings.ts'
 import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
-import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from './figures.ts'
-import { CLIENTS } from './kafka-clients/clients.ts'
+import { type Figures, type PublishedFigures, publishedFigures, sumOfFigures, textOfFigures } from '../test/support/figures.ts'
+import { CLIENTS } from '../test/kafka-clients/clients.ts'
 import { headline, nodeTable, publishedPeers, publishedQueues } from './performance-tables.ts'
 
 const root = dirname(import.meta.dirname)
@@ -110,7 +110,7 @@ function configurationPage(): string {
     '',
     'Sizes take `B KB MB GB KiB MiB GiB`, durations `ms s m h d w`.',
     '',
-    'This page is made from `broker/node-settings.ts` and `protocol/topic-config.ts` by `scripts/gen-docs.ts`.',
+    'This page is made from `broker/config/node-settings.ts` and `protocol/topic-config.ts` by `scripts/gen-docs.ts`.',
     '',
     '## Settings of a node',
     '',

@@ -9,7 +9,14 @@
  * was made in another clone, or is of the same code.
  */
 import { parseArgs } from 'node:util'
-import { commitThatRuns, type PublishedFigures, publishedFigures, readFigures, sumOfFigures, writePublishedFigures } from './figures.ts'
+import {
+  commitThatRuns,
+  type PublishedFigures,
+  publishedFigures,
+  readFigures,
+  sumOfFigures,
+  writePublishedFigures,
+} from '../test/support/figures.ts'
 
 const { values: flags, positionals: directories } = parseArgs({
   allowPositionals: true,

@@ -8,7 +8,7 @@ import { type AccessChange, accessKey, isSameEntry } from '../../controller/meta
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { AuthSettings } from '../config.ts'
+import type { AuthSettings } from '../config/config.ts'
 import { type Access, type AclOperation, ANONYMOUS, type Login, type ResourceType } from './access.ts'
 import { AclIndex, type Question, type Verdict } from './acl-index.ts'
 

@@ -5,7 +5,7 @@
 import { createLocalJWKSet, type JSONWebKeySet, type JWTVerifyGetKey } from 'jose'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
-import { isSafeUrl } from '../setting-values.ts'
+import { isSafeUrl } from '../config/setting-values.ts'
 
 const RESPONSE_TIMEOUT_MS = 5000
 

@@ -8,7 +8,7 @@ import { stayingBrokers } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
-import type { NodeConfig } from '../config.ts'
+import type { NodeConfig } from '../config/config.ts'
 
 /** How long a topic that another node has made may take to be known on this one. */
 const CATCH_UP_TIMEOUT_MS = 5000

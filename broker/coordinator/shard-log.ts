@@ -5,8 +5,8 @@ import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
-import type { Reached } from '../offset-waiters.ts'
-import type { Partition } from '../partition.ts'
+import type { Reached } from '../partitions/offset-waiters.ts'
+import type { Partition } from '../partitions/partition.ts'
 
 /** How long a change may take to be committed. After that its author is told that the outcome is unknown. */
 const COMMIT_TIMEOUT_MS = 10_000

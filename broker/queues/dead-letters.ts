@@ -17,7 +17,7 @@ import {
 } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
-import { fetchPartition } from '../operations/fetch.ts'
+import { fetchPartition } from '../records/operations/fetch.ts'
 import { withNodeStamp, writeAsNode } from '../records/append.ts'
 import { recordPortions } from '../records/read-batches.ts'
 import type { RemoteNode } from '../records/remote-node.ts'

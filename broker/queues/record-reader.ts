@@ -8,8 +8,8 @@ import { readLastOffset } from '../../protocol/batch-header.ts'
 import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
-import type { Partition } from '../partition.ts'
-import { ReadLease, type ReadMemory } from '../read-memory.ts'
+import type { Partition } from '../partitions/partition.ts'
+import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
 import { type Decoded, decodeRecords, type Selection, WINDOW_BYTES } from '../records/decode-records.ts'
 
 /** How many bytes are read from the log at once. */

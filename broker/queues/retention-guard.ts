@@ -4,7 +4,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
-import type { Partition } from '../partition.ts'
+import type { Partition } from '../partitions/partition.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { RetentionReport } from './coordinator.ts'
 import { listQueues } from './list-queues.ts'

@@ -1,6 +1,6 @@
 /** The conditions of a queue that need an operator's attention, as health, stats and the console show them. Pure. */
 import { isoOf } from '../../protocol/times.ts'
-import type { QueueSettings } from '../config.ts'
+import type { QueueSettings } from '../config/config.ts'
 import type { LiveQueue } from './live-queue.ts'
 
 /** How long the loss of jobs stays a warning. The totals keep it for good. */

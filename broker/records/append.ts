@@ -3,9 +3,9 @@ import type { BatchBuilder, ProducerStamp } from '../../protocol/batch-builder.t
 import { NODE_PRODUCER_ID_MIN } from '../../protocol/batch-header.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
-import { nodeContext } from '../operations/node-context.ts'
-import { produce, type ProduceRequest, type ProduceResult } from '../operations/produce.ts'
-import type { RequestContext } from '../operations/request-context.ts'
+import { nodeContext } from './node-context.ts'
+import { produce, type ProduceRequest, type ProduceResult } from './operations/produce.ts'
+import type { RequestContext } from '../access/request-context.ts'
 import type { RetriedCall, Target } from './router.ts'
 
 /** How long the replicas may take to acknowledge a client's batch, and one of the node's own. */

@@ -2,7 +2,7 @@
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
-import type { ReadLease } from '../read-memory.ts'
+import type { ReadLease } from '../limits/read-memory.ts'
 
 /** How much memory a reader fills with decoded records at a time. A single record may take more. */
 export const WINDOW_BYTES: number = 4 * 1024 * 1024

@@ -9,8 +9,8 @@ import { splitBatches } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
-import type { Partition } from '../partition.ts'
-import type { ReadMemory } from '../read-memory.ts'
+import type { Partition } from '../partitions/partition.ts'
+import type { ReadMemory } from '../limits/read-memory.ts'
 
 const CONCURRENT_MAX = 4
 const RESULTS_MAX = 10_000

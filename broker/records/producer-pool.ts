@@ -7,7 +7,7 @@
 import type { ProducerStamp } from '../../protocol/batch-builder.ts'
 import { sequenceAfter } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { ProducerIds } from '../producer-ids.ts'
+import type { ProducerIds } from '../membership/producer-ids.ts'
 
 /** Partitions with idle producers. Beyond it the pool starts again, which also forgets deleted topics. */
 const PARTITIONS_MAX = 100_000

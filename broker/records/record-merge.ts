@@ -2,7 +2,7 @@
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
-import type { ReadLease } from '../read-memory.ts'
+import type { ReadLease } from '../limits/read-memory.ts'
 import { decodeRecords, WINDOW_BYTES } from './decode-records.ts'
 
 export interface ReadRecord extends RecordView {

@@ -18,8 +18,8 @@ import { type RetryRuntime, withRetries } from '../../protocol/retry.ts'
 import { type LinkedAbort, linkAbort } from '../../runtime/abort.ts'
 import { type Access, authorize, NODE_ACCESS, type Permission } from '../access/access.ts'
 import { encodeCaller } from '../access/forwarded-caller.ts'
-import type { MetadataCatchUp } from '../metadata-catch-up.ts'
-import { presentTopic } from './present-topic.ts'
+import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
+import { presentTopic } from './current-topic.ts'
 import type { Hop, RemoteNode } from './remote-node.ts'
 
 /** Time for an election and for the new leader to load its state, once the old leader's session has expired. */

@@ -12,11 +12,11 @@ import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import type { Broker } from '../broker.ts'
 import { append } from './append.ts'
-import { presentTopic } from './present-topic.ts'
-import { ledPartition, partitionOf, refusalOf, type UnplacedRecord } from '../operations/new-records.ts'
-import { writtenByUs } from '../operations/produce.ts'
-import type { RequestContext } from '../operations/request-context.ts'
-import { describeTopics } from '../operations/topics.ts'
+import { presentTopic } from './current-topic.ts'
+import { ledPartition, partitionOf, refusalOf, type UnplacedRecord } from './new-records.ts'
+import { writtenByUs } from './operations/produce.ts'
+import type { RequestContext } from '../access/request-context.ts'
+import { describeTopics } from '../topics/operations/topics.ts'
 
 /** A batch ends with the record with which it would grow beyond this. */
 const BATCH_BYTES = 1024 * 1024
@@ -103,7 +103,7 @@ export class TopicWriter {
 
   /** Has the records kept until they are due. */
   async #delay(records: readonly NewRecord[]): Promise<WrittenRecord[]> {
-    const { delayRecords } = await import('../operations/delayed-records.ts')
+    const { delayRecords } = await import('../schedules/operations/delayed-records.ts')
     await this.#broker.lazySchedules.load()
     const results: WrittenRecord[] = []
     for (let from = 0; from < records.length; from += DELAYED_RECORDS_MAX) {

@@ -2,7 +2,7 @@
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Broker } from '../broker.ts'
-import { ledPartition, partitionOf } from '../operations/new-records.ts'
+import { ledPartition, partitionOf } from '../records/new-records.ts'
 import { Alarm } from './alarm.ts'
 import { type DueRecord, Lane, type LaneHost } from './lane.ts'
 import type { PendingRecords } from './pending-records.ts'

@@ -13,8 +13,8 @@ import { DIRECT_PREFACE } from '../../protocol/direct-stream.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timers } from '../../runtime/runtime.ts'
 import type { Protocol } from '../broker.ts'
-import type { AddressLimits } from '../quotas/address-limits.ts'
-import type { ListenAddress } from '../setting-values.ts'
+import type { AddressLimits } from '../limits/address-limits.ts'
+import type { ListenAddress } from '../config/setting-values.ts'
 import type { TlsDoor } from './tls/tls-door.ts'
 
 export interface PortOptions {

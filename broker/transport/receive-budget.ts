@@ -9,7 +9,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SMALL_FRAME_BYTES } from '../../protocol/frame-reader.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
-import { ByteBudget } from '../backpressure.ts'
+import { ByteBudget } from '../limits/backpressure.ts'
 import { BYTES_PER_SECOND_MIN } from './frame-pace.ts'
 
 /** How far a sender may fall behind `BYTES_PER_SECOND_MIN` while other requests need its memory. */

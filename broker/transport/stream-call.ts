@@ -1,6 +1,6 @@
 /** A stream of requests and their answers, whatever carries it: HTTP/2 under gRPC, or a connection of its own. */
 import type { TidemarkError } from '../../protocol/errors.ts'
-import type { RequestContext } from '../operations/request-context.ts'
+import type { RequestContext } from '../access/request-context.ts'
 
 export interface StreamCallEvents<Request> {
   request(request: Request): void

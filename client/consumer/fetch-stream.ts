@@ -3,7 +3,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Carried } from '../../protocol/link-pace.ts'
 import type { FetchRequestMessage, FetchResponseMessage, PartitionFetchResultMessage } from '../../protocol/log-codec.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { RequestStream, type SentRequest } from '../request-stream.ts'
+import { RequestStream, type SentRequest } from '../transport/request-stream.ts'
 import { leaderEpochPlusOne } from '../topic-metadata.ts'
 import type { Asked } from './partition-fetch.ts'
 

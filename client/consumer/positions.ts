@@ -8,7 +8,7 @@ import { parseTime } from '../../protocol/times.ts'
 import { leaderAddress, leaderEpochPlusOne } from '../topic-metadata.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
 import { refusalOf } from '../leader-calls.ts'
-import { inRequests } from '../transport.ts'
+import { inRequests } from '../transport/transport.ts'
 import { untilAborted, withRetries } from '../../protocol/retry.ts'
 import type { ConsumerOptions, EndPosition, StartPosition } from '../types.ts'
 

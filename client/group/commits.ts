@@ -5,9 +5,9 @@
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { CommitOffsetsRequest } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
-import { Attempts } from '../changes.ts'
+import { Attempts } from '../admin/changes.ts'
 import type { GroupCalls } from '../group-calls.ts'
-import { PARTITIONS_PER_REQUEST_MAX } from '../transport.ts'
+import { PARTITIONS_PER_REQUEST_MAX } from '../transport/transport.ts'
 import { backoffMs, pause, type RetryRuntime } from '../../protocol/retry.ts'
 import type { Assigned } from './assignment.ts'
 

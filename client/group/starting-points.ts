@@ -7,7 +7,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { startOffsets, toOffset } from '../consumer/positions.ts'
 import type { GroupCalls } from '../group-calls.ts'
-import { inRequests } from '../transport.ts'
+import { inRequests } from '../transport/transport.ts'
 import type { Assigned } from './assignment.ts'
 import type { GroupSettings } from './settings.ts'
 

@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { WorkRequest, WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { RequestStream, type SentRequest } from '../request-stream.ts'
+import { RequestStream, type SentRequest } from '../transport/request-stream.ts'
 import type { Settling } from './lease.ts'
 import type { QueuePartition } from './queue-partition.ts'
 

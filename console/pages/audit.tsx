@@ -10,7 +10,7 @@ import { Messages, type Telling } from './messages.tsx'
 
 export const AUDIT_TOPIC = '__audit'
 
-/** What `broker/audit/audit.ts` writes. */
+/** What `broker/access/audit/audit.ts` writes. */
 interface AuditEvent {
   readonly host: string
   readonly action: string

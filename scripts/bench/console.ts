@@ -6,9 +6,9 @@
  */
 import type { Page } from 'playwright-core'
 import type { Tidemark } from '../../client/index.ts'
-import { openBrowser } from '../console/browser.ts'
+import { openBrowser } from '../../test/support/browser.ts'
 import { flagsOf, knownOf } from '../flags.ts'
-import type { NodeProcess } from '../node-process.ts'
+import type { NodeProcess } from '../../test/support/node-process.ts'
 import { cpuPercent, differenceResult, measured, median, type Result, settled, withinBudget, withNode } from './harness.ts'
 import { beginReport, line } from './report.ts'
 

@@ -1,6 +1,6 @@
 /** Delayed records: what a million of them cost a node while they wait, and how late others come meanwhile. */
 import type { Tidemark } from '../../client/index.ts'
-import type { NodeProcess } from '../node-process.ts'
+import type { NodeProcess } from '../../test/support/node-process.ts'
 import { type Case, cpuSeconds, differenceResult, median, ratioResult, residentMib, withNode } from './harness.ts'
 import { valuesOf } from './workload.ts'
 

@@ -10,7 +10,7 @@ import { type PartitionKey, partitionKey } from '../../broker/groups/partition-k
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import { GroupsService, HeartbeatIntent, type HeartbeatRequest, type HeartbeatResponse } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { nodeClock } from '../../runtime/node.ts'
-import type { NodeProcess } from '../node-process.ts'
+import type { NodeProcess } from '../../test/support/node-process.ts'
 import { median, withNode } from './harness.ts'
 
 const { values } = parseArgs({

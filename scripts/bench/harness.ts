@@ -4,7 +4,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect, type Tidemark } from '../../client/index.ts'
-import { NodeProcess } from '../node-process.ts'
+import { NodeProcess } from '../../test/support/node-process.ts'
 
 /** One line of the report: ours beside a baseline of the same run. */
 export interface Result {

@@ -1,7 +1,7 @@
 /** What a node keeps on its heap, to the byte: its garbage is collected first, through the inspector of Node. */
 import { once } from 'node:events'
 import type { Tidemark } from '../../client/index.ts'
-import type { NodeProcess } from '../node-process.ts'
+import type { NodeProcess } from '../../test/support/node-process.ts'
 import { withNode } from './harness.ts'
 
 /** Environment of a node that can be asked. */

@@ -1,8 +1,8 @@
 /** Fetches that wait for records which do not come. */
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import type { Tidemark } from '../../client/index.ts'
 import { nodeClock } from '../../runtime/node.ts'
-import type { NodeProcess } from '../node-process.ts'
+import type { NodeProcess } from '../../test/support/node-process.ts'
 
 const STREAMS_PER_CONNECTION = 100
 const PARTITION = {

@@ -1,7 +1,7 @@
 /** Produce: megabytes a second of values, acknowledged, against the disk and the wire. */
 import type { CompressionName, Durability, Tidemark } from '../../client/index.ts'
 import { loadCodec } from '../../protocol/compression.ts'
-import type { NodeProcess } from '../node-process.ts'
+import type { NodeProcess } from '../../test/support/node-process.ts'
 import { diskWriteMbs, streamUpMbs, tcpCopyMbs } from './baselines.ts'
 import { type Case, MIB, measured, medianOf, type Result, ratioResult, timed, withCost, withNode } from './harness.ts'
 import { type Load, nameOf, produceMbs, valuesOf } from './workload.ts'

@@ -1,7 +1,7 @@
 /** How long a node takes until it serves again after `kill -9`, against how much it holds. */
 import { join } from 'node:path'
 import { connect } from '../../client/index.ts'
-import { NodeProcess } from '../node-process.ts'
+import { NodeProcess } from '../../test/support/node-process.ts'
 import { type Case, inDirectory, MIB, median, ratioResult, timed } from './harness.ts'
 import { fill } from './workload.ts'
 

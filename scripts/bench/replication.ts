@@ -3,7 +3,7 @@
  * not, before them and after them.
  */
 import { connect, type Durability, type Tidemark } from '../../client/index.ts'
-import { ClusterProcess } from '../cluster-process.ts'
+import { ClusterProcess } from '../../test/support/cluster-process.ts'
 import { type Case, inDirectory, MIB, measured, median, type Result, ratioResult, withCost, withNode } from './harness.ts'
 import { asFigures, latenciesOf, type Percentiles } from './latencies.ts'
 import { type Load, nameOf, produceMbs } from './workload.ts'

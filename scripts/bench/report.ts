@@ -2,7 +2,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism, type CpuInfo, cpus, loadavg, platform } from 'node:os'
 import { join } from 'node:path'
-import { codeThatRuns } from '../figures.ts'
+import { codeThatRuns } from '../../test/support/figures.ts'
 import type { Result } from './harness.ts'
 
 export interface Machine {

@@ -7,7 +7,7 @@ import { json } from 'node:stream/consumers'
 import kafkajs from 'kafkajs'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { Tidemark } from '../../client/connect.ts'
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { nodeClock, nodeRuntime } from '../../runtime/node.ts'
 
 export interface SoakContext {

@@ -3,9 +3,9 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { connect, type Tidemark } from '../../client/index.ts'
-import { NodeProcess } from '../node-process.ts'
+import { NodeProcess } from '../../test/support/node-process.ts'
 import { root } from '../tools.ts'
-import { openBrowser } from './browser.ts'
+import { openBrowser } from '../../test/support/browser.ts'
 
 const PICTURE = join(root, 'docs/pictures/console.png')
 const SIZE = { width: 1180, height: 640 }

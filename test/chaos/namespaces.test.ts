@@ -3,8 +3,8 @@ import { type ChildProcess, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface, type Interface } from 'node:readline'
 import { afterEach, beforeEach, expect, it, type TestContext } from 'vitest'
-import { NamespaceNetwork } from '../../scripts/chaos/namespaces.ts'
-import type { Place } from '../../scripts/chaos/network.ts'
+import { NamespaceNetwork } from './namespaces.ts'
+import type { Place } from './network.ts'
 
 const PORT = 9000
 
@@ -196,7 +196,7 @@ it('leaves nothing behind, and clears away what a run that was killed left', asy
 
   // One makes a network with a process in it, and is killed. The process has its standard output, which ends with the last who has it.
   const code = `
-    const { NamespaceNetwork } = await import(${JSON.stringify(new URL('../../scripts/chaos/namespaces.ts', import.meta.url).href)})
+    const { NamespaceNetwork } = await import(${JSON.stringify(new URL('./namespaces.ts', import.meta.url).href)})
     const { spawn } = await import('node:child_process')
     const [command, ...words] = [...(await NamespaceNetwork.open().place('lost')).through, process.execPath]
     spawn(command, [...words, '-e', 'console.log("here"); setInterval(() => {}, 1000)'], { stdio: ['ignore', 'inherit', 'ignore'] })

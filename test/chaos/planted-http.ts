@@ -1,6 +1,6 @@
 /** Histories of the HTTP clients and the webhook: one that is valid, and others with one planted fault each. */
-import type { AnomalyKind } from '../../scripts/chaos/anomalies.ts'
-import type { At, Seen, UploadedSpan } from '../../scripts/chaos/history.ts'
+import type { AnomalyKind } from './anomalies.ts'
+import type { At, Seen, UploadedSpan } from './history.ts'
 import { Writing } from './writing.ts'
 
 const WRITER = 'http-writer-1.1'

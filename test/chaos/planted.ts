@@ -1,6 +1,6 @@
 /** Histories with one mistake each, and one without. */
-import type { AnomalyKind } from '../../scripts/chaos/anomalies.ts'
-import type { Seen } from '../../scripts/chaos/history.ts'
+import type { AnomalyKind } from './anomalies.ts'
+import type { Seen } from './history.ts'
 import { Writing } from './writing.ts'
 
 /** Two idempotent producers, one that is not, a reader, and two members of a group. */

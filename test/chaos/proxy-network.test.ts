@@ -4,8 +4,8 @@ import { once } from 'node:events'
 import net from 'node:net'
 import { promisify } from 'node:util'
 import { afterEach, beforeEach, expect, it } from 'vitest'
-import { GATE } from '../../scripts/chaos/gate.ts'
-import { ProxyNetwork } from '../../scripts/chaos/proxy-network.ts'
+import { GATE } from './gate.ts'
+import { ProxyNetwork } from './proxy-network.ts'
 
 let echo: net.Server
 let network: ProxyNetwork

@@ -5,9 +5,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it } from 'vitest'
-import type { HttpCounts } from '../../scripts/chaos/check-http.ts'
-import { NamespaceNetwork } from '../../scripts/chaos/namespaces.ts'
-import { HTTP_PARTITIONS } from '../../scripts/chaos/topics.ts'
+import type { HttpCounts } from './check-http.ts'
+import { NamespaceNetwork } from './namespaces.ts'
+import { HTTP_PARTITIONS } from './topics.ts'
 import { root } from '../../scripts/tools.ts'
 
 /** Without what needs to be root, or a library; and without what takes three nodes longest. */
@@ -30,7 +30,7 @@ interface Result {
 async function play(faults: number, seed: number, kinds: string, ...more: readonly string[]): Promise<readonly string[]> {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-chaos-ci-'))
   const options = [
-    'scripts/chaos/main.ts',
+    'test/chaos/main.ts',
     '--faults',
     `${faults}`,
     '--seed',

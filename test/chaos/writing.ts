@@ -1,4 +1,4 @@
-import type { At, Entry, Happened, Latest, Looked, Seen } from '../../scripts/chaos/history.ts'
+import type { At, Entry, Happened, Latest, Looked, Seen } from './history.ts'
 
 /** Writes a history, a millisecond an entry. */
 export class Writing {

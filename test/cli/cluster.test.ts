@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { connect } from '../../client/index.ts'
-import { ClusterProcess } from '../../scripts/cluster-process.ts'
+import { ClusterProcess } from '../support/cluster-process.ts'
 import { type Finished, NO_CONTEXTS, runCli } from './support.ts'
 
 let directory: string

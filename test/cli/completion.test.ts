@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process'
 import { describe, expect, it } from 'vitest'
-import { completionScript, suggest } from '../../cli/completion.ts'
-import type { GlobalOptions } from '../../cli/context.ts'
+import { completionScript, suggest } from '../../cli/terminal/completion.ts'
+import type { GlobalOptions } from '../../cli/connection/connect.ts'
 import { createProgram } from '../../cli/main.ts'
 
 const options: GlobalOptions = { bootstrap: '127.0.0.1:1', output: 'table', yes: false, debug: false, timeout: '1s' }

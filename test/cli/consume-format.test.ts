@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { parseConsumeFormat } from '../../cli/consume-format.ts'
+import { parseConsumeFormat } from '../../cli/records/consume-format.ts'
 import type { Message } from '../../client/index.ts'
 
 const bytes = (hex: string) => Buffer.from(hex, 'hex')

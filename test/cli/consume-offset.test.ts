@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { parseOffsetRange } from '../../cli/consume-offset.ts'
+import { parseOffsetRange } from '../../cli/records/consume-offset.ts'
 
 const NOW_MS = 1_800_000_000_000
 const DAY = Date.parse('2026-11-20')

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { limitGarbage } from '../../cli/garbage-limit.ts'
+import { limitGarbage } from '../../cli/node/garbage-limit.ts'
 
 const MIB = 1024 * 1024
 

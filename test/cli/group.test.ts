@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { roughly } from '../../cli/group.ts'
-import { parseTarget, undoOf } from '../../cli/group-reset.ts'
+import { roughly } from '../../cli/groups/group.ts'
+import { parseTarget, undoOf } from '../../cli/groups/group-reset.ts'
 import { useNode } from './node.ts'
 import { finished, startCli, untilPrinted } from './support.ts'
 

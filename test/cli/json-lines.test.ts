@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { withoutBlankJsonLines } from '../../cli/json-lines.ts'
+import { withoutBlankJsonLines } from '../../cli/records/json-lines.ts'
 import { useNode } from './node.ts'
 
 const { cli, node } = useNode()

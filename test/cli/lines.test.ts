@@ -1,6 +1,6 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { splitLines, type SplitOptions } from '../../cli/lines.ts'
+import { splitLines, type SplitOptions } from '../../cli/records/lines.ts'
 
 async function* chunks(...pieces: readonly (string | Buffer)[]): AsyncGenerator<Buffer> {
   for (const piece of pieces) yield Buffer.from(piece)

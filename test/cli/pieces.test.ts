@@ -1,11 +1,11 @@
 import type { Command } from 'commander'
 import { createProgram } from '../../cli/main.ts'
-import { stateOf } from '../../cli/cluster-nodes.ts'
+import { stateOf } from '../../cli/cluster/cluster-nodes.ts'
 import { describe, expect, it } from 'vitest'
-import { pairOf, wholeNumber } from '../../cli/arguments.ts'
-import { EXIT, exitCodeOf } from '../../cli/exit-codes.ts'
-import { jsonText, plainTable } from '../../cli/output.ts'
-import { recordMaker } from '../../cli/produce.ts'
+import { pairOf, wholeNumber } from '../../cli/terminal/arguments.ts'
+import { EXIT, exitCodeOf } from '../../cli/terminal/exit-codes.ts'
+import { jsonText, plainTable } from '../../cli/terminal/output.ts'
+import { recordMaker } from '../../cli/records/produce.ts'
 import { type ErrorCode, ERRORS } from '../../protocol/errors.ts'
 
 const usage = (message: RegExp) => expect.objectContaining({ code: 'USAGE', message: expect.stringMatching(message) })

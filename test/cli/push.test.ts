@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import { Receiver } from '../integration/push/push-support.ts'
+import { Receiver } from '../integration/webhooks/push-support.ts'
 import { useNode } from './node.ts'
 
 const { cli, createTopic, json } = useNode()

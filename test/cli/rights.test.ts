@@ -3,8 +3,8 @@ import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { freePort } from '../../scripts/node-process.ts'
-import { canRun } from '../commands.ts'
+import { freePort } from '../support/node-process.ts'
+import { canRun } from '../support/commands.ts'
 import { type CliOptions, type Finished, finished, NO_CONTEXTS, runCli, startCli, untilPrinted } from './support.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'tidemark-rights-'))

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
-import { NodeProcess } from '../../scripts/node-process.ts'
+import { NodeProcess } from '../support/node-process.ts'
 import { NO_CONTEXTS, runCli } from './support.ts'
 
 let directory: string

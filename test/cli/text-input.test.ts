@@ -2,8 +2,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import { loadFromFlags } from '../../cli/node-options.ts'
-import { decodeLines } from '../../cli/text-input.ts'
+import { loadFromFlags } from '../../cli/node/node-options.ts'
+import { decodeLines } from '../../cli/records/text-input.ts'
 import { decodeText } from '../../protocol/text-files.ts'
 
 const utf8Mark = Buffer.from([0xef, 0xbb, 0xbf])

@@ -5,7 +5,7 @@
  * - every record is acknowledged, and is in the log exactly once, under one producer id, in the order of the sends;
  * - a consumer that reads meanwhile gets each of them once, in order, and never asks for an offset below one it asked for before.
  */
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { expect, it } from 'vitest'
 import type { Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'

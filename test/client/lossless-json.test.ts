@@ -1,7 +1,7 @@
 /** The `lossless` option of the JSON codec. */
 import { expect, it } from 'vitest'
 import { json, JsonNumber, type StandardSchema } from '../../client/index.ts'
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 
 const codec = json({ lossless: true })
 

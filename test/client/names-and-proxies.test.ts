@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import net from 'node:net'
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { connect } from '../../client/index.ts'
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { nodeClock } from '../../runtime/node.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
 

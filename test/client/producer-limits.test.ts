@@ -2,9 +2,9 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { Tidemark } from '../../client/connect.ts'
-import type { Connection, UnaryCalls } from '../../client/transport.ts'
+import type { Connection, UnaryCalls } from '../../client/transport/transport.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { chanceOf } from '../../scripts/random.ts'
+import { chanceOf } from '../support/random.ts'
 import { VirtualTime } from '../sim/virtual-time.ts'
 import { failureOf, numbers } from './support.ts'
 

@@ -5,7 +5,7 @@
  * - no record that `failed` is there; one that is `indeterminate` is there at most once;
  * - what is there of a partition lies in the order in which it was sent.
  */
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { expect, it } from 'vitest'
 import type { Receipt, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'

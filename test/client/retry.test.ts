@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { pause, withRetries } from '../../protocol/retry.ts'
-import type { Connection } from '../../client/transport.ts'
+import type { Connection } from '../../client/transport/transport.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 /** Time that only passes while somebody waits, and then by this much more than was asked for. */

@@ -1,9 +1,9 @@
 /** What the tests of the client share: a client of the fake broker, and time that runs faster. */
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { Tidemark } from '../../client/connect.ts'
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import type { RetryRuntime } from '../../protocol/retry.ts'
-import type { Transport } from '../../client/transport.ts'
+import type { Transport } from '../../client/transport/transport.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TidemarkError } from '../../protocol/errors.ts'

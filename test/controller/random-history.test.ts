@@ -2,7 +2,7 @@
  * Whatever happens to a cluster: after every batch leaders, ISR and ELR are in order, and whoever may lead has everything that was
  * committed. Beside the image runs a model of the logs: how many records each replica has.
  */
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { alterNodes } from '../../controller/metadata/alter-nodes.ts'
 import { alterConfigs } from '../../controller/metadata/configs.ts'

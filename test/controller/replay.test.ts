@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import type { Controller } from '../../controller/controller.ts'
 import { MemoryStore } from './memory-store.ts'

@@ -4,7 +4,7 @@ import { CODECS, methodOf } from '../../controller/request-codec.ts'
 import type { ControllerCall } from '../../controller/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { contract, sampleMessage } from '../fuzz/messages.ts'
-import { streamOf } from '../../scripts/random.ts'
+import { streamOf } from '../support/random.ts'
 
 const CALLS = Object.keys(CODECS) as ControllerCall[]
 const SAMPLES = 50

@@ -1,4 +1,4 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { SharedMap } from '../../controller/metadata/shared-map.ts'
 

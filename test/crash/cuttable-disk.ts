@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { canRun } from '../commands.ts'
+import { canRun } from '../support/commands.ts'
 
 /** Neither takes more room than what is written to it. */
 const DISK_SIZE = '2G'

@@ -2,7 +2,7 @@
 import { openSync, writeSync } from 'node:fs'
 import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
-import { streamOf } from '../../scripts/random.ts'
+import { streamOf } from '../support/random.ts'
 import { QuorumAtWork } from './quorum-at-work.ts'
 
 const [path, notes, seed, sessions, steps] = process.argv.slice(2) as [string, string, string, string, string]

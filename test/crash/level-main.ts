@@ -4,7 +4,7 @@
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { noteFigures } from '../../scripts/figures.ts'
+import { noteFigures } from '../support/figures.ts'
 import { countOf, flagsOf } from '../../scripts/flags.ts'
 import { makePlace, runLevelCrashes } from './level-images.ts'
 import { packCalls, traceWork, unpackCalls, whyNoTrace } from './level-trace.ts'

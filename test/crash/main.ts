@@ -1,7 +1,7 @@
 /**
  * Runs crashes of logs at work: `npm run crash -- --images 1000000` until so many states of the disk were opened; `--seed 7` those of one log.
  */
-import { noteFigures } from '../../scripts/figures.ts'
+import { noteFigures } from '../support/figures.ts'
 import { countOf, flagsOf } from '../../scripts/flags.ts'
 import { runCrashes } from './run.ts'
 

@@ -2,8 +2,8 @@
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Durability } from '../../client/index.ts'
-import { between, streamOf } from '../../scripts/random.ts'
-import { NodeProcess } from '../../scripts/node-process.ts'
+import { between, streamOf } from '../support/random.ts'
+import { NodeProcess } from '../support/node-process.ts'
 import type { CuttableDisk } from './cuttable-disk.ts'
 import { NodeAtWork } from './node-at-work.ts'
 

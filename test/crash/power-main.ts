@@ -1,5 +1,5 @@
 /** Power cuts under a real node: `npm run crash:power -- --cuts 200`. Needs root on Linux, `mkfs.xfs` and `mkfs.ext4`. */
-import { noteFigures } from '../../scripts/figures.ts'
+import { noteFigures } from '../support/figures.ts'
 import { countOf, flagsOf, refuse } from '../../scripts/flags.ts'
 import { CuttableDisk } from './cuttable-disk.ts'
 import { cutPower } from './power-cuts.ts'

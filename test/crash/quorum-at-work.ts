@@ -1,7 +1,7 @@
 /** A quorum's store at work, as a seed says, and what it must give back. */
 import type { Entry } from '../../controller/raft/messages.ts'
 import type { RaftState, RaftStore } from '../../controller/raft-store.ts'
-import { between, type Chance, pick } from '../../scripts/random.ts'
+import { between, type Chance, pick } from '../support/random.ts'
 import { entryOf, snapshotOf, stateOf, textsOf } from '../conformance/raft-store.ts'
 
 /** All that `load` gives, as text. */

@@ -5,7 +5,7 @@
  */
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import type { Chance } from '../../scripts/random.ts'
+import type { Chance } from '../support/random.ts'
 import { must } from '../sim/oracles.ts'
 
 const SECTOR_BYTES = 512

@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
-import { streamOf } from '../../scripts/random.ts'
+import { streamOf } from '../support/random.ts'
 import { type Content, imagesBetween, readContent, writeContent } from './quorum-images.ts'
 import { QuorumAtWork, textOf } from './quorum-at-work.ts'
 

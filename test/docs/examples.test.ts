@@ -8,7 +8,7 @@ import { dirname, join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { expect, it, onTestFinished } from 'vitest'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))

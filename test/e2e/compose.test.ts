@@ -6,8 +6,8 @@ import kafkajs from 'kafkajs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { ComposeCluster } from '../../scripts/compose-cluster.ts'
-import type { NodeProcess } from '../../scripts/node-process.ts'
-import { readPackageIndex } from '../../scripts/package-index.ts'
+import type { NodeProcess } from '../support/node-process.ts'
+import { readPackageIndex } from '../workloads/package-index.ts'
 
 const STANZAS = 5000
 

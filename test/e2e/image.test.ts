@@ -2,7 +2,7 @@
 import { readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { Image } from './image.ts'
 import { root, run, Server, temporaryDirectory } from './support.ts'
 

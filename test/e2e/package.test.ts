@@ -8,7 +8,7 @@ import { copyFile, mkdir, readdir, readFile, stat, writeFile } from 'node:fs/pro
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { VERSION } from '../../protocol/version.ts'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { parseSource } from '../house/source.ts'
 import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'

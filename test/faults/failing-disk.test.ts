@@ -2,8 +2,8 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { PartitionDescription, Tidemark } from '../../client/index.ts'
-import { ClusterProcess } from '../../scripts/cluster-process.ts'
-import type { NodeProcess } from '../../scripts/node-process.ts'
+import { ClusterProcess } from '../support/cluster-process.ts'
+import type { NodeProcess } from '../support/node-process.ts'
 import { canTrace, inject } from './strace.ts'
 import { healthOf, metricOf, sendUntil, showFigures, usePlace, valuesIn } from './support.ts'
 

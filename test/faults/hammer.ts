@@ -1,5 +1,5 @@
 /** A consumer that asks one partition for a byte at a time, over and over, with many requests under way on many streams. */
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { FetchRequest } from '../../protocol/gen/tidemark/v1/log.ts'
 import { nodeClock } from '../../runtime/node.ts'
 

@@ -1,6 +1,6 @@
 /** Looks into a node that runs as a process of its own, by its debugger: what is on its heap once the garbage is gone. */
 import { once } from 'node:events'
-import type { NodeProcess } from '../../scripts/node-process.ts'
+import type { NodeProcess } from '../support/node-process.ts'
 
 /** For the environment of a node that is to be looked into. */
 export const INSPECTED: Readonly<Record<string, string>> = { NODE_OPTIONS: '--inspect=127.0.0.1:0' }

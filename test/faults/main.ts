@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import Table from 'cli-table3'
-import { noteFigures } from '../../scripts/figures.ts'
+import { noteFigures } from '../support/figures.ts'
 import { knownOf } from '../../scripts/flags.ts'
 
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))

@@ -1,7 +1,7 @@
 /** Faults of system calls, injected into a running process by strace. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { canRun } from '../commands.ts'
+import { canRun } from '../support/commands.ts'
 
 /** strace takes milliseconds to let go of a process. */
 const LET_GO_MS = 10_000

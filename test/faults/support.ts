@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterEach, expect, type TestContext } from 'vitest'
 import { connect, type ConnectOptions, type Tidemark } from '../../client/index.ts'
-import { freePort, NodeProcess } from '../../scripts/node-process.ts'
+import { freePort, NodeProcess } from '../support/node-process.ts'
 
 export const ROOT: string = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 

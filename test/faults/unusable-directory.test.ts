@@ -2,8 +2,8 @@
 import { chmod, mkdir, rename, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
-import type { NodeProcess } from '../../scripts/node-process.ts'
-import { canRun } from '../commands.ts'
+import type { NodeProcess } from '../support/node-process.ts'
+import { canRun } from '../support/commands.ts'
 import { canTrace } from './strace.ts'
 import { digestsOf, refusal, usePlace, valuesIn } from './support.ts'
 

@@ -6,7 +6,7 @@ import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
 import type { Entry } from '../../controller/raft/messages.ts'
 import { readBatchSize } from '../../protocol/batch-header.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
-import type { NodeProcess } from '../../scripts/node-process.ts'
+import type { NodeProcess } from '../support/node-process.ts'
 import { makeNextVersion, NEXT_LEVEL, raiseLevel } from './next-version.ts'
 import { digestsOf, healthOf, refusal, usePlace, valuesIn } from './support.ts'
 

@@ -14,7 +14,7 @@ import { PushService } from '../../protocol/gen/tidemark/v1/push.ts'
 import { SchedulesService } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { logService } from '../../protocol/log-codec.ts'
 import { replicaService } from '../../protocol/replica-codec.ts'
-import type { Chance } from '../../scripts/random.ts'
+import type { Chance } from '../support/random.ts'
 import { contract, fieldsOf, noteFields, sampleMessage, sampleMessages, type Vocabulary } from './messages.ts'
 import { must } from './target.ts'
 
@@ -25,7 +25,7 @@ export const ALL_CALLS = [...contract]
 
 /**
  * Those that applications make. What nodes answer each other is decoded by the same generated code, and they trust each other. Passwords
- * take time of the processor, which virtual time does not know: `test/client/session.test.ts` has nodes that lie there.
+ * take time of the processor, which virtual time does not know: `test/client/auth/session.test.ts` has nodes that lie there.
  */
 export const CLIENT_CALLS = ALL_CALLS.filter(
   ({ name, parent }) =>

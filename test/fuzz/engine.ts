@@ -5,7 +5,7 @@
  * property is measured and what that can miss.
  */
 import v8 from 'node:v8'
-import { streamOf } from '../../scripts/random.ts'
+import { streamOf } from '../support/random.ts'
 import { mutated } from './mutate.ts'
 import { isTypedError, type Target } from './target.ts'
 

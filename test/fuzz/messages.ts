@@ -6,7 +6,7 @@ import { type DescField, type DescMessage, type FileRegistry, createFileRegistry
 import { FileDescriptorSetSchema } from '@bufbuild/protobuf/wkt'
 import { BinaryReader, BinaryWriter, WireType } from '@bufbuild/protobuf/wire'
 import { DESCRIPTORS } from '../../protocol/gen/descriptors.ts'
-import { type Chance, pick, streamOf } from '../../scripts/random.ts'
+import { type Chance, pick, streamOf } from '../support/random.ts'
 
 export const contract: FileRegistry = createFileRegistry(fromBinary(FileDescriptorSetSchema, Buffer.from(DESCRIPTORS, 'base64')))
 

@@ -1,5 +1,5 @@
 /** Changes bytes in the ways that decoders fear: flipped bits, lengths that lie, numbers at the edges, pieces cut out, doubled and mixed. */
-import { type Chance, pick } from '../../scripts/random.ts'
+import { type Chance, pick } from '../support/random.ts'
 
 /** No input gets longer: what a decoder does to large inputs it does to these. */
 export const INPUT_BYTES_MAX: number = 16 * 1024

@@ -1,5 +1,5 @@
 /** What is fuzzed: a decoder of ours, what to begin from, and what it may throw. */
-import type { Chance } from '../../scripts/random.ts'
+import type { Chance } from '../support/random.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 export interface Target {

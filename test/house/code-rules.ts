@@ -11,10 +11,10 @@ const RUNTIME_ROOMS = /^(protocol|log|controller|broker|client)\//
 const ROOMS_WITH_TYPED_ERRORS = /^(protocol|log|controller|broker|client|testing)\//
 const CODE = /^/
 /** Reads defaults from the environment, as the command line does. */
-const KNOWS_THE_PROCESS = new Set(['broker/config.ts'])
+const KNOWS_THE_PROCESS = new Set(['broker/config/config.ts'])
 /** Every byte of every batch passes through these. */
 const HOT =
-  /^(protocol\/(batch-header|crc32c|log-codec|scatter-message)|broker\/operations\/(produce|fetch)|broker\/partition|log\/(log-writer|tail-cache))\.ts$/
+  /^(protocol\/(batch-header|crc32c|log-codec|scatter-message)|broker\/records\/operations\/(produce|fetch)|broker\/partitions\/partition|log\/(log-writer|tail-cache))\.ts$/
 /** What a test waits for may take so long. */
 const PATIENCE_MS = 30_000
 const NEEDS_DEFAULT_EXPORT = new Set(['vitest.config.ts'])

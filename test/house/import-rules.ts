@@ -32,9 +32,9 @@ export const ROOMS: Readonly<Record<string, Room>> = {
 /** Rules and states without I/O, by how their paths begin. Each begins the path of a file that exists: `test/house/tidy.test.ts`. */
 export const PURE: readonly string[] = [
   'controller/metadata/',
-  'broker/replication/follower-rules.ts',
-  'broker/replication/leader-rules.ts',
-  'broker/replication/leader-state.ts',
+  'broker/partitions/replication/follower-rules.ts',
+  'broker/partitions/replication/leader-rules.ts',
+  'broker/partitions/replication/leader-state.ts',
   'broker/groups/assignor.ts',
   'broker/groups/classic-membership.ts',
   'broker/groups/classic-state.ts',
@@ -78,7 +78,7 @@ const NARROWINGS: readonly Narrowing[] = [
   {
     from: startingWith(PURE),
     to: /^(node:|@|level|log\/|runtime\/(?!invariant)|broker\/(?!groups\/|replication\/))/,
-    unless: ({ isTypeOnly, specifier }, path) => isTypeOnly && /\/log\//.test(specifier) && path.startsWith('broker/replication/'),
+    unless: ({ isTypeOnly, specifier }, path) => isTypeOnly && /\/log\//.test(specifier) && path.startsWith('broker/partitions/replication/'),
     why: 'a sans-I/O file takes inputs and returns outputs; whatever reads, writes or waits belongs to its caller',
   },
   {
@@ -111,7 +111,7 @@ const NARROWINGS: readonly Narrowing[] = [
     from: /^cli\//,
     to: /^(broker|log)\//,
     unless: ({ isDynamic, isTypeOnly }, path) => (isDynamic || isTypeOnly) && (SERVER_COMMANDS.test(path) || OFFLINE.test(path)),
-    why: 'a command that only talks to a cluster must not load a server: only serve, dev, config and quorum reach broker/ and only cli/log.ts and cli/temporary-data.ts log/, by import()',
+    why: 'a command that only talks to a cluster must not load a server: only serve, dev, config and quorum reach broker/ and only cli/node/log.ts and cli/node/temporary-data.ts log/, by import()',
   },
   {
     from: /^console\//,
@@ -119,12 +119,16 @@ const NARROWINGS: readonly Narrowing[] = [
     unless: ({ isTypeOnly }) => isTypeOnly,
     why: 'a browser loads none of it: take types only',
   },
-  { from: /^cli\/(?!(log|temporary-data)\.ts)/, to: /^log\//, why: 'only cli/log.ts and cli/temporary-data.ts touch a data directory' },
+  {
+    from: /^cli\/(?!(log|temporary-data)\.ts)/,
+    to: /^log\//,
+    why: 'only cli/node/log.ts and cli/node/temporary-data.ts touch a data directory',
+  },
   { from: OFFLINE, to: /^broker\//, why: 'what works on a data directory works offline' },
   {
     from: /^test\/.*\.test\.ts$/,
     to: /^fast-check$/,
-    why: 'tests of properties take it from scripts/properties.ts, which counts their cases',
+    why: 'tests of properties take it from test/support/properties.ts, which counts their cases',
   },
 ]
 

@@ -1,11 +1,11 @@
 /** Real nodes in one process, on real sockets and files in memory. All are stopped after each test. */
 import { afterEach } from 'vitest'
-import { defaultNodeConfig, type NodeConfig } from '../../broker/config.ts'
-import { memoryQuorum, type RaftStore, type RunningNode, startNode, type StartOptions } from '../../broker/server.ts'
+import { defaultNodeConfig, type NodeConfig } from '../../broker/config/config.ts'
+import { memoryQuorum, type RaftStore, type RunningNode, startNode, type StartOptions } from '../../broker/node/server.ts'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
 import type { Log, Timers } from '../../runtime/runtime.ts'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 
 const DISCARD_TIMEOUT_MS = 50

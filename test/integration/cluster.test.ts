@@ -4,7 +4,7 @@ import { connect } from '../../client/index.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import { ClusterService, NodeAction } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { nodeClock } from '../../runtime/node.ts'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { client, clients, clusterOf, healthOf, isrOf, nodes, numbers, send, startAll, TestNode, valuesIn } from './cluster-support.ts'
 
 /** Stops a controller and starts it with an empty disk, as if nothing had happened: it is turned away. */

@@ -9,7 +9,7 @@ import { afterEach, expect, it } from 'vitest'
 import { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
-import { canRun } from '../commands.ts'
+import { canRun } from '../support/commands.ts'
 import { batchOf, configOf, contentOf, createWorld, openOrders, type TestWorld } from '../log/support.ts'
 
 const DISK_BYTES = 6 * 1024 * 1024

@@ -8,7 +8,7 @@ import { type Tidemark, TidemarkError } from '../../client/index.ts'
 import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
-import { canRun } from '../commands.ts'
+import { canRun } from '../support/commands.ts'
 import { entryOf, stateOf, textsOf } from '../conformance/raft-store.ts'
 
 const DISK_BYTES = 24 * 1024 * 1024

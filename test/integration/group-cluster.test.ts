@@ -6,8 +6,8 @@ import { afterEach, describe, expect, it } from 'vitest'
 import { connect } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { FetchOffsetsResponse, FindCoordinatorsResponse } from '../../protocol/gen/tidemark/v1/groups.ts'
-import { ClusterProcess } from '../../scripts/cluster-process.ts'
-import type { NodeProcess } from '../../scripts/node-process.ts'
+import { ClusterProcess } from '../support/cluster-process.ts'
+import type { NodeProcess } from '../support/node-process.ts'
 import { GroupCalls, settle, TestMember } from './group-support.ts'
 
 const open: (() => void | Promise<void>)[] = []

@@ -18,7 +18,7 @@ import {
 import { DESCRIBE_CLUSTER, METADATA } from '../../broker/transport/kafka/schemas/metadata.ts'
 import type { Tidemark } from '../../client/index.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 
 const { ConfigResourceTypes, Kafka, logLevel } = kafkajs
 

@@ -17,7 +17,7 @@ import {
 } from '../../broker/transport/kafka/schemas/groups.ts'
 import type { Tidemark } from '../../client/index.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 
 let node: TestTidemark
 let tm: Tidemark

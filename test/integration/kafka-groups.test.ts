@@ -2,7 +2,7 @@
 import { Consumer, stringDeserializers } from '@platformatic/kafka'
 import kafkajs from 'kafkajs'
 import { describe, expect, it } from 'vitest'
-import { defaultNodeConfig } from '../../broker/config.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
 import type { Tidemark } from '../../client/index.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { client, clusterOf, startAll } from './cluster-support.ts'

@@ -5,7 +5,7 @@ import { FETCH, PRODUCE } from '../../broker/transport/kafka/schemas/data.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { isChecksumRight, readLastOffset } from '../../protocol/batch-header.ts'
 import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 import { startTidemark } from '../../testing/index.ts'
 
 const BATCHES = 40

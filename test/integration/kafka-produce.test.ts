@@ -4,11 +4,11 @@ import { INIT_PRODUCER_ID, PRODUCE } from '../../broker/transport/kafka/schemas/
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { AT, renewChecksum } from '../../protocol/batch-header.ts'
 import type { CompressionName } from '../../protocol/compression.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 import { kafkaClient } from './auth/raw-clients.ts'
 import { valuesIn } from './cluster-support.ts'
 import { post } from './http/http-support.ts'
-import { ALLOW_RECEIVERS, Receiver, subscribe } from './push/push-support.ts'
+import { ALLOW_RECEIVERS, Receiver, subscribe } from './webhooks/push-support.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'
 
 const CODE = { none: 0, timedOut: 7, tooLarge: 10, invalidTimestamp: 32, outOfOrder: 45 }

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { INIT_PRODUCER_ID } from '../../broker/transport/kafka/schemas/data.ts'
 import { ERRORS } from '../../protocol/errors.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 import { clusterOf, startAll, type TestNode } from './cluster-support.ts'
 
 it('InitProducerId returns COORDINATOR_LOAD_IN_PROGRESS until the controllers have a quorum again', async () => {

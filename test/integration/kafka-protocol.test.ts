@@ -9,7 +9,7 @@ import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { loadCodec } from '../../protocol/compression.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 
 const TIME_MS = 1_700_000_000_000
 

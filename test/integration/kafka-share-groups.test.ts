@@ -14,7 +14,7 @@ import {
 import type { Tidemark } from '../../client/index.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
 
 let node: TestTidemark

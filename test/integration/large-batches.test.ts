@@ -8,12 +8,12 @@ import kafkajs from 'kafkajs'
 import { beforeAll, expect, it, onTestFinished } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { connect, Tidemark } from '../../client/connect.ts'
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { DIRECT_PREFACE, messageFrame } from '../../protocol/direct-stream.ts'
 import { OpenStream } from '../../protocol/gen/tidemark/v1/log.ts'
 import { nodeClock, nodeRuntime } from '../../runtime/node.ts'
 import { heapKib, INSPECTED } from '../../scripts/bench/heap.ts'
-import { NodeProcess } from '../../scripts/node-process.ts'
+import { NodeProcess } from '../support/node-process.ts'
 
 const MIB = 1024 * 1024
 const SETTINGS = {

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { connect, type Tidemark } from '../../client/index.ts'
-import { freePort, NodeProcess } from '../../scripts/node-process.ts'
+import { freePort, NodeProcess } from '../support/node-process.ts'
 import { runCli } from '../cli/support.ts'
 
 const RECORDS = Array.from({ length: 100 }, (_, at) => `${at}`)

@@ -1,6 +1,6 @@
 /** Keeps a node of a running cluster behind on metadata, by delaying the writes to its copy of the metadata log. */
 import { vi } from 'vitest'
-import { MetadataCatchUp } from '../../broker/metadata-catch-up.ts'
+import { MetadataCatchUp } from '../../broker/membership/metadata-catch-up.ts'
 import type { TestNode } from './cluster-support.ts'
 
 export interface MetadataLag extends Disposable {

@@ -3,7 +3,7 @@ import net from 'node:net'
 import { expect, it } from 'vitest'
 import { METADATA } from '../../broker/transport/kafka/schemas/metadata.ts'
 import { silentLog } from '../../runtime/node.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 import { startTidemark } from '../../testing/index.ts'
 
 const MUTE = 1000

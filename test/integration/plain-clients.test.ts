@@ -1,14 +1,14 @@
 /** What a client meets that was made from the contract, or is new here, and has set nothing. */
 import * as grpc from '@grpc/grpc-js'
 import { afterEach, expect, it } from 'vitest'
-import { defaultNodeConfig } from '../../broker/config.ts'
-import { memoryQuorum, startNode } from '../../broker/server.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import { memoryQuorum, startNode } from '../../broker/node/server.ts'
 import { connect } from '../../client/index.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { FetchRequest, type FetchResponse, LogService } from '../../protocol/gen/tidemark/v1/log.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 

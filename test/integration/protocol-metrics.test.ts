@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { FIND_COORDINATOR, METADATA } from '../../broker/transport/kafka/schemas/metadata.ts'
-import { RawClient } from '../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
 import { startTidemark } from '../../testing/index.ts'
 
 it('counts connections by protocol, and requests of Kafka clients by API, with their errors, bytes and times', async () => {

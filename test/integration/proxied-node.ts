@@ -1,8 +1,8 @@
 /** A node in memory that tells its clients to come through a proxy. */
-import { defaultNodeConfig } from '../../broker/config.ts'
-import { memoryQuorum, type RunningNode, startNode } from '../../broker/server.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import { memoryQuorum, type RunningNode, startNode } from '../../broker/node/server.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { TcpProxy } from './tcp-proxy.ts'
 

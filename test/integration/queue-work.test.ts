@@ -1,10 +1,10 @@
 /** A topic as a queue, by the library. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
-import { createGrpcTransport } from '../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { json, Reject, Tidemark, topic } from '../../client/index.ts'
-import { logIn } from '../../client/logged-in-transport.ts'
-import type { Transport } from '../../client/transport.ts'
+import { logIn } from '../../client/auth/authenticated-transport.ts'
+import type { Transport } from '../../client/transport/transport.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nodeClock, nodeRandom, nodeTimers } from '../../runtime/node.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'

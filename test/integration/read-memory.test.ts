@@ -5,7 +5,7 @@ import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { QueuesService, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { TestNode } from './cluster-support.ts'
 import { post, via } from './http/http-support.ts'
-import { ALLOW_RECEIVERS, Receiver, subscribe } from './push/push-support.ts'
+import { ALLOW_RECEIVERS, Receiver, subscribe } from './webhooks/push-support.ts'
 import { type Deployment, TOPOLOGIES } from './topologies.ts'
 
 const MIB = 1024 * 1024

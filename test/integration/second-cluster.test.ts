@@ -1,7 +1,7 @@
 /** A node that belongs to a cluster does not become a second one beside it, and loses nothing on the way back. */
 import { describe, expect, it } from 'vitest'
 import { readIdentity, writeIdentity } from '../../log/directory-owner.ts'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { client, clusterOf, healthOf, nodes, numbers, send, startAll, TestNode, valuesIn } from './cluster-support.ts'
 
 type Three = [TestNode, TestNode, TestNode]

@@ -1,7 +1,7 @@
 /** A node on which the log of one topic takes for ever to be made. */
 import { afterEach, expect, it } from 'vitest'
-import { defaultNodeConfig } from '../../broker/config.ts'
-import { memoryQuorum, startNode } from '../../broker/server.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import { memoryQuorum, startNode } from '../../broker/node/server.ts'
 import { connect } from '../../client/index.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import { nodeRuntime, silentLog } from '../../runtime/node.ts'

@@ -23,8 +23,8 @@
  */
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { expect, vi } from 'vitest'
-import type { NodeConfig } from '../../broker/config.ts'
-import type { StartOptions } from '../../broker/server.ts'
+import type { NodeConfig } from '../../broker/config/config.ts'
+import type { StartOptions } from '../../broker/node/server.ts'
 import { connect, type ConnectOptions, type CreateTopicOptions, type Rule, type Tidemark } from '../../client/index.ts'
 import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
 import { ADMIN, AS_ADMIN, guardedNodes } from './auth/auth-support.ts'

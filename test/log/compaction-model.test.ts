@@ -1,4 +1,4 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { LeaderEpochEntry } from '../../log/leader-epochs.ts'

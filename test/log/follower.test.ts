@@ -1,5 +1,5 @@
 /** What a replica does that follows: takes batches as they are, cuts off what its leader has not, begins anew. */
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'

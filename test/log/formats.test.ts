@@ -1,4 +1,4 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { parseCheckpoint, serializeCheckpoint } from '../../log/checkpoint.ts'
 import { LeaderEpochs } from '../../log/leader-epochs.ts'

@@ -1,7 +1,7 @@
 /** Look-ups by time while the log they look into is shortened at its beginning. */
 import { expect, it } from 'vitest'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { chanceOf } from '../../scripts/random.ts'
+import { chanceOf } from '../support/random.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { batchOf, configOf, createWorld, NOW, openDir, openOrders } from './support.ts'
 

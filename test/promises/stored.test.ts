@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import type { Tidemark } from '../../client/index.ts'
-import { freePort } from '../../scripts/node-process.ts'
+import { freePort } from '../support/node-process.ts'
 import { type Contents, readContents, type StoredTopic } from './contents.ts'
 import { client, outOfSync, start, unpack } from './stored-nodes.ts'
 

@@ -19,7 +19,7 @@ export interface Surface {
 export async function surfaceOf(root: string): Promise<Surface> {
   const load = (path: string) => import(join(root, path))
   const { createProgram } = await load('cli/main.ts')
-  const { NODE_SETTINGS } = await load('broker/node-settings.ts')
+  const { NODE_SETTINGS } = await load('broker/config/node-settings.ts')
   const { TOPIC_SETTINGS } = await load('protocol/topic-config.ts')
   const { ERRORS } = await load('protocol/errors.ts')
   const errors = Object.entries<{ readonly number: number }>(ERRORS).map(([code, { number }]) => [code, number])

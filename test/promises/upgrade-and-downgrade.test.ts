@@ -1,7 +1,7 @@
 /** The features of level 2 during a rolling upgrade from the last version without them, and after a downgrade. The nodes are real processes. */
 import { expect, it } from 'vitest'
 import { type AuthOptions, connect, type Tidemark } from '../../client/index.ts'
-import { ClusterProcess } from '../../scripts/cluster-process.ts'
+import { ClusterProcess } from '../support/cluster-process.ts'
 import { ROOT, usePlace } from '../faults/support.ts'
 import { ADMIN, writeSecrets } from './features.ts'
 import { extractVersion } from './history.ts'

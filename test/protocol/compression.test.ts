@@ -1,4 +1,4 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { type Codec, codecNumber, compressAside, compressionOfNumber, decompressAside, loadCodec } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'

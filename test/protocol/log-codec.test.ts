@@ -1,4 +1,4 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { FetchResponse, ProduceRequest } from '../../protocol/gen/tidemark/v1/log.ts'
 import { decodeFetchResponse, decodeProduceRequest, encodeFetchResponse, encodeProduceRequest } from '../../protocol/log-codec.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { MessageReader, type MessageReaderOptions } from '../../protocol/message-reader.ts'
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 
 function framed(bytes: Buffer, flags = 0): Buffer {
   const header = Buffer.alloc(5)

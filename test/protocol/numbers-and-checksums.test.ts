@@ -1,4 +1,4 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { type Crc32c, crc32c, useNativeCrc32c } from '../../protocol/crc32c.ts'
 import { readVarint, varintSize, writeVarint } from '../../protocol/varint.ts'

@@ -1,4 +1,4 @@
-import { fc } from '../../scripts/properties.ts'
+import { fc } from '../support/properties.ts'
 import { expect, it } from 'vitest'
 import { ReplicaFetchResponse } from '../../protocol/gen/tidemark/v1/replica.ts'
 import { decodeReplicaFetchResponse, encodeReplicaFetchResponse } from '../../protocol/replica-codec.ts'

@@ -3,7 +3,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { type Figures, noteFigures } from '../../scripts/figures.ts'
+import { type Figures, noteFigures } from '../support/figures.ts'
 
 const script = join(import.meta.dirname, '../../scripts/check-figures.ts')
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { sumOfFigures, textOfFigures } from '../../scripts/figures.ts'
+import { sumOfFigures, textOfFigures } from '../support/figures.ts'
 
 it('figures of the parts of a run are added up suite by suite', () => {
   const parts = [

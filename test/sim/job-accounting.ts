@@ -8,13 +8,13 @@
  * - Only jobs that fail or crash by themselves are dead letters.
  * - With ordering, the jobs of a key succeed in order.
  */
-import type { NodeConfig } from '../../broker/config.ts'
-import type { Partition } from '../../broker/partition.ts'
+import type { NodeConfig } from '../../broker/config/config.ts'
+import type { Partition } from '../../broker/partitions/partition.ts'
 import type { Job } from '../../client/queue/types.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { type RecordView, readRecords, splitBatches } from '../../protocol/batch-reader.ts'
 import { DEAD_HEADERS, deadLetterTopic } from '../../protocol/dead-letters.ts'
-import { between, type Chance, streamOf } from '../../scripts/random.ts'
+import { between, type Chance, streamOf } from '../support/random.ts'
 import { SIM_CONFIG, type SimClient, type SimCluster } from './cluster.ts'
 
 const QUEUE = { topic: 'jobs', group: 'accountants' }

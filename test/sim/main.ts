@@ -3,7 +3,7 @@
  * and compares. `--again 10` does so with every tenth: what makes two runs of a seed differ is seldom in one seed alone.
  */
 import { spawn } from 'node:child_process'
-import { noteFigures } from '../../scripts/figures.ts'
+import { noteFigures } from '../support/figures.ts'
 import { countOf, flagsOf } from '../../scripts/flags.ts'
 import { type RunResult, runSeed } from './run.ts'
 

@@ -1,8 +1,8 @@
-/** A node of the simulation over its lives: the real one of `broker/server.ts`, on a simulated disk, network and time. */
-import type { NodeConfig } from '../../broker/config.ts'
-import { defaultNodeConfig } from '../../broker/config.ts'
-import type { NodeNetwork } from '../../broker/node-network.ts'
-import { type RunningNode, startNode } from '../../broker/server.ts'
+/** A node of the simulation over its lives: the real one of `broker/node/server.ts`, on a simulated disk, network and time. */
+import type { NodeConfig } from '../../broker/config/config.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import type { NodeNetwork } from '../../broker/transport/node-network.ts'
+import { type RunningNode, startNode } from '../../broker/node/server.ts'
 import { addNodeServices, addServices } from '../../broker/transport/grpc/services.ts'
 // Loaded before the simulation begins: a module that has to be read from a real disk takes real time.
 import '../../controller/peer-channels.ts'
@@ -19,7 +19,7 @@ import { SimGrpcServer } from './grpc-server.ts'
 import type { SimNetwork } from './network.ts'
 import { SimProcess } from './process.ts'
 import { SocketListener } from './socket.ts'
-import { type Chance, chanceOf } from '../../scripts/random.ts'
+import { type Chance, chanceOf } from '../support/random.ts'
 import type { VirtualTime } from './virtual-time.ts'
 
 const PORT = 9092

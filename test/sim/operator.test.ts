@@ -1,6 +1,6 @@
 /** What the operator of a run must not do, for its faults to be fair. */
 import { expect, it } from 'vitest'
-import { streamOf } from '../../scripts/random.ts'
+import { streamOf } from '../support/random.ts'
 import { SimCluster } from './cluster.ts'
 import { Operator } from './operator.ts'
 

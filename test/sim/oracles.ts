@@ -10,7 +10,7 @@
  *   and ELR), and of the leader.
  */
 import { hash } from 'node:crypto'
-import type { Partition } from '../../broker/partition.ts'
+import type { Partition } from '../../broker/partitions/partition.ts'
 import type { MetadataImage, PartitionMetadata } from '../../controller/metadata/image.ts'
 import { minInsyncOf } from '../../controller/metadata/lookup.ts'
 import { MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'

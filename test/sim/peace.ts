@@ -1,5 +1,5 @@
 /** What must become of a cluster once nothing goes wrong any more: everybody is back, every send has ended, all replicas are the same, nothing is lost. */
-import type { Partition } from '../../broker/partition.ts'
+import type { Partition } from '../../broker/partitions/partition.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import type { SimCluster } from './cluster.ts'

@@ -16,7 +16,7 @@ import type { Job } from '../../client/queue/types.ts'
 import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
 import { DEAD_HEADERS, deadLetterTopic } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { between, type Chance, pick, streamOf } from '../../scripts/random.ts'
+import { between, type Chance, pick, streamOf } from '../support/random.ts'
 import type { SimClient, SimCluster } from './cluster.ts'
 
 const GROUP = 'crew'

@@ -8,7 +8,7 @@ import { SimKafkaProducer } from './kafka-producer.ts'
 import { Operator } from './operator.ts'
 import { checkGroupPeace, checkPeace, checkQueuePeace } from './peace.ts'
 import { QueueWorkload } from './queue-workload.ts'
-import { between, streamOf } from '../../scripts/random.ts'
+import { between, streamOf } from '../support/random.ts'
 import { SimProducer, SimReader, watchEnds } from './workload.ts'
 
 export interface RunOptions {

@@ -16,9 +16,9 @@ import {
 } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { ACL_OPERATIONS, type AclOperation, RESOURCE_TYPES, type ResourceType } from '../../access/access.ts'
 import type { Verdict } from '../../access/acl-index.ts'
-import type { AccessQuestion, AclFilter, AclResult, RemovedAcls } from '../../operations/acls.ts'
-import type { LogInAnswer, LogInStep } from '../../operations/authenticate.ts'
-import type { UserDescription, UserResult } from '../../operations/users.ts'
+import type { AccessQuestion, AclFilter, AclResult, RemovedAcls } from '../../access/operations/acls.ts'
+import type { LogInAnswer, LogInStep } from '../../access/operations/authenticate.ts'
+import type { UserDescription, UserResult } from '../../access/operations/users.ts'
 
 /** Throws `INVALID_REQUEST` for a step that this version does not know. */
 export function decodeStep({ step }: AuthenticateRequest): LogInStep {

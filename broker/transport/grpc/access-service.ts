@@ -2,9 +2,9 @@
 import type { AccessServer } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { BegunLogIns } from '../../access/begun-log-ins.ts'
 import type { Broker } from '../../broker.ts'
-import { checkAccess, createAcls, describeAcls, removeAcls } from '../../operations/acls.ts'
-import { authenticate } from '../../operations/authenticate.ts'
-import { alterPasswords, createToken, describeUsers, removeToken, removeUsers } from '../../operations/users.ts'
+import { checkAccess, createAcls, describeAcls, removeAcls } from '../../access/operations/acls.ts'
+import { authenticate } from '../../access/operations/authenticate.ts'
+import { alterPasswords, createToken, describeUsers, removeToken, removeUsers } from '../../access/operations/users.ts'
 import {
   decodeFilter,
   decodeQuestion,

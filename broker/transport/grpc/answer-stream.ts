@@ -6,9 +6,9 @@
  */
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
-import { ReadLease } from '../../read-memory.ts'
-import { ResponseShare } from '../../response-memory.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { ReadLease } from '../../limits/read-memory.ts'
+import { ResponseShare } from '../../limits/response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'
 import { watchEnds } from '../stream-ends.ts'
 

@@ -16,8 +16,8 @@ import type {
   PartitionDescription,
   TopicDescription,
 } from '../../../protocol/gen/tidemark/v1/cluster.ts'
-import type { ConfigDescription } from '../../operations/configs.ts'
-import type { ClusterDescription, DescribedTopic, TopicDescriptions } from '../../operations/topics.ts'
+import type { ConfigDescription } from '../../topics/operations/configs.ts'
+import type { ClusterDescription, DescribedTopic, TopicDescriptions } from '../../topics/operations/topics.ts'
 
 export function encodeCluster({ nodes, ...cluster }: ClusterDescription): DescribeClusterResponse {
   return { ...cluster, nodes: nodes.map(encodeNode) }

@@ -3,10 +3,17 @@ import { CODECS } from '../../../controller/request-codec.ts'
 import type { ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
 import type { ClusterServer } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import type { Broker } from '../../broker.ts'
-import { alterConfigs, describeConfigs } from '../../operations/configs.ts'
-import { alterNodes, alterQuorum, describeQuorum, electLeaders, listReassignments, reassign } from '../../operations/moves.ts'
-import { initProducer } from '../../operations/produce.ts'
-import { createTopics, deleteTopics, describeCluster, describeTopics, growTopics } from '../../operations/topics.ts'
+import { alterConfigs, describeConfigs } from '../../topics/operations/configs.ts'
+import {
+  alterNodes,
+  alterQuorum,
+  describeQuorum,
+  electLeaders,
+  listReassignments,
+  reassign,
+} from '../../topics/operations/reassignments.ts'
+import { initProducer } from '../../records/operations/produce.ts'
+import { createTopics, deleteTopics, describeCluster, describeTopics, growTopics } from '../../topics/operations/topics.ts'
 import { handlersFor, type Operation, same } from './calls.ts'
 import { decodeDescribeConfigsRequest, encodeCluster, encodeConfigs, encodeTopics } from './cluster-codec.ts'
 

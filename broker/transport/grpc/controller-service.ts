@@ -3,7 +3,7 @@ import { fetchMetadata } from '../../../controller/metadata-feed.ts'
 import { served } from '../../../controller/request-codec.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ControllerServer } from '../../../protocol/gen/tidemark/v1/controller.ts'
-import type { ControllerNode } from '../../controller-node.ts'
+import type { ControllerNode } from '../../membership/controller-node.ts'
 import { signalOf, unary } from './calls.ts'
 
 /** `node` returns undefined when the node is no controller, or not yet. */

@@ -1,4 +1,4 @@
-/** Converts between the messages of the `DeadLetters` service and the pages of `broker/dead-letters/`. */
+/** Converts between the messages of the `DeadLetters` service and the pages of `broker/queues/dead-letters/`. */
 import type {
   DeadLetter,
   DropDeadLettersRequest,
@@ -16,7 +16,7 @@ import {
   type Page,
   type PageRequest,
   type SkippedLetter,
-} from '../../dead-letters/page.ts'
+} from '../../queues/dead-letters/page.ts'
 
 type ChangeRequest = RedriveDeadLettersRequest & DropDeadLettersRequest
 type ChangeResponse = RedriveDeadLettersResponse & DropDeadLettersResponse

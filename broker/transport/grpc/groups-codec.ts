@@ -25,7 +25,7 @@ import {
 } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { OffsetPosition } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { CommitResult } from '../../groups/offsets.ts'
-import type { GroupDescription, GroupPartition, MemberDescription } from '../../operations/describe-groups.ts'
+import type { GroupDescription, GroupPartition, MemberDescription } from '../../groups/operations/describe-groups.ts'
 import type {
   CommitOffsetsRequest,
   CommittedOffsets,
@@ -35,9 +35,9 @@ import type {
   GroupList,
   GroupResult,
   GroupStateName,
-} from '../../operations/groups.ts'
-import type { AssignedPartitions, HeartbeatRequest, HeartbeatResult } from '../../operations/heartbeat.ts'
-import type { ResetOffsetsRequest, ResetOffsetsResult, ResetTarget } from '../../operations/reset-offsets.ts'
+} from '../../groups/operations/groups.ts'
+import type { AssignedPartitions, HeartbeatRequest, HeartbeatResult } from '../../groups/operations/heartbeat.ts'
+import type { ResetOffsetsRequest, ResetOffsetsResult, ResetTarget } from '../../groups/operations/reset-offsets.ts'
 
 export function encodeCoordinators(coordinators: readonly GroupCoordinator[]): FindCoordinatorsResponse {
   return {

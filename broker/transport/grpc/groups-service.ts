@@ -1,12 +1,12 @@
 /** The `Groups` service: which operation answers each call. */
 import type { GroupsServer } from '../../../protocol/gen/tidemark/v1/groups.ts'
-import { audited } from '../../audit/audited.ts'
-import { OFFSET_RESET } from '../../audit/operation-changes.ts'
+import { audited } from '../../access/audit/audited.ts'
+import { OFFSET_RESET } from '../../queues/audit-changes.ts'
 import type { Broker } from '../../broker.ts'
-import { describeGroups } from '../../operations/describe-groups.ts'
-import { commitOffsets, deleteGroups, deleteOffsets, fetchOffsets, findCoordinators, listGroups } from '../../operations/groups.ts'
-import { heartbeat } from '../../operations/heartbeat.ts'
-import { resetOffsets } from '../../operations/reset-offsets.ts'
+import { describeGroups } from '../../groups/operations/describe-groups.ts'
+import { commitOffsets, deleteGroups, deleteOffsets, fetchOffsets, findCoordinators, listGroups } from '../../groups/operations/groups.ts'
+import { heartbeat } from '../../groups/operations/heartbeat.ts'
+import { resetOffsets } from '../../groups/operations/reset-offsets.ts'
 import { handlersFor, same } from './calls.ts'
 import {
   decodeCommitOffsetsRequest,

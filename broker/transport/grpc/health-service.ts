@@ -3,7 +3,7 @@ import type * as grpc from '@grpc/grpc-js'
 import { HealthCheckResponse_ServingStatus as ServingStatus } from '../../../protocol/gen/grpc/health/v1/health.ts'
 import type { HealthCheckRequest, HealthCheckResponse, HealthServer } from '../../../protocol/gen/grpc/health/v1/health.ts'
 import type { Broker } from '../../broker.ts'
-import { isNodeReady } from '../../operations/health.ts'
+import { isNodeReady } from '../../monitoring/operations/health.ts'
 import { grpcJs } from './grpc-js.ts'
 
 const SERVICES = new Set(['', 'tidemark.v1.Log', 'tidemark.v1.Cluster'])

@@ -18,7 +18,7 @@ import type {
   ProduceRequestMessage,
   ProduceResponseMessage,
 } from '../../../protocol/log-codec.ts'
-import type { FetchRequest, FetchResult } from '../../operations/fetch.ts'
+import type { FetchRequest, FetchResult } from '../../records/operations/fetch.ts'
 import type {
   DeleteRecordsPartition,
   DeleteRecordsResult,
@@ -26,8 +26,8 @@ import type {
   ListOffsetsResult,
   OffsetTarget,
   PartitionLogDescription,
-} from '../../operations/logs.ts'
-import type { ProduceRequest, ProduceResult } from '../../operations/produce.ts'
+} from '../../records/operations/logs.ts'
+import type { ProduceRequest, ProduceResult } from '../../records/operations/produce.ts'
 
 const NO_ID: Buffer = Buffer.alloc(0)
 

@@ -6,7 +6,7 @@ import type {
   ListSubscriptionsResponse,
   PushSubscription as PushSubscriptionMessage,
 } from '../../../protocol/gen/tidemark/v1/push.ts'
-import type { CreatePush, PushDescription, PushSubscription, CreatedPush } from '../../operations/push.ts'
+import type { CreatePush, PushDescription, PushSubscription, CreatedPush } from '../../webhooks/operations/webhooks.ts'
 
 /** Throws `INVALID_REQUEST` when there is no subscription. */
 export function decodeCreatePush({ subscription, ...options }: CreateSubscriptionRequest): CreatePush {

@@ -1,7 +1,7 @@
 /** The `Push` service: which operation answers each call. */
 import type { PushServer } from '../../../protocol/gen/tidemark/v1/push.ts'
-import { audited } from '../../audit/audited.ts'
-import { subscriptionAction } from '../../audit/operation-changes.ts'
+import { audited } from '../../access/audit/audited.ts'
+import { subscriptionAction } from '../../queues/audit-changes.ts'
 import type { Broker } from '../../broker.ts'
 import {
   createSubscription,
@@ -11,7 +11,7 @@ import {
   resumeSubscription,
   testSubscription,
   updateSubscription,
-} from '../../operations/push.ts'
+} from '../../webhooks/operations/webhooks.ts'
 import { handlersFor } from './calls.ts'
 import { decodeCreatePush, encodeCreated, encodeSubscription, encodeSubscriptions } from './push-codec.ts'
 

@@ -13,10 +13,10 @@ import {
   type WorkResponse,
 } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
-import type { PeekedJob, PurgeResult, QueueDescription } from '../../operations/describe-queues.ts'
-import type { OffsetTarget } from '../../operations/logs.ts'
-import type { WorkRequest } from '../../operations/queues.ts'
-import type { ResetQueueRequest } from '../../operations/reset-queues.ts'
+import type { PeekedJob, PurgeResult, QueueDescription } from '../../queues/operations/describe-queues.ts'
+import type { OffsetTarget } from '../../records/operations/logs.ts'
+import type { WorkRequest } from '../../queues/operations/queues.ts'
+import type { ResetQueueRequest } from '../../queues/operations/reset-queues.ts'
 import type { JobAnswer } from '../../queues/partition-queue.ts'
 import type { Outcome, Settlement } from '../../queues/work.ts'
 

@@ -2,7 +2,7 @@
 import { toErrorDetail } from '../../../protocol/error-wire.ts'
 import type { QuotasServer } from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import type { Broker } from '../../broker.ts'
-import { alterQuotas, describeQuotas } from '../../operations/quotas.ts'
+import { alterQuotas, describeQuotas } from '../../access/operations/quotas.ts'
 import { handlersFor } from './calls.ts'
 
 export function createQuotasService(broker: Broker): QuotasServer {

@@ -3,7 +3,7 @@ import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/repl
 import type { ReplicaHandlers } from '../../../protocol/replica-codec.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
-import { replicaFetch } from '../../operations/replica-fetch.ts'
+import { replicaFetch } from '../../partitions/operations/replica-fetch.ts'
 import { GrpcContext } from './calls.ts'
 import { encodeReplicaFetchAnswer } from './replica-codec.ts'
 import { statusOf } from './status.ts'

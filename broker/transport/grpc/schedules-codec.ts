@@ -11,7 +11,7 @@ import {
 } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { topicIdOf } from '../../../protocol/ids.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
-import type { DelayedRecord, DelayRecordsRequest as WantedDelay } from '../../operations/delayed-records.ts'
+import type { DelayedRecord, DelayRecordsRequest as WantedDelay } from '../../schedules/operations/delayed-records.ts'
 import type { ScheduleChange, ScheduleDefinition, ScheduleDescription } from '../../schedules/recurring.ts'
 import { fromScheduleMessage, NO_STATUS, toScheduleMessage } from '../../schedules/schedule-records.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'

@@ -2,7 +2,7 @@
 import { Contract } from '../../../protocol/contract.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import { stillStarting } from '../grpc/status.ts'
 import { ContractCalls } from './contract-calls.ts'
 import { Console } from './console.ts'

@@ -6,7 +6,7 @@ import { gunzipSync } from 'node:zlib'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ACL_OPERATIONS, type Access, ANONYMOUS, CLUSTER_NAME, type ResourceType } from '../../access/access.ts'
 import type { Broker } from '../../broker.ts'
-import type { ConsoleFiles, ServedConsole } from '../../node-network.ts'
+import type { ConsoleFiles, ServedConsole } from '../node-network.ts'
 import { accessOf, type Exchange, pathOf, replyJson } from './exchange.ts'
 import { badRequest } from './json.ts'
 

@@ -6,7 +6,7 @@ import type { Timers } from '../../../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import { peerOf } from '../port.ts'
 import { errorBody, httpStatusOf } from './status.ts'
 

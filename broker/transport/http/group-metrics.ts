@@ -1,8 +1,8 @@
 /** The part of `/metrics` about consumer groups. Clients choose the labels, so `limits.group_metrics` bounds how many there are. */
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
-import { type GroupMetric, groupMetrics } from '../../operations/group-lag.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
+import { type GroupMetric, groupMetrics } from '../../groups/operations/group-lag.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
 
 const FAMILIES: readonly Family<GroupMetric>[] = [

@@ -1,5 +1,5 @@
 /** A histogram in the Prometheus text format. */
-import { LATENCY_BUCKETS_MS, type LatencyHistogram } from '../../counters.ts'
+import { LATENCY_BUCKETS_MS, type LatencyHistogram } from '../../limits/counters.ts'
 
 /** The lines without the head. `label` is one, such as `api="Fetch"`, or none. */
 export function histogramLines(name: string, { counts, count, sumMs }: LatencyHistogram, label = ''): string[] {

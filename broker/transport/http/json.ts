@@ -1,7 +1,7 @@
 /** JSON as people send it. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/units.ts'
-import { measureJson } from '../../json-source.ts'
+import { measureJson } from '../../records/json-source.ts'
 
 /** Two bytes of JSON may become an object of a hundred. */
 const VALUES_MAX = 500_000

@@ -3,7 +3,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { linkAbort } from '../../../runtime/abort.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import type { Broker } from '../../broker.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 
 /**
  * Authorizes a request and runs it. Its signal aborts as soon as the node stops, the caller's credential is revoked or expires, or the

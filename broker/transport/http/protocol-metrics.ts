@@ -1,6 +1,6 @@
 /** The part of `/metrics` about who speaks what: connections by protocol, and the requests of Kafka's clients by API. */
 import type { Broker } from '../../broker.ts'
-import type { KafkaApiCounters } from '../../counters.ts'
+import type { KafkaApiCounters } from '../../limits/counters.ts'
 import { histogramLines } from './histogram.ts'
 import { throttleLines } from './throttle-metrics.ts'
 

@@ -1,7 +1,7 @@
 /** The part of `/metrics` about push subscriptions: what this node sends. `limits.group_metrics` bounds how many are named. */
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
-import type { NamedProgress } from '../../push/pushes.ts'
+import type { NamedProgress } from '../../webhooks/webhooks.ts'
 import { type Family, familyLines } from './metric-lines.ts'
 
 const FAMILIES: readonly Family<NamedProgress>[] = [

@@ -1,9 +1,9 @@
 /** `/queues/TOPIC/…`: takes jobs of a topic and settles them. A receipt stands for a job in the hands of who has taken it. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
-import { type JobsWanted, type ReceivedJob, receiveJobs, reserveJobs, settleJobs, type Worker } from '../../operations/jobs.ts'
-import { workPermissions } from '../../operations/queues.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
+import { type JobsWanted, type ReceivedJob, receiveJobs, reserveJobs, settleJobs, type Worker } from '../../queues/operations/jobs.ts'
+import { workPermissions } from '../../queues/operations/queues.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { Outcome, Settlement } from '../../queues/work.ts'
 import { replyError, replyJson } from './exchange.ts'
 import { badRequest, durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'

@@ -2,7 +2,7 @@
 import { atMost } from '../../../protocol/retry.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
-import { describe, type QueueDescription } from '../../operations/describe-queues.ts'
+import { describe, type QueueDescription } from '../../queues/operations/describe-queues.ts'
 import { listQueues } from '../../queues/list-queues.ts'
 import { queueKey } from '../../queues/queue-records.ts'
 import type { QueueTotals } from '../../queues/queue-state.ts'

@@ -1,7 +1,7 @@
 /** Writes records to a response with back pressure, so that a slow client holds the records and only a small part of their text. */
 import { once } from 'node:events'
 import type http from 'node:http'
-import type { ReadLease } from '../../read-memory.ts'
+import type { ReadLease } from '../../limits/read-memory.ts'
 import { type Exchange, reply, signalOf } from './exchange.ts'
 import { surround, type Text } from './record-text.ts'
 

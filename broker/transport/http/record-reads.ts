@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { ReadRecord } from '../../records/record-merge.ts'
 import { TopicReader } from '../../records/topic-reader.ts'
 import { streamEvents, wantsEvents } from './event-stream.ts'

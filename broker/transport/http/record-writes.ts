@@ -1,7 +1,7 @@
 /** `POST /topics/NAME/records`: writes records, all of a body or line by line. */
 import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
-import type { RequestContext } from '../../operations/request-context.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
 import { replyError, replyJson } from './exchange.ts'
 import { badRequest, type ParsedJson, parseJsonWithSource } from './json.ts'

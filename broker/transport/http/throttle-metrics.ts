@@ -1,6 +1,6 @@
 /** The part of `/metrics` about replication throttles. */
 import type { ThrottleDirection } from '../../../controller/metadata/throttles.ts'
-import type { Throttle, Throttles } from '../../replication/throttle.ts'
+import type { Throttle, Throttles } from '../../partitions/replication/throttle.ts'
 import { type Family, familyLines } from './metric-lines.ts'
 
 const DIRECTIONS: readonly ThrottleDirection[] = ['leader', 'follower']

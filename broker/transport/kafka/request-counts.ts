@@ -1,5 +1,5 @@
 /** Counts the requests of Kafka clients, for `/metrics`. */
-import { type Counters, KafkaApiCounters } from '../../counters.ts'
+import { type Counters, KafkaApiCounters } from '../../limits/counters.ts'
 
 export interface Answered {
   readonly api: string

@@ -13,8 +13,8 @@ import { LONG_MAX, parseJavaLong, splitList } from '../../../protocol/java-value
 import { KEPT_SETTINGS, keptSetting, NO_EFFECT } from '../../../protocol/kept-settings.ts'
 import { TOPIC_SETTINGS, type TopicSetting, UNLIMITED } from '../../../protocol/topic-config.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../../protocol/units.ts'
-import type { ConfigSourceEntry, NodeConfig } from '../../config.ts'
-import { NODE_SETTINGS } from '../../node-settings.ts'
+import type { ConfigSourceEntry, NodeConfig } from '../../config/config.ts'
+import { NODE_SETTINGS } from '../../config/node-settings.ts'
 
 /** Kafka's clients choose the partition of a key by themselves, most of them so. Clients of ours then follow them. */
 export const CREATED_WITH = { partitioner: 'murmur2' } as const

@@ -5,8 +5,8 @@ import { type Dial, dialSecurely, type Security } from '../../../protocol/grpc-d
 import type { Log, Runtime } from '../../../runtime/runtime.ts'
 import { speaksNoTls } from '../../../runtime/tls-client.ts'
 import type { CertificateStatus } from '../../broker.ts'
-import type { TlsSettings } from '../../config.ts'
-import { quietLog } from '../../quiet-log.ts'
+import type { TlsSettings } from '../../config/config.ts'
+import { quietLog } from '../../limits/quiet-log.ts'
 import { Certificates, type InterNodeHosts } from './certificates.ts'
 import { TlsDoor } from './tls-door.ts'
 

@@ -9,7 +9,7 @@ import type net from 'node:net'
 import tls from 'node:tls'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Log, Timers } from '../../../runtime/runtime.ts'
-import type { TlsSettings } from '../../config.ts'
+import type { TlsSettings } from '../../config/config.ts'
 import { peerOf } from '../port.ts'
 import type { Certificates } from './certificates.ts'
 

@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { prepareKafka } from '../../apache-kafka.ts'
+import { prepareKafka } from '../../../test/support/apache-kafka.ts'
 import { valuesOf } from '../workload.ts'
 import { type Client, outputOf, type Peer, ServerProcess } from './peer.ts'
 

@@ -3,7 +3,7 @@ import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { jetstream, jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
-import { freePort } from '../../node-process.ts'
+import { freePort } from '../../../test/support/node-process.ts'
 import type { Library } from './node-client.ts'
 import { batched, outputOf, type Peer, ServerProcess } from './peer.ts'
 

@@ -1,7 +1,7 @@
 /** RabbitMQ with quorum queues, which sync before they confirm. */
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
-import { freePort } from '../../node-process.ts'
+import { freePort } from '../../../test/support/node-process.ts'
 import { outputOf, type Peer, ServerProcess } from './peer.ts'
 
 /** What Debian's command starts, which insists on a user of its own. */

@@ -2,7 +2,7 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { createClient, RESP_TYPES } from 'redis'
-import { freePort } from '../../node-process.ts'
+import { freePort } from '../../../test/support/node-process.ts'
 import { valuesOf } from '../workload.ts'
 import type { Library } from './node-client.ts'
 import { batched, type Client, outputOf, type Peer, ServerProcess } from './peer.ts'

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { connect } from '../../../client/index.ts'
 import { VERSION } from '../../../protocol/version.ts'
-import { freePort } from '../../node-process.ts'
+import { freePort } from '../../../test/support/node-process.ts'
 import { root } from '../../tools.ts'
 import { fill } from '../workload.ts'
 import type { Library } from './node-client.ts'

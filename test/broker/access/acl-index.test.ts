@@ -6,7 +6,7 @@ import { EMPTY_IMAGE, type MetadataImage } from '../../../controller/metadata/im
 import { applyBatch } from '../../../controller/metadata/apply.ts'
 import { alterAccess } from '../../../controller/metadata/access.ts'
 import { compareImages, imageFromSnapshot, imageToSnapshot } from '../../../controller/metadata/snapshot.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 
 const READ: Acl = {
   principal: 'User:a',

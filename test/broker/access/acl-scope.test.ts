@@ -5,7 +5,7 @@ import { AclIndex, type Question } from '../../../broker/access/acl-index.ts'
 import type { Acl } from '../../../controller/metadata/access.ts'
 import { deadLetterTopic } from '../../../protocol/dead-letters.ts'
 import { INTERNAL_TOPICS } from '../../../protocol/internal-topics.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 
 const READ_ALL: Acl = {
   principal: 'User:a',

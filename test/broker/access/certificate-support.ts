@@ -1,7 +1,7 @@
 /** Certificates that `tidemark cert create` does not issue: arbitrary subjects, intermediate CAs and restricted key usages. */
 import { sign, X509Certificate } from 'node:crypto'
 import { readDer } from '../../../broker/access/distinguished-name.ts'
-import { createAuthority, type Issued } from '../../../cli/certificate-maker.ts'
+import { createAuthority, type Issued } from '../../../cli/security/certificate-maker.ts'
 
 /** Positions in the signed part of a version 3 certificate. */
 const FIELDS = { algorithm: 2, issuer: 3, subject: 5, extensions: 7 } as const

@@ -4,7 +4,7 @@ import { X509Certificate } from 'node:crypto'
 import type { PeerCertificate } from 'node:tls'
 import { expect, it } from 'vitest'
 import { certificateUser } from '../../../broker/access/certificate-user.ts'
-import { createAuthority, issue } from '../../../cli/certificate-maker.ts'
+import { createAuthority, issue } from '../../../cli/security/certificate-maker.ts'
 
 const authority = createAuthority({ commonName: 'authority', days: 1, nowMs: Date.now() })
 

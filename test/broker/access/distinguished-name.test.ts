@@ -5,7 +5,7 @@
 import { X509Certificate } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { subjectName } from '../../../broker/access/distinguished-name.ts'
-import { createAuthority } from '../../../cli/certificate-maker.ts'
+import { createAuthority } from '../../../cli/security/certificate-maker.ts'
 import { type Attribute, der, type Subject, withSubject } from './certificate-support.ts'
 
 const root = createAuthority({ commonName: 'root', days: 1, nowMs: Date.now() })

@@ -2,7 +2,7 @@
 import { beforeAll, describe, expect, it } from 'vitest'
 import { ScramExchange, type Secrets, secretsOf } from '../../../broker/access/scram-exchange.ts'
 import { saltPassword, SCRAM_MECHANISMS, type ScramMechanism } from '../../../protocol/scram.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { ScramClient } from './scram-client.ts'
 
 const SALT = Buffer.from('W22ZaJ0SNY7soEsUEjb6gQ==', 'base64')

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
 import { readSecretFile } from '../../../broker/access/secret-file.ts'
-import { readLogin } from '../../../cli/login-options.ts'
+import { readLogin } from '../../../cli/connection/auth-options.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 
 const SECRET = 'Grüße aus Köln, пароль'

@@ -1,10 +1,10 @@
 /** A guard on metadata that the test changes, with time that passes when it is told to. */
-import { Audit } from '../../../broker/audit/audit.ts'
+import { Audit } from '../../../broker/access/audit/audit.ts'
 import { Guard } from '../../../broker/access/guard.ts'
 import type { NodeSecret } from '../../../broker/access/node-secret.ts'
 import { secretsOf } from '../../../broker/access/scram-exchange.ts'
-import { ClusterTime } from '../../../broker/cluster-time.ts'
-import { type AuthSettings, defaultNodeConfig } from '../../../broker/config.ts'
+import { ClusterTime } from '../../../broker/membership/cluster-time.ts'
+import { type AuthSettings, defaultNodeConfig } from '../../../broker/config/config.ts'
 import type { AccessEntry } from '../../../controller/metadata/access.ts'
 import { MetadataView } from '../../../controller/metadata-view.ts'
 import { RegisterNodeRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'

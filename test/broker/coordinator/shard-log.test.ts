@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import { PartitionShardLog } from '../../../broker/coordinator/shard-log.ts'
-import type { Partition } from '../../../broker/partition.ts'
+import type { Partition } from '../../../broker/partitions/partition.ts'
 import { ownTime } from '../../../runtime/shared-time.ts'
-import { ReplicaCluster } from '../replication/replica-cluster.ts'
+import { ReplicaCluster } from '../partitions/replication/replica-cluster.ts'
 
 it('a shard cannot be read from a log that takes some of its records back meanwhile, as when the disk is full', async () => {
   const cluster = new ReplicaCluster(5, 1)

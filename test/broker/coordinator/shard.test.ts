@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { Shard } from '../../../broker/coordinator/shard.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { type Chance, pick, streamOf } from '../../../scripts/random.ts'
+import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 import { type Counter, type CounterRecord, COUNTERS } from './counters.ts'
 import { type LogSuccession, SimLog } from './sim-log.ts'

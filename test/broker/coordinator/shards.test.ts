@@ -3,7 +3,7 @@ import type { InternalTopic } from '../../../broker/coordinator/internal-topic.t
 import type { Shard } from '../../../broker/coordinator/shard.ts'
 import type { ShardLog } from '../../../broker/coordinator/shard-log.ts'
 import { Shards } from '../../../broker/coordinator/shards.ts'
-import type { Partition } from '../../../broker/partition.ts'
+import type { Partition } from '../../../broker/partitions/partition.ts'
 import type { MetadataListener, MetadataView } from '../../../controller/metadata-view.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'

@@ -7,7 +7,7 @@
  */
 import type { EncodedRecord, ShardLog } from '../../../broker/coordinator/shard-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { between, type Chance } from '../../../scripts/random.ts'
+import { between, type Chance } from '../../support/random.ts'
 import type { VirtualTime } from '../../sim/virtual-time.ts'
 
 interface Waiter {

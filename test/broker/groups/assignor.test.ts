@@ -1,4 +1,4 @@
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { assign, type Assignment, mostNamed, type Subscriber } from '../../../broker/groups/assignor.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../../../broker/groups/partition-keys.ts'

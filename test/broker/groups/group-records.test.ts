@@ -1,4 +1,4 @@
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { decodeRecord, encodeRecord } from '../../../broker/groups/group-records.ts'
 import type { ClassicGeneration, GroupRecord, Held, Member, StoredOffset } from '../../../broker/groups/group-state.ts'

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
 import { DeadLetters } from '../../../broker/queues/dead-letters.ts'
-import { ReadMemory } from '../../../broker/read-memory.ts'
+import { ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { Router } from '../../../broker/records/router.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
 import { patchBatch } from '../../../protocol/batch-header.ts'

@@ -6,7 +6,7 @@ import { encodeRecord } from '../../../broker/queues/queue-records.ts'
 import type { QueueRecord } from '../../../broker/queues/queue-state.ts'
 import type { Leased, Outcome, Settlement } from '../../../broker/queues/work.ts'
 import { QueueProgressValue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 
 const LATER: Outcome = { kind: 'retry', delayMs: 1e9, reason: 'blocked' }

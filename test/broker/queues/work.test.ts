@@ -1,7 +1,7 @@
 /** Whatever workers do and whatever time it is: each job is with one worker at most, and what is done stays done. */
 import { describe, expect, it } from 'vitest'
 import { type Outcome, passTime } from '../../../broker/queues/work.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 
 const done: Outcome = { kind: 'done' }

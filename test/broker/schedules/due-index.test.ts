@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { comparePositions, DueIndex, type IndexEntry, WHOLE_INDEX } from '../../../broker/schedules/due-index.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 
 function indexOf(entries: readonly IndexEntry[]): DueIndex {
   const index = new DueIndex()

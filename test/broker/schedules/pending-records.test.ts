@@ -5,7 +5,7 @@ import { comparePositions, WHOLE_INDEX } from '../../../broker/schedules/due-ind
 import { PendingRecords } from '../../../broker/schedules/pending-records.ts'
 import { encodeWaiting } from '../../../broker/schedules/schedule-records.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 
 const RECORD = { topicId: 'a', partition: undefined, timestampMs: 0, key: null, value: null, headers: [] }
 

@@ -3,7 +3,7 @@ import { afterRun, type Schedule } from '../../../broker/schedules/recurring.ts'
 import { decodeKey, encodeMove, encodeSchedule, encodeWaiting, moveKey } from '../../../broker/schedules/schedule-records.ts'
 import { ScheduleReplay } from '../../../broker/schedules/schedule-replay.ts'
 import { summarizeWaiting } from '../../../broker/schedules/waiting-summary.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 
 const RECORD = { topicId: 'A'.repeat(22), partition: undefined, timestampMs: 7, key: null, value: null, headers: [] }
 const MOVE = { topicId: 'A'.repeat(22), partition: 3, producerId: 9, baseSequence: 4, offsets: [1, 3] }

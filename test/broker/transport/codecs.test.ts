@@ -1,6 +1,6 @@
 /** What a newer client may say and this version does not know, and what one node asks of another. */
 import { expect, it } from 'vitest'
-import type { ListOffsetsPartition } from '../../../broker/operations/logs.ts'
+import type { ListOffsetsPartition } from '../../../broker/records/operations/logs.ts'
 import {
   decodeCommittedOffsets,
   decodeFetchOffsetsRequest,

@@ -1,4 +1,4 @@
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { expect, it } from 'vitest'
 import { HandlerPool } from '../../../client/group/handler-pool.ts'
 

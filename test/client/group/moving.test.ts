@@ -1,7 +1,7 @@
 /** Applications that move their own reading, at any moment and in any way: what is committed stays true, and gets to the end. On virtual time, from seeds. */
 import { expect, it } from 'vitest'
 import { type GroupConsumerOptions, TidemarkError } from '../../../client/index.ts'
-import { between, type Chance, chanceOf, pick } from '../../../scripts/random.ts'
+import { between, type Chance, chanceOf, pick } from '../../support/random.ts'
 import { committedOf, join, type Member, outcomeOf, send, type World, world } from './sim-support.ts'
 
 const PARTITIONS = 2

@@ -1,7 +1,7 @@
 import { Server, ServerCredentials } from '@grpc/grpc-js'
 import { expect, it, onTestFinished } from 'vitest'
 import { ClusterClient } from '../../../client/cluster-client.ts'
-import { createGrpcTransport } from '../../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../../client/transport/grpc-transport.ts'
 import { DeadLetterAdmin } from '../../../client/queue/dead-letter-admin.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 

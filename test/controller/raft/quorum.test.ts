@@ -1,5 +1,5 @@
 /** What a majority has agreed on, against the plainest way to find it. */
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { describe, it } from 'vitest'
 import { committedIndex, voteResult } from '../../../controller/raft/quorum.ts'
 

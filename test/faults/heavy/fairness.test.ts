@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { PartitionDescription, Tidemark } from '../../../client/index.ts'
-import { ClusterProcess } from '../../../scripts/cluster-process.ts'
+import { ClusterProcess } from '../../support/cluster-process.ts'
 import { hammer } from '../hammer.ts'
 import { showFigures, usePlace, valuesIn } from '../support.ts'
 

@@ -1,6 +1,6 @@
 /** A cluster that goes to a newer version, node by node, and back again, while a producer writes to it. */
 import { expect, it } from 'vitest'
-import { ClusterProcess } from '../../../scripts/cluster-process.ts'
+import { ClusterProcess } from '../../support/cluster-process.ts'
 import { makeNextVersion } from '../next-version.ts'
 import { ROOT, sendUntil, showFigures, usePlace, valuesIn } from '../support.ts'
 

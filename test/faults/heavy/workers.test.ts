@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, expect, it } from 'vitest'
 import { connect, type Tidemark } from '../../../client/index.ts'
-import { ClusterProcess } from '../../../scripts/cluster-process.ts'
+import { ClusterProcess } from '../../support/cluster-process.ts'
 import { Crew } from '../../integration/queues/crew.ts'
 import { showFigures } from '../support.ts'
 

@@ -4,7 +4,7 @@ import v8 from 'node:v8'
 import vm from 'node:vm'
 import { FetchRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { DescribeTopicsRequest } from '../../../protocol/gen/tidemark/v1/cluster.ts'
-import { type Chance, pick, streamOf } from '../../../scripts/random.ts'
+import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { startTidemark, type TestTidemark } from '../../../testing/index.ts'
 import { must, type Target } from '../target.ts'
 

@@ -8,15 +8,15 @@
  *   invariant, and ends the node in order: with DATA_DIR_INVALID and the sentence that is broken.
  * - A decision about the node (it is of another cluster, another has its place): ends it with the code of that.
  */
-import { NodeLifecycle } from '../../../broker/node-lifecycle.ts'
-import { ClusterTime } from '../../../broker/cluster-time.ts'
-import { loadNodeConfig } from '../../../broker/config.ts'
-import { MetadataCatchUp } from '../../../broker/metadata-catch-up.ts'
-import { ProducerIds } from '../../../broker/producer-ids.ts'
-import { DamagedReplicas } from '../../../broker/replication/damaged-replicas.ts'
-import { IsrChanger, type IsrPartition } from '../../../broker/replication/isr-changer.ts'
+import { NodeLifecycle } from '../../../broker/node/node-lifecycle.ts'
+import { ClusterTime } from '../../../broker/membership/cluster-time.ts'
+import { loadNodeConfig } from '../../../broker/config/config.ts'
+import { MetadataCatchUp } from '../../../broker/membership/metadata-catch-up.ts'
+import { ProducerIds } from '../../../broker/membership/producer-ids.ts'
+import { DamagedReplicas } from '../../../broker/partitions/replication/damaged-replicas.ts'
+import { IsrChanger, type IsrPartition } from '../../../broker/partitions/replication/isr-changer.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { type Chance, streamOf } from '../../../scripts/random.ts'
+import { type Chance, streamOf } from '../../support/random.ts'
 import { idOf } from '../../controller/fixtures.ts'
 import { createWorld, TOPIC_ID, type TestWorld } from '../../log/support.ts'
 import {

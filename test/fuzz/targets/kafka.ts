@@ -4,9 +4,9 @@ import { APIS, APIS_BY_KEY, type Api, isServed } from '../../../broker/transport
 import { readRequestHeader } from '../../../broker/transport/kafka/frames.ts'
 import { codecOf, type Draft, type Fields, type Message } from '../../../broker/transport/kafka/schema.ts'
 import { malformed, WireReader, WireWriter } from '../../../broker/transport/kafka/wire.ts'
-import { fc } from '../../../scripts/properties.ts'
+import { fc } from '../../support/properties.ts'
 import { anyMessage } from '../../broker/transport/kafka/any-message.ts'
-import { requestFrame } from '../../../scripts/raw-kafka-client.ts'
+import { requestFrame } from '../../support/raw-kafka-client.ts'
 import { must, type Target } from '../target.ts'
 
 const LENGTH_BYTES = 4

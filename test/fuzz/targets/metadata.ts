@@ -19,7 +19,7 @@ import { InvariantViolation } from '../../../runtime/invariant.ts'
 import { MemoryFiles } from '../../../testing/memory-files.ts'
 import { DATA, overwrite } from '../../log/support.ts'
 import { messageOf, sampleMessage, sampleMessages } from '../messages.ts'
-import { type Chance, pick } from '../../../scripts/random.ts'
+import { type Chance, pick } from '../../support/random.ts'
 import { isProtobufError, isTypedError, must, type Target } from '../target.ts'
 import { messageFrom } from './quorum.ts'
 

@@ -19,7 +19,7 @@ import { decodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.t
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { MetadataBatch } from '../../../protocol/gen/tidemark/v1/metadata.ts'
 import { QuorumMessage, QuorumService, QuorumSnapshot } from '../../../protocol/gen/tidemark/v1/quorum.ts'
-import { type Chance, pick, streamOf } from '../../../scripts/random.ts'
+import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { idOf } from '../../controller/fixtures.ts'
 import { voter } from '../../controller/quorum-fixtures.ts'
 import { createWorld, type TestWorld } from '../../log/support.ts'

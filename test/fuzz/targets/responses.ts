@@ -1,7 +1,7 @@
 /** Every call of a client, answered with any message by a node that lies. */
 import { ClusterClient } from '../../../client/cluster-client.ts'
 import { Tidemark } from '../../../client/connect.ts'
-import type { Connection, StreamEvents, Transport } from '../../../client/transport.ts'
+import type { Connection, StreamEvents, Transport } from '../../../client/transport/transport.ts'
 import { COMPRESSIONS, loadCodec } from '../../../protocol/compression.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {

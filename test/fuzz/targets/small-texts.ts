@@ -1,8 +1,8 @@
 /** Short texts that people write, one target for each parser: what one takes the others refuse. */
-import { pairOf, wholeNumber } from '../../../cli/arguments.ts'
-import { parseConsumeFormat } from '../../../cli/consume-format.ts'
-import { parseOffsetRange } from '../../../cli/consume-offset.ts'
-import { parseTarget, selectionOf } from '../../../cli/group-reset.ts'
+import { pairOf, wholeNumber } from '../../../cli/terminal/arguments.ts'
+import { parseConsumeFormat } from '../../../cli/records/consume-format.ts'
+import { parseOffsetRange } from '../../../cli/records/consume-offset.ts'
+import { parseTarget, selectionOf } from '../../../cli/groups/group-reset.ts'
 import { parseBootstrap } from '../../../client/addresses.ts'
 import { json } from '../../../client/topic.ts'
 import { formatAddress, splitAddress } from '../../../protocol/addresses.ts'

@@ -14,7 +14,7 @@ import {
 import { FetchRequest } from '../../../protocol/gen/tidemark/v1/log.ts'
 import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
 import { logService } from '../../../protocol/log-codec.ts'
-import { RawClient } from '../../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../../support/raw-kafka-client.ts'
 import { codeOf } from '../../client/support.ts'
 import { client as clientOf, clusterOf, startAll, type TestNode } from '../cluster-support.ts'
 import { AS_ADMIN, guardedNodes, PlainClient, showing, tokenOf } from './auth-support.ts'

@@ -2,7 +2,7 @@
 import * as grpc from '@grpc/grpc-js'
 import { digestOfToken } from '../../../broker/access/logins.ts'
 import { NodeSecret } from '../../../broker/access/node-secret.ts'
-import { type AuthSettings, defaultNodeConfig, type NodeConfig } from '../../../broker/config.ts'
+import { type AuthSettings, defaultNodeConfig, type NodeConfig } from '../../../broker/config/config.ts'
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
 import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../../protocol/error-wire.ts'
 import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'

@@ -1,7 +1,7 @@
 /** Streams of records are let in by what they show, and end with it. */
 import { describe, expect, it } from 'vitest'
-import { createGrpcTransport } from '../../../client/grpc-transport.ts'
-import type { MessageStream, StreamEvents } from '../../../client/transport.ts'
+import { createGrpcTransport } from '../../../client/transport/grpc-transport.ts'
+import type { MessageStream, StreamEvents } from '../../../client/transport/transport.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { FetchRequestMessage, FetchResponseMessage } from '../../../protocol/log-codec.ts'
 import { nodeClock } from '../../../runtime/node.ts'

@@ -15,7 +15,7 @@ import { CONSUMER_GROUP_DESCRIBE, DESCRIBE_GROUPS, OFFSET_COMMIT } from '../../.
 import { DESCRIBE_CLUSTER, METADATA } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import { saltPassword } from '../../../protocol/scram.ts'
-import { RawClient } from '../../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../../support/raw-kafka-client.ts'
 import { nodes, type TestNode } from '../cluster-support.ts'
 import { guardedNodes, PlainClient, rule, tokenOf } from './auth-support.ts'
 import { adminClient, sayAll, scramLogin } from './kafka-support.ts'

@@ -1,5 +1,5 @@
 /** Kafka clients that log in message by message. */
-import { RawClient } from '../../../scripts/raw-kafka-client.ts'
+import { RawClient } from '../../support/raw-kafka-client.ts'
 import { SASL_AUTHENTICATE, SASL_HANDSHAKE } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import type { Message } from '../../../broker/transport/kafka/schema.ts'
 import type { AccessRecord } from '../../../controller/metadata/access.ts'

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { CONSUMER_GROUP_HEARTBEAT } from '../../../broker/transport/kafka/schemas/groups.ts'
 import { FIND_COORDINATOR } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import type { Tidemark } from '../../../client/index.ts'
-import type { RawClient } from '../../../scripts/raw-kafka-client.ts'
+import type { RawClient } from '../../support/raw-kafka-client.ts'
 import { type Deployment, SECURED_CLUSTER } from '../topologies.ts'
 import { kafkaClient } from './raw-clients.ts'
 

@@ -2,17 +2,17 @@
 import { once } from 'node:events'
 import net from 'node:net'
 import { afterEach, expect, it, vi } from 'vitest'
-import { loadNodeConfig } from '../../../broker/config.ts'
+import { loadNodeConfig } from '../../../broker/config/config.ts'
 import { mechanismsFor } from '../../../broker/transport/kafka/sasl.ts'
-import { createGrpcTransport } from '../../../client/grpc-transport.ts'
+import { createGrpcTransport } from '../../../client/transport/grpc-transport.ts'
 import { nodeClock } from '../../../runtime/node.ts'
 import { GuardedMetadata } from '../../broker/access/support.ts'
 import { startAll, type TestNode } from '../cluster-support.ts'
 import { ADMIN, AS_ADMIN, GUARDED_AUTH, guardedNodes, showing } from './auth-support.ts'
 import { clientAs } from './client-support.ts'
 
-vi.mock('../../../broker/setting-values.ts', async (original) => {
-  const real = await original<typeof import('../../../broker/setting-values.ts')>()
+vi.mock('../../../broker/config/setting-values.ts', async (original) => {
+  const real = await original<typeof import('../../../broker/config/setting-values.ts')>()
   return { ...real, isLoopback: (host: string) => host !== '127.0.0.2' && real.isLoopback(host) }
 })
 

@@ -1,6 +1,6 @@
 /** Turning log-ins and rights on in a running cluster, as docs/security.md describes it. */
 import { expect, it } from 'vitest'
-import { type AuthSettings, defaultNodeConfig } from '../../../broker/config.ts'
+import { type AuthSettings, defaultNodeConfig } from '../../../broker/config/config.ts'
 import type { Tidemark } from '../../../client/index.ts'
 import { client, clusterOf, isrOf, numbers, send, startAll, valuesIn } from '../cluster-support.ts'
 import { writeFile } from '../tls-support.ts'

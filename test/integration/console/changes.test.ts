@@ -1,6 +1,6 @@
 /** What is changed from the console: each change says first what it will do. */
 import { describe, expect, it } from 'vitest'
-import { Receiver } from '../push/push-support.ts'
+import { Receiver } from '../webhooks/push-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { open, shareConsole } from './console-support.ts'
 

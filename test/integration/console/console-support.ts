@@ -1,7 +1,7 @@
 /** Deployments that serve the console, and a browser that opens it at their entry node. */
 import type { Locator, Page } from 'playwright-core'
 import { afterEach, beforeAll, type TestContext } from 'vitest'
-import { loadNodeConfig } from '../../../broker/config.ts'
+import { loadNodeConfig } from '../../../broker/config/config.ts'
 import { openConsole } from '../../../cli/console-files.ts'
 import type { Deployment, DeployOptions, Topology } from '../topologies.ts'
 import { closePages, type Look, visit } from './visit.ts'

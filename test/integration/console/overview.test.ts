@@ -1,7 +1,7 @@
 /** The overview of a real cluster: problems, failed checks, limited permissions, and disk usage. */
 import type { Locator, Page } from 'playwright-core'
 import { describe, expect, it } from 'vitest'
-import { Receiver } from '../push/push-support.ts'
+import { Receiver } from '../webhooks/push-support.ts'
 import { type Deployment, OPEN_NODE, TOPOLOGIES } from '../topologies.ts'
 import { gapsOn, open, OUTAGE, shareConsole } from './console-support.ts'
 import { faultsOf } from './visit.ts'

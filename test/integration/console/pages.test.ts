@@ -1,6 +1,6 @@
 /** Each page of the console, as somebody finds it. */
 import { describe, expect, it } from 'vitest'
-import { Receiver } from '../push/push-support.ts'
+import { Receiver } from '../webhooks/push-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 import { faultsOf } from './visit.ts'

@@ -3,10 +3,10 @@ import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import type { Browser, BrowserContext, Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, type TestContext } from 'vitest'
-import { loadNodeConfig, type NodeConfig } from '../../../broker/config.ts'
-import type { Issued } from '../../../cli/certificate-maker.ts'
+import { loadNodeConfig, type NodeConfig } from '../../../broker/config/config.ts'
+import type { Issued } from '../../../cli/security/certificate-maker.ts'
 import { openConsole } from '../../../cli/console-files.ts'
-import { openBrowser } from '../../../scripts/console/browser.ts'
+import { openBrowser } from '../../support/browser.ts'
 import { clusterOf, type TestNode } from '../cluster-support.ts'
 
 const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')

@@ -1,7 +1,7 @@
 /** A node stops between the write of a redriven batch and the commit that resolves its letters. */
 import { afterEach, expect, it, vi } from 'vitest'
-import { Originals } from '../../../broker/dead-letters/originals.ts'
-import { DeadLetterPages } from '../../../broker/dead-letters/pages.ts'
+import { Originals } from '../../../broker/queues/dead-letters/originals.ts'
+import { DeadLetterPages } from '../../../broker/queues/dead-letters/pages.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { isrOf, type TestNode } from '../cluster-support.ts'

@@ -1,7 +1,7 @@
 /** Listing, redriving and dropping dead letters. */
 import { randomBytes } from 'node:crypto'
 import { afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
-import { Originals } from '../../../broker/dead-letters/originals.ts'
+import { Originals } from '../../../broker/queues/dead-letters/originals.ts'
 import type { CreateTopicOptions, DeadLetterAdmin, QueueName, SkippedDeadLetter, Tidemark } from '../../../client/index.ts'
 import { fallbackDeadLetterTopic } from '../../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'

@@ -1,6 +1,6 @@
 /** JSON keys and values keep their numbers, member order and duplicate members from the writer to every kind of reader. */
 import { describe, expect, it } from 'vitest'
-import { Receiver } from '../push/push-support.ts'
+import { Receiver } from '../webhooks/push-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 
 const MINE = '{"tenant":1541815603606036481,"sum":99999999999999.99,"2":[1.10,-0,1E+400],"1":0,"1":1,"__proto__":{"a":" b"}}'

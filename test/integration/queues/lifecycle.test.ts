@@ -1,6 +1,6 @@
 /** A queue over its lifetime: retention, topic growth, crashes, limits, resets, deletion and restarts. */
 import { beforeAll, describe, expect, it } from 'vitest'
-import { defaultNodeConfig } from '../../../broker/config.ts'
+import { defaultNodeConfig } from '../../../broker/config/config.ts'
 import type { QueueDescription, QueueName, WorkOptions } from '../../../client/index.ts'
 import { targetOf } from '../grpc-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, describe, expect, it } from 'vitest'
 import { connect } from '../../../client/index.ts'
-import { ClusterProcess } from '../../../scripts/cluster-process.ts'
+import { ClusterProcess } from '../../support/cluster-process.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { Crew } from './crew.ts'
 

@@ -6,7 +6,7 @@ export const REPLICA_MUTANTS: readonly FoundMutant<ReplicaSearchName>[] = [
   {
     id: 'cut',
     what: 'a follower cuts off more than where the logs part',
-    file: 'broker/replication/follower-rules.ts',
+    file: 'broker/partitions/replication/follower-rules.ts',
     find: 'own.epoch === leader.epoch ? Math.min(own.endOffset, leader.endOffset) : own.endOffset',
     replace: '0 * own.endOffset',
     search: 'logs that part',
@@ -26,7 +26,7 @@ export const REPLICA_MUTANTS: readonly FoundMutant<ReplicaSearchName>[] = [
   {
     id: 'parted',
     what: 'the word of a follower counts though its log parts from the leader',
-    file: 'broker/replication/leader-rules.ts',
+    file: 'broker/partitions/replication/leader-rules.ts',
     find: 'if (divergenceOf(led, entry) !== undefined) return',
     replace: '',
     search: 'logs that part',
@@ -36,7 +36,7 @@ export const REPLICA_MUTANTS: readonly FoundMutant<ReplicaSearchName>[] = [
   {
     id: 'superseded',
     what: 'a leader takes "you are late" for "it was not done"',
-    file: 'broker/replication/isr-changer.ts',
+    file: 'broker/partitions/replication/isr-changer.ts',
     find: "else if (!SUPERSEDED.has(error?.code ?? '')) partition.isrRefused(proposal)",
     replace: 'else partition.isrRefused(proposal)',
     search: 'in sync, heard late',

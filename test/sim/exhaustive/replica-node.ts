@@ -8,11 +8,11 @@
  * decided so far.
  */
 import { hash } from 'node:crypto'
-import { Partition } from '../../../broker/partition.ts'
-import { nextFetch, stepFor } from '../../../broker/replication/follower-rules.ts'
-import { isAnswer, isPresent, settle } from '../../../broker/replication/isr-changer.ts'
-import { divergenceOf, noteProgress } from '../../../broker/replication/leader-rules.ts'
-import type { IsrProposal } from '../../../broker/replication/leader-state.ts'
+import { Partition } from '../../../broker/partitions/partition.ts'
+import { nextFetch, stepFor } from '../../../broker/partitions/replication/follower-rules.ts'
+import { isAnswer, isPresent, settle } from '../../../broker/partitions/replication/isr-changer.ts'
+import { divergenceOf, noteProgress } from '../../../broker/partitions/replication/leader-rules.ts'
+import type { IsrProposal } from '../../../broker/partitions/replication/leader-state.ts'
 import type { AlterPartitionResult } from '../../../controller/requests.ts'
 import { LeaderEpochs } from '../../../log/leader-epochs.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -212,7 +212,7 @@ export class Replicas {
     }
   }
 
-  /** As `broker/operations/replica-fetch.ts` does. */
+  /** As `broker/partitions/operations/replica-fetch.ts` does. */
   #answer(log: MemoryLog, { host, partition }: Running, { from, nodeEpoch, entry }: FetchRequest): FetchAnswer {
     const answered = (result: Partial<ReplicaFetchResult>): FetchAnswer => ({
       to: from,
@@ -235,7 +235,7 @@ export class Replicas {
     }
   }
 
-  /** As `broker/replication/replica-fetcher.ts` does. */
+  /** As `broker/partitions/replication/replica-fetcher.ts` does. */
   #take(log: MemoryLog, partition: Partition, { leaderEpoch, fetchOffset, result }: FetchAnswer): void {
     // Since then it has begun to follow somebody else, or to lead.
     if (leaderEpoch !== partition.leaderEpoch || partition.isLeader) return
@@ -258,7 +258,7 @@ export class Replicas {
     partition.told(result.highWatermark, result.replicatedBelow)
   }
 
-  /** As `broker/replication/isr-changer.ts` does. */
+  /** As `broker/partitions/replication/isr-changer.ts` does. */
   #settle({ host, partition }: Running, { proposal, result }: IsrAnswer): void {
     const { wanted } = host
     const isOfThis = wanted !== undefined && JSON.stringify(wanted) === JSON.stringify(proposal)

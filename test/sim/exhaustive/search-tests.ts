@@ -1,6 +1,6 @@
 /** What is tested of a search: that no rule is broken in any state, and that mistakes are found. */
 import { expect, it } from 'vitest'
-import { noteFigures } from '../../../scripts/figures.ts'
+import { noteFigures } from '../../support/figures.ts'
 import { runChild } from './child.ts'
 import type { FoundMutant } from './found-mutant.ts'
 

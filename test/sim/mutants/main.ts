@@ -2,9 +2,9 @@
  * `npm run sim:mutants`: plants one known mistake after the other and looks whether the tests notice, or the simulation. `-- M05 M06` plants only
  * those. First the same tests and seeds must pass on the code as it is. Fails when a mistake survives, and when it cannot be said whether one does.
  */
-import { commitThatRuns, noteFigures } from '../../../scripts/figures.ts'
+import { commitThatRuns, noteFigures } from '../../support/figures.ts'
 import { flagsOf, countOf, knownOf } from '../../../scripts/flags.ts'
-import { readPlantedMistakes, writePlantedMistakes } from '../../../scripts/planted-mistakes.ts'
+import { readPlantedMistakes, writePlantedMistakes } from './published-results.ts'
 import type { Mutant } from './mutant.ts'
 import { type Outcome, playSeeds, playSeedsWith, runTests } from './proofs.ts'
 import { MUTANTS, UNPLANTED } from './table.ts'

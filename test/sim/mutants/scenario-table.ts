@@ -8,7 +8,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S01',
     what: 'a replica that has fallen silent is let in by what it once had',
-    file: 'broker/replication/leader-state.ts',
+    file: 'broker/partitions/replication/leader-state.ts',
     find: '!this.#isLagging(nodeId, nowMs) && this.#hasCaughtUp(',
     replace: 'this.#hasCaughtUp(',
     tests: ['test/sim/scenarios/in-sync.test.ts'],
@@ -16,10 +16,10 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S02',
     what: 'the high watermark does not wait for whoever the controller may have let in',
-    file: 'broker/replication/leader-state.ts',
+    file: 'broker/partitions/replication/leader-state.ts',
     find: ' || this.#proposal?.isr.some((member) => member.nodeId === nodeId) === true',
     replace: '',
-    tests: ['test/broker/replication/leader-state.test.ts'],
+    tests: ['test/broker/partitions/replication/leader-state.test.ts'],
   },
   {
     id: 'S04',
@@ -32,10 +32,10 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S05',
     what: 'who was removed and comes back empty is judged by what it had',
-    file: 'broker/replication/leader-state.ts',
+    file: 'broker/partitions/replication/leader-state.ts',
     find: '    for (const nodeId of this.#progress.keys()) if (!replicas.includes(nodeId)) this.#progress.delete(nodeId)\n',
     replace: '',
-    tests: ['test/broker/replication/leader-state.test.ts'],
+    tests: ['test/broker/partitions/replication/leader-state.test.ts'],
   },
   {
     id: 'S06',
@@ -48,7 +48,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S07',
     what: 'a consumer goes on behind records that took the place of those it read',
-    file: 'broker/operations/fetch.ts',
+    file: 'broker/records/operations/fetch.ts',
     find: '      checkContinues(partition, entry)\n',
     replace: '',
     tests: ['test/sim/scenarios/zombie.test.ts'],
@@ -64,7 +64,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S09',
     what: 'a topic of the same name is taken for the one that was deleted',
-    file: 'broker/partition-registry.ts',
+    file: 'broker/partitions/partition-registry.ts',
     find: '    if (topicId !== undefined && topicId !== slot.topicId) {\n',
     replace: "    if (topicId === '') {\n",
     tests: ['test/sim/scenarios/clients.test.ts'],
@@ -72,7 +72,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S10',
     what: 'the node that has damage is not asked to look when somebody says so',
-    file: 'broker/replication/replica-fetcher.ts',
+    file: 'broker/partitions/replication/replica-fetcher.ts',
     find: '        followed.isSuspect = true\n',
     replace: '',
     tests: DAMAGE,
@@ -128,7 +128,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S17',
     what: 'a damaged copy is set aside while it is counted on',
-    file: 'broker/replication/damaged-replicas.ts',
+    file: 'broker/partitions/replication/damaged-replicas.ts',
     find: 'leader >= 0 && leader !== nodeId && !isr.includes(nodeId) && !elr.includes(nodeId)',
     replace: 'leader >= -1 || isr.includes(nodeId) || elr.includes(nodeId)',
     tests: DAMAGE,
@@ -144,10 +144,10 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S19',
     what: 'a leader does not notice that an eligible replica lacks what is committed',
-    file: 'broker/replication/leader-state.ts',
+    file: 'broker/partitions/replication/leader-state.ts',
     find: 'return this.#elr.includes(nodeId) && Math.max(',
     replace: 'return nodeId < 0 && Math.max(',
-    tests: ['test/broker/replication/leader-state.test.ts'],
+    tests: ['test/broker/partitions/replication/leader-state.test.ts'],
   },
   {
     id: 'S20',
@@ -177,7 +177,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S23',
     what: 'a node stops without giving its leaderships away',
-    file: 'broker/node-lifecycle.ts',
+    file: 'broker/node/node-lifecycle.ts',
     find: '    if (others.length > 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_PART)\n',
     replace: '    if (others.length < 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_PART)\n',
     tests: ['test/sim/scenarios/leaders.test.ts'],
@@ -185,7 +185,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S24',
     what: 'nobody hears what an unclean stop may have lost',
-    file: 'broker/server.ts',
+    file: 'broker/node/server.ts',
     find: '    if (!dataDir.owner.wasCleanShutdown) reportUnclean(broker.partitions, this.#runtime.log)\n',
     replace: '',
     tests: ['test/sim/scenarios/truncation.test.ts'],
@@ -193,10 +193,10 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S25',
     what: 'a leader that came to its office with records of its own tells followers that begin elsewhere to go on',
-    file: 'broker/replication/follower-rules.ts',
+    file: 'broker/partitions/replication/follower-rules.ts',
     find: 'own.epoch === leader.epoch ? Math.min(own.endOffset, leader.endOffset) : own.endOffset',
     replace: 'Math.max(own.endOffset, leader.endOffset)',
-    tests: ['test/broker/replication/leader-rules.test.ts'],
+    tests: ['test/broker/partitions/replication/leader-rules.test.ts'],
   },
   {
     id: 'S26',
@@ -225,7 +225,7 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
   {
     id: 'S29',
     what: 'a damaged copy is emptied by what its node knew before it was let in',
-    file: 'broker/replication/damaged-replicas.ts',
+    file: 'broker/partitions/replication/damaged-replicas.ts',
     find: 'return leaderEpoch > toldEpoch && leader',
     replace: 'return toldEpoch >= -1 && leader',
     tests: DAMAGE,

@@ -1,6 +1,6 @@
 /** What producers and consumers get while leaders die and topics come and go. */
 import { describe, expect, it } from 'vitest'
-import type { Admin } from '../../../client/admin.ts'
+import type { Admin } from '../../../client/admin/admin.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../../../protocol/ids.ts'
 import { splitBatches } from '../../../protocol/batch-reader.ts'

@@ -1,7 +1,7 @@
 /** Clocks that are wrong, and processes that stand still: what counts time counts its own. */
 import { describe, expect, it } from 'vitest'
-import { nodeHealth } from '../../../broker/operations/health.ts'
-import { createRequestContext } from '../../broker/operations/support.ts'
+import { nodeHealth } from '../../../broker/monitoring/operations/health.ts'
+import { createRequestContext } from '../../broker/records/operations/support.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const HOUR_MS = 3_600_000

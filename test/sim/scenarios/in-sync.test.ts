@@ -1,8 +1,8 @@
 /** Who counts as in sync, while leader, followers and controller hear of each other late or not at all. */
 import { describe, expect, it } from 'vitest'
-import { nodeHealth } from '../../../broker/operations/health.ts'
-import { createRequestContext } from '../../broker/operations/support.ts'
-import { streamOf } from '../../../scripts/random.ts'
+import { nodeHealth } from '../../../broker/monitoring/operations/health.ts'
+import { createRequestContext } from '../../broker/records/operations/support.ts'
+import { streamOf } from '../../support/random.ts'
 import type { Hold } from '../network.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 

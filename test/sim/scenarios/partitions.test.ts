@@ -1,6 +1,6 @@
 /** Networks that fall apart, and nodes that are there and do not answer. */
 import { describe, expect, it } from 'vitest'
-import { streamOf } from '../../../scripts/random.ts'
+import { streamOf } from '../../support/random.ts'
 import { GroupWorkload } from '../group-workload.ts'
 import { checkGroupPeace } from '../peace.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'

@@ -1,7 +1,7 @@
 /** What the quorum has decided, while its members die, are paused, and come back. */
 import { describe, expect, it } from 'vitest'
 import type { SimNode } from '../node.ts'
-import { streamOf } from '../../../scripts/random.ts'
+import { streamOf } from '../../support/random.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 /** Makes a topic, and says so when it is there. */

@@ -1,7 +1,7 @@
 /** Several things go wrong at once, while replicas move and nodes are replaced. In the end everything acknowledged is read. */
 import { describe, expect, it } from 'vitest'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { type Chance, pick, streamOf } from '../../../scripts/random.ts'
+import { type Chance, pick, streamOf } from '../../support/random.ts'
 import { Faults } from '../faults.ts'
 import { takeOut } from './membership.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'

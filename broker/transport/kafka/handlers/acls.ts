@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { Acl } from '../../../../controller/metadata/access.ts'
 import { onlyAllowed } from '../../../access/only-allowed.ts'
-import { type AclFilter, createAcls, describeAcls, removeAcls } from '../../../operations/acls.ts'
+import { type AclFilter, createAcls, describeAcls, removeAcls } from '../../../access/operations/acls.ts'
 import { ANY, OPERATIONS, RESOURCE_TYPES, wordOf } from '../access-numbers.ts'
 import type { Call } from '../connection.ts'
 import { outcomeOf } from '../errors.ts'

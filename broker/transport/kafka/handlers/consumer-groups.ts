@@ -1,8 +1,8 @@
 /** Groups of the newer protocol of Kafka's consumers: ConsumerGroupHeartbeat and ConsumerGroupDescribe. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { describeGroups, type GroupDescription, type MemberDescription } from '../../../operations/describe-groups.ts'
-import type { AssignedPartitions } from '../../../operations/heartbeat.ts'
-import { kafkaHeartbeat, type KafkaHeartbeatRequest } from '../../../operations/kafka-heartbeat.ts'
+import { describeGroups, type GroupDescription, type MemberDescription } from '../../../groups/operations/describe-groups.ts'
+import type { AssignedPartitions } from '../../../groups/operations/heartbeat.ts'
+import { kafkaHeartbeat, type KafkaHeartbeatRequest } from '../../../groups/operations/kafka-heartbeat.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, outcomeOf } from '../errors.ts'

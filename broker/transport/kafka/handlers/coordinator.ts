@@ -1,6 +1,6 @@
 /** FindCoordinator: the node that a consumer group belongs to. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { findCoordinators, type GroupCoordinator } from '../../../operations/groups.ts'
+import { findCoordinators, type GroupCoordinator } from '../../../groups/operations/groups.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -1,6 +1,6 @@
 /** How far groups have come: OffsetCommit, OffsetFetch and OffsetDelete. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { commitOffsets, deleteOffsets, fetchOffsets, type FetchOffsetsResult } from '../../../operations/groups.ts'
+import { commitOffsets, deleteOffsets, fetchOffsets, type FetchOffsetsResult } from '../../../groups/operations/groups.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -1,6 +1,6 @@
 /** Members of consumer groups: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { heartbeatGroup, joinGroup, type JoinGroupResult, leaveGroup, syncGroup } from '../../../operations/classic-groups.ts'
+import { heartbeatGroup, joinGroup, type JoinGroupResult, leaveGroup, syncGroup } from '../../../groups/operations/classic-groups.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

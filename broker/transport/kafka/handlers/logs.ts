@@ -7,7 +7,7 @@ import {
   describeDataDir,
   describeLogs,
   type PartitionLogDescription,
-} from '../../../operations/logs.ts'
+} from '../../../records/operations/logs.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

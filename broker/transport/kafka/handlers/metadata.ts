@@ -7,7 +7,7 @@ import type { NodeMetadata, TopicMetadata } from '../../../../controller/metadat
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { validateTopicName } from '../../../../protocol/names.ts'
 import { CLUSTER_NAME } from '../../../access/access.ts'
-import { type DescribedTopic, describeCluster, describeTopics } from '../../../operations/topics.ts'
+import { type DescribedTopic, describeCluster, describeTopics } from '../../../topics/operations/topics.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf, outcomeOf } from '../errors.ts'

@@ -1,6 +1,6 @@
 /** ElectLeaders, AlterPartitionReassignments and ListPartitionReassignments. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { electLeaders, listReassignments, reassign } from '../../../operations/moves.ts'
+import { electLeaders, listReassignments, reassign } from '../../../topics/operations/reassignments.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, outcomeOf, type Outcome } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -1,6 +1,6 @@
 /** Nodes and leaders as answers name them. */
 import type { LeaderHint, TidemarkError } from '../../../../protocol/errors.ts'
-import { addressedFor } from '../../../operations/topics.ts'
+import { addressedFor } from '../../../topics/operations/topics.ts'
 import type { Call } from '../connection.ts'
 
 export interface Endpoint {

@@ -1,6 +1,6 @@
 /** Questions about logs: ListOffsets and OffsetForLeaderEpoch. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { epochEnds, type EpochEnd, listOffsets, type ListOffsetsResult, type OffsetTarget } from '../../../operations/logs.ts'
+import { epochEnds, type EpochEnd, listOffsets, type ListOffsetsResult, type OffsetTarget } from '../../../records/operations/logs.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -1,7 +1,7 @@
 /** DescribeUserScramCredentials and AlterUserScramCredentials: the passwords of users, for Kafka's tools. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { ScramMechanism } from '../../../../protocol/scram.ts'
-import { alterPasswords, describeUsers, type UserDescription } from '../../../operations/users.ts'
+import { alterPasswords, describeUsers, type UserDescription } from '../../../access/operations/users.ts'
 import { wordOf } from '../access-numbers.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, type Outcome, outcomeOf } from '../errors.ts'

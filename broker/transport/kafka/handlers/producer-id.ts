@@ -1,6 +1,6 @@
 /** InitProducerId: a producer gets an id of its own, so that its batches are known when they come again. Any node gives them out. */
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
-import { initProducer } from '../../../operations/produce.ts'
+import { initProducer } from '../../../records/operations/produce.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

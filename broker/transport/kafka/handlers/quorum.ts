@@ -1,8 +1,8 @@
 /** DescribeQuorum. Raft indexes start at 1 and Kafka's offsets at 0, so the last index of a log equals its log end offset. */
 import type { DescribeQuorumResponse, FollowerAges } from '../../../../controller/requests.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { describeQuorumAtLeader } from '../../../operations/moves.ts'
-import { addressedFor } from '../../../operations/topics.ts'
+import { describeQuorumAtLeader } from '../../../topics/operations/reassignments.ts'
+import { addressedFor } from '../../../topics/operations/topics.ts'
 import type { Call } from '../connection.ts'
 import { outcomeOf } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'

@@ -1,6 +1,12 @@
 /** DescribeClientQuotas and AlterClientQuotas. To Kafka a default is a user or client without a name. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { alterQuotas, describeQuotas, type QuotaChange, type QuotaDescription, type QuotaSubject } from '../../../operations/quotas.ts'
+import {
+  alterQuotas,
+  describeQuotas,
+  type QuotaChange,
+  type QuotaDescription,
+  type QuotaSubject,
+} from '../../../access/operations/quotas.ts'
 import type { Call } from '../connection.ts'
 import { outcomeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -1,9 +1,9 @@
 /** Membership and offsets of share groups: ShareGroupHeartbeat, ShareGroupDescribe, and Describe-, Alter- and DeleteShareGroupOffsets. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { describeQueues, type QueueDescription } from '../../../operations/describe-queues.ts'
-import type { AssignedPartitions } from '../../../operations/heartbeat.ts'
-import { alterShareOffsets, deleteShareOffsets } from '../../../operations/share-admin.ts'
-import { describeShareGroups, type ShareGroupDescription, shareHeartbeat } from '../../../operations/share-groups.ts'
+import { describeQueues, type QueueDescription } from '../../../queues/operations/describe-queues.ts'
+import type { AssignedPartitions } from '../../../groups/operations/heartbeat.ts'
+import { alterShareOffsets, deleteShareOffsets } from '../../../queues/operations/share-admin.ts'
+import { describeShareGroups, type ShareGroupDescription, shareHeartbeat } from '../../../queues/operations/share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, outcomeOf } from '../errors.ts'

@@ -5,7 +5,7 @@
  * that come, go, or have something to settle.
  */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { groupConfigOf } from '../../../group-config.ts'
+import { groupConfigOf } from '../../../groups/group-config.ts'
 import { partitionKey, partitionOf, topicIdOf, type PartitionKey } from '../../../groups/partition-keys.ts'
 import {
   checkShareMember,
@@ -14,9 +14,9 @@ import {
   shareFetch,
   type SharePartition,
   type ShareResult,
-} from '../../../operations/share-fetch.ts'
+} from '../../../queues/operations/share-fetch.ts'
 import type { Outcome, Settlement } from '../../../queues/work.ts'
-import type { ShareSession } from '../../../shares/share-sessions.ts'
+import type { ShareSession } from '../../../queues/shares/share-sessions.ts'
 import type { Call, Pending } from '../connection.ts'
 import { KAFKA_CODE, kafkaCodeOf, outcomeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -2,7 +2,7 @@
 import { plannedLayers } from '../../../../controller/metadata/topic-defaults.ts'
 import type { CreateTopic, CreateTopicResult } from '../../../../controller/requests.ts'
 import { type ErrorCode, TidemarkError } from '../../../../protocol/errors.ts'
-import { createTopics, deleteTopics, deleteTopicsById, growTopics } from '../../../operations/topics.ts'
+import { createTopics, deleteTopics, deleteTopicsById, growTopics } from '../../../topics/operations/topics.ts'
 import type { Call } from '../connection.ts'
 import { KAFKA_CODE, outcomeOf } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'

@@ -1,6 +1,6 @@
 /** Any message of a schema, for tests of properties. */
 import type { Field, Fields } from '../../../../broker/transport/kafka/schema.ts'
-import { fc } from '../../../../scripts/properties.ts'
+import { fc } from '../../../support/properties.ts'
 
 /** What `version` lacks is left out, so that it reads its default. */
 export function anyMessage(field: Field, version: number): fc.Arbitrary<unknown> {

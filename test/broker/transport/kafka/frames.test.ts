@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { FrameReader, REQUEST_BYTES_MIN, SMALL_FRAME_BYTES } from '../../../../broker/transport/kafka/frames.ts'
-import { fc } from '../../../../scripts/properties.ts'
+import { fc } from '../../../support/properties.ts'
 
 const MIB = 1024 ** 2
 

@@ -5,7 +5,7 @@ import * as data from '../../../../broker/transport/kafka/schemas/data.ts'
 import * as groups from '../../../../broker/transport/kafka/schemas/groups.ts'
 import * as metadata from '../../../../broker/transport/kafka/schemas/metadata.ts'
 import { WireReader, WireWriter } from '../../../../broker/transport/kafka/wire.ts'
-import { fc } from '../../../../scripts/properties.ts'
+import { fc } from '../../../support/properties.ts'
 import { anyMessage } from './any-message.ts'
 
 /** Newer than any version that is served. */

@@ -1,0 +1,48 @@
+/** Wraps an operation so that the changes it makes are written to the audit log. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { Audit, AuditedCaller, AuditEvent } from './audit.ts'
+
+export type Change = Pick<AuditEvent, 'action' | 'type' | 'name' | 'details'>
+
+export interface ChangeDescriber<Request, Result> {
+  /** The change that a request asks for. Undefined: none, as in a dry run. */
+  requested(request: Request): Change | undefined
+  /** What the result shows was changed; undefined: nothing. Without this method, a result means that the requested change was made. */
+  applied?(requested: Change, result: Result): Change | undefined
+}
+
+/** The node that receives the request from the client records it, so a forwarded request is not recorded a second time. */
+export function audited<
+  Context extends AuditedCaller & { readonly isForwarded: boolean },
+  Host extends { readonly audit: Audit | undefined },
+  Request,
+  Result,
+>(
+  operation: (context: Context, broker: Host, request: Request) => Promise<Result>,
+  describer: ChangeDescriber<NoInfer<Request>, NoInfer<Result>>,
+): (context: Context, broker: Host, request: Request) => Promise<Result> {
+  return async (context, broker, request) => {
+    const { audit } = broker
+    const requested = context.isForwarded ? undefined : describer.requested(request)
+    if (audit === undefined || requested === undefined) return operation(context, broker, request)
+    let change: Change | undefined
+    try {
+      const result = await operation(context, broker, request)
+      change = describer.applied === undefined ? requested : describer.applied(requested, result)
+      return result
+    } catch (error) {
+      change = afterFailure(requested, error)
+      throw error
+    } finally {
+      if (change !== undefined) audit.changed(context, change)
+    }
+  }
+}
+
+/** A failed change is still recorded if it may have been applied, for example after a timeout. Undefined: it was not applied. */
+export function afterFailure(change: Change, error: unknown): Change | undefined {
+  const { outcome, code, retriable } = TidemarkError.from(error)
+  const isInterrupted = code === 'INTERNAL' || (retriable && code !== 'INVALID_UPDATE_VERSION')
+  if (outcome === undefined ? !isInterrupted : outcome === 'failed') return undefined
+  return { ...change, details: `perhaps: ${code}${change.details ? `; ${change.details}` : ''}` }
+}

@@ -1,0 +1,161 @@
+/** What the requests to the active controller change, for the audit: the one way by which topics, settings, users, rights and nodes change. */
+import { isDeepStrictEqual } from 'node:util'
+import type { ActiveController, AskOptions } from '../../../controller/active-controller.ts'
+import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
+import type { StoredSubscription } from '../../../controller/metadata/push.ts'
+import type { AlterPushRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
+import { clusterSetting } from '../../../protocol/cluster-config.ts'
+import type { TidemarkError } from '../../../protocol/errors.ts'
+import { GROUP_SETTINGS } from '../../../protocol/group-config.ts'
+import { keptSetting } from '../../../protocol/kept-settings.ts'
+import { TOPIC_SETTINGS } from '../../../protocol/topic-config.ts'
+import type { Audit, AuditedCaller } from './audit.ts'
+import { afterFailure, type Change } from './audited.ts'
+
+type ChangesOf<Call extends ControllerCall> = (request: RequestOf<Call>) => readonly (Change | undefined)[]
+
+/** One entry per entry of the answer, in the order of the request; undefined: it is no change. */
+const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
+  createTopics: ({ topics, validateOnly }) =>
+    validateOnly ? [] : topics.map(({ name, configs }) => ({ action: 'create', type: 'topic', name, details: settings(configs) })),
+  deleteTopics: ({ names }) => names.map((name) => ({ action: 'delete', type: 'topic', name })),
+  growTopics: ({ topics, validateOnly }) =>
+    validateOnly
+      ? []
+      : topics.map(({ name, partitions }) => ({ action: 'alter', type: 'topic', name, details: `${partitions} partitions` })),
+  alterConfigs: ({ resources, validateOnly }) =>
+    validateOnly
+      ? []
+      : resources.map(({ resource, set, reset }) => {
+          const details = [settings(set), ...reset.map((key) => `${key} by default`)].filter(Boolean).join(', ')
+          const { scope = 'cluster', name = '' } = resource ?? {}
+          return { action: 'alter-configs', type: scope === 'cluster' && name !== '' ? 'node' : scope, name, details }
+        }),
+  reassign: ({ partitions }) =>
+    partitions.map(({ topic, partition, replicas, throttleBytesPerSecond }) => {
+      return {
+        action: 'reassign',
+        type: 'topic',
+        name: topic,
+        details: `partition ${partition} to nodes ${replicas.join(', ') || 'as before'}${throttleBytesPerSecond === undefined ? '' : `, ${throttleText(throttleBytesPerSecond)}`}`,
+      }
+    }),
+  alterNodes: ({ nodes }) =>
+    nodes.map(({ nodeId, action = 'alter', throttleBytesPerSecond }) => ({
+      action,
+      type: 'node',
+      name: String(nodeId),
+      ...(throttleBytesPerSecond !== undefined && { details: throttleText(throttleBytesPerSecond) }),
+    })),
+  alterQuorum: ({ nodeId, action = 'alter' }) => [{ action, type: 'controller', name: String(nodeId) }],
+  alterAccess: ({ records, removedUsers }) => [
+    ...removedUsers.map((name) => ({ action: 'delete', type: 'user', name })),
+    ...records.map(changeOfAccess),
+  ],
+  alterPush: (request) => [changeOfPush(request)],
+  electLeaders: ({ type }) => [{ action: 'elect-leaders', type: 'cluster', name: '', details: type }],
+}
+
+/** For the calls whose response, not their request, says what was changed. */
+const APPLIED: { readonly [Call in ControllerCall]?: (request: RequestOf<Call>, response: ResponseOf<Call>) => readonly Change[] } = {
+  electLeaders: ({ type }, { partitions }) => {
+    const elected = partitions.filter(({ error }) => error === undefined)
+    return [...Map.groupBy(elected, ({ topic }) => topic)].map(([name, ofTopic]) => {
+      const leaders = ofTopic.map(({ partition, leader }) => `partition ${partition} to node ${leader}`)
+      return { action: 'elect-leaders', type: 'topic', name, details: `${type}: ${leaders.join(', ')}` }
+    })
+  },
+}
+
+/** The settings of a push subscription that an update can change. Only their names are recorded, because values can be secret. */
+const PUSH_SETTINGS = [
+  'url',
+  'filter',
+  'headers',
+  'secret',
+  'concurrency',
+  'attemptsMax',
+  'timeoutMs',
+  'backoffMs',
+  'owner',
+] as const satisfies readonly (keyof StoredSubscription)[]
+
+/** A controller that tells the audit what was changed by whom. What another node passes on, that node has told. */
+export function auditedController(controller: Pick<ActiveController, 'ask'>, audit: Audit): Pick<ActiveController, 'ask'> {
+  return {
+    async ask<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options?: AskOptions): Promise<ResponseOf<Call>> {
+      const changes = isCaller(options) && !options.isForwarded ? (CHANGES[call]?.(request) ?? []) : []
+      if (changes.length === 0) return controller.ask(call, request, options)
+      const note = (change: Change | undefined): void => {
+        if (change !== undefined) audit.changed(options as AuditedCaller, change)
+      }
+      try {
+        const answer = await controller.ask(call, request, options)
+        const errors = errorsOf(answer)
+        for (const change of APPLIED[call]?.(request, answer) ?? changes.filter((_, at) => errors[at] === undefined)) note(change)
+        return answer
+      } catch (error) {
+        for (const change of changes) note(change && afterFailure(change, error))
+        throw error
+      }
+    },
+  }
+}
+
+function isCaller(options: AskOptions | undefined): options is AskOptions & AuditedCaller {
+  return options !== undefined && 'access' in options && 'peer' in options
+}
+
+/** Why single entries were not changed. */
+function errorsOf(answer: ResponseOf<ControllerCall>): readonly (TidemarkError | undefined)[] {
+  const [entries] = Object.values(answer).filter((value) => Array.isArray(value)) as { readonly error?: TidemarkError }[][]
+  return entries?.map(({ error }) => error) ?? ('error' in answer ? [answer.error] : [])
+}
+
+/** No topic, group or cluster setting is secret. Any other key can be, such as Kafka's `ssl.key.password`, so its value is left out. */
+function settings(configs: Readonly<Record<string, string>>): string {
+  const isKnown = (key: string): boolean =>
+    Object.hasOwn(TOPIC_SETTINGS, key) || Object.hasOwn(GROUP_SETTINGS, key) || (keptSetting(key) ?? clusterSetting(key)) !== undefined
+  return Object.entries(configs)
+    .map(([key, value]) => (isKnown(key) ? `${key}=${value}` : key))
+    .join(', ')
+}
+
+/** Records only the origin of the URL: many services put a secret into the path or the query string. */
+function changeOfPush({ name, before, after }: AlterPushRequest): Change | undefined {
+  if (after === undefined) return { action: 'delete', type: 'push', name }
+  const route = `${after.topic} to ${URL.parse(after.url)?.origin ?? 'an invalid URL'}`
+  if (before === undefined) return { action: 'create', type: 'push', name, details: route }
+  // This is the last step of a resume, which is recorded as a whole.
+  if (before.resumedMs !== after.resumedMs) return undefined
+  const changed = PUSH_SETTINGS.filter((key) => !isDeepStrictEqual(before[key], after[key]))
+  return { action: 'alter', type: 'push', name, details: `${route}; changed: ${changed.join(', ') || 'nothing'}` }
+}
+
+/** Names what was changed. Of a password or a token nothing is told but its name. */
+function changeOfAccess({ entry, removed }: AccessRecord): Change | undefined {
+  const action = removed ? 'delete' : 'alter'
+  switch (entry?.$case) {
+    case 'scram':
+      return { action, type: 'user', name: entry.value.user, details: `password for ${entry.value.mechanism}` }
+    case 'token':
+      return { action: removed ? 'delete' : 'create', type: 'token', name: entry.value.name, details: `of ${entry.value.user}` }
+    case 'acl':
+      return { action: removed ? 'delete' : 'create', type: 'rule', name: entry.value.principal, details: ruleOf(entry.value) }
+    case 'quota': {
+      const { user, clientId, limits } = entry.value
+      const name = [user !== undefined && `user ${user || '*'}`, clientId !== undefined && `client ${clientId || '*'}`].filter(Boolean)
+      return { action, type: 'quota', name: name.join(', '), details: Object.entries(limits).join(' ').replaceAll(',', '=') }
+    }
+    case undefined:
+      return undefined
+  }
+}
+
+function ruleOf({ denied, operation, resourceType, resourceName, prefixed, host }: Acl): string {
+  return `${denied ? 'deny' : 'allow'} ${operation} ${resourceType} ${resourceName}${prefixed ? '*' : ''} from ${host}`
+}
+
+function throttleText(bytesPerSecond: number): string {
+  return bytesPerSecond === 0 ? 'throttle removed' : `throttle ${bytesPerSecond} bytes per second`
+}

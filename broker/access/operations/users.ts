@@ -1,0 +1,218 @@
+/** Users: their passwords and tokens. What is kept of either is too little to log in with. */
+import type { AccessEntry, AccessRecord, AccessToken, ScramCredential } from '../../../controller/metadata/access.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { isScramMechanism, ITERATIONS_MAX, ITERATIONS_MIN, type ScramMechanism } from '../../../protocol/scram.ts'
+import { CLUSTER_NAME } from '../access.ts'
+import { digestOfToken, TOKEN_PREFIX } from '../logins.ts'
+import { secretsOf } from '../scram-exchange.ts'
+import type { Broker } from '../../broker.ts'
+import { checkCount } from '../../records/operations/logs.ts'
+import type { RequestContext } from '../request-context.ts'
+
+export const USERS_PER_REQUEST_MAX = 1000
+
+/** Longer names are none of people or programs. */
+const NAME_LENGTH_MAX = 256
+const SALT_BYTES_MAX = 256
+const TOKEN_BYTES = 32
+
+/** A password as a client hands it over: salted, so that the node never sees it. */
+export interface PasswordChange {
+  readonly user: string
+  /** A name that this version does not know is refused. */
+  readonly mechanism: string
+  readonly iterations: number
+  readonly salt: Buffer
+  readonly saltedPassword: Buffer
+}
+
+export interface PasswordRemoval {
+  readonly user: string
+  readonly mechanism: string
+}
+
+export interface UserResult {
+  readonly user: string
+  readonly error: TidemarkError | undefined
+}
+
+export interface UserDescription {
+  readonly user: string
+  readonly error: TidemarkError | undefined
+  readonly passwords: readonly { readonly mechanism: ScramMechanism; readonly iterations: number }[]
+  readonly tokens: readonly Pick<AccessToken, 'name' | 'createdMs' | 'expiresMs'>[]
+  /** How many rules name the user. */
+  readonly ruleCount: number
+}
+
+/** Sets and removes passwords. One result per user, in the order in which they are first named; a user with an error keeps what it had. */
+export async function alterPasswords(
+  context: RequestContext,
+  broker: Broker,
+  { set, removed }: { readonly set: readonly PasswordChange[]; readonly removed: readonly PasswordRemoval[] },
+): Promise<UserResult[]> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  checkCount('passwords', set.length + removed.length, USERS_PER_REQUEST_MAX)
+  await broker.catchUp.present()
+  const changes = [
+    ...removed.map((one) => ({ ...one, isRemoved: true as const })),
+    ...set.map((one) => ({ ...one, isRemoved: false as const })),
+  ]
+  const users = new Map<string, { error: TidemarkError | undefined; records: AccessRecord[]; mechanisms: Set<string> }>()
+  for (const change of changes) {
+    const { user, mechanism } = change
+    const entry = users.get(user) ?? { error: undefined, records: [], mechanisms: new Set<string>() }
+    users.set(user, entry)
+    try {
+      if (entry.mechanisms.has(mechanism))
+        throw new TidemarkError('INVALID_REQUEST', `${mechanism} of ${user} stands more than once in the request`)
+      entry.mechanisms.add(mechanism)
+      entry.records.push(change.isRemoved ? removalOf(broker, change) : passwordRecord(change))
+    } catch (error) {
+      entry.error ??= TidemarkError.from(error)
+    }
+  }
+  const records = [...users.values()].flatMap((entry) => (entry.error === undefined ? entry.records : []))
+  if (records.length > 0) await broker.controller.ask('alterAccess', { records, removedUsers: [] }, context)
+  return [...users].map(([user, { error }]) => ({ user, error }))
+}
+
+/** Removes users with their passwords, tokens, rules and quotas. Of `users` in order. */
+export async function removeUsers(context: RequestContext, broker: Broker, users: readonly string[]): Promise<UserResult[]> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  checkCount('users', users.length, USERS_PER_REQUEST_MAX)
+  await broker.catchUp.present()
+  const known = describeAll(broker)
+  const results = users.map((user) => ({ user, error: known.has(user) ? undefined : unknownUser(user) }))
+  const removedUsers = results.filter(({ error }) => error === undefined).map(({ user }) => user)
+  if (removedUsers.length > 0) await broker.controller.ask('alterAccess', { records: [], removedUsers }, context)
+  return results
+}
+
+/** In order, or all by name. A user exists as long as it has a password, a token or a rule. */
+export async function describeUsers(
+  context: RequestContext,
+  broker: Broker,
+  users: readonly string[] | undefined,
+): Promise<UserDescription[]> {
+  broker.checkServing()
+  context.access.check('describe', 'cluster', CLUSTER_NAME)
+  await broker.catchUp.present()
+  const known = describeAll(broker)
+  if (users === undefined) return [...known.values()].sort((a, b) => (a.user < b.user ? -1 : 1))
+  return users.map((user) => known.get(user) ?? { user, error: unknownUser(user), passwords: [], tokens: [], ruleCount: 0 })
+}
+
+/** Makes a token for a user. It is in the answer, and nowhere else. `expiresMs`: 0 for never. */
+export async function createToken(
+  context: RequestContext,
+  broker: Broker,
+  { user, name, expiresMs }: { readonly user: string; readonly name: string; readonly expiresMs: number },
+): Promise<string> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  checkName('user', user)
+  checkName('token', name)
+  const nowMs = broker.time.atMost()
+  if (expiresMs > 0 && expiresMs <= nowMs)
+    throw unacceptable(`a token that expires on ${new Date(expiresMs).toISOString()} is of no use any more`)
+  await broker.catchUp.present()
+  const entries = [...broker.view.image.access.values()]
+  const isTaken = entries.some(({ $case, value }) => $case === 'token' && value.user === user && value.name === name)
+  if (isTaken) throw unacceptable(`${user} has a token ${JSON.stringify(name)} already: delete it first, or choose another name`)
+  const token = `${TOKEN_PREFIX}${Buffer.from(broker.runtime.random.bytes(TOKEN_BYTES)).toString('base64url')}`
+  const value = { user, name, digest: digestOfToken(token), createdMs: nowMs, expiresMs }
+  await broker.controller.ask('alterAccess', { records: [{ entry: { $case: 'token', value }, removed: false }], removedUsers: [] }, context)
+  return token
+}
+
+/** Rejects with `UNKNOWN_USER` when the user has no such token. */
+export async function removeToken(
+  context: RequestContext,
+  broker: Broker,
+  { user, name }: { readonly user: string; readonly name: string },
+): Promise<void> {
+  broker.checkServing()
+  context.access.check('alter', 'cluster', CLUSTER_NAME)
+  await broker.catchUp.present()
+  const entry = [...broker.view.image.access.values()].find(
+    ({ $case, value }) => $case === 'token' && value.user === user && value.name === name,
+  )
+  if (entry === undefined) throw new TidemarkError('UNKNOWN_USER', `${user} has no token ${JSON.stringify(name)}`)
+  await broker.controller.ask('alterAccess', { records: [{ entry, removed: true }], removedUsers: [] }, context)
+}
+
+function describeAll(broker: Broker): Map<string, UserDescription> {
+  const users = new Map<
+    string,
+    { user: string; error: undefined; passwords: UserDescription['passwords'][number][]; tokens: AccessToken[]; ruleCount: number }
+  >()
+  const of = (user: string) => {
+    const found = users.get(user) ?? { user, error: undefined, passwords: [], tokens: [], ruleCount: 0 }
+    users.set(user, found)
+    return found
+  }
+  for (const entry of broker.view.image.access.values()) addTo(of, entry)
+  return users
+}
+
+function addTo(
+  of: (user: string) => { passwords: { mechanism: ScramMechanism; iterations: number }[]; tokens: AccessToken[]; ruleCount: number },
+  { $case, value }: AccessEntry,
+): void {
+  if ($case === 'scram') of(value.user).passwords.push({ mechanism: value.mechanism as ScramMechanism, iterations: value.iterations })
+  else if ($case === 'token') of(value.user).tokens.push(value)
+  else if ($case === 'acl' && value.principal !== 'User:*') of(value.principal.replace(/^User:/, '')).ruleCount++
+}
+
+function removalOf(broker: Broker, { user, mechanism }: PasswordRemoval): AccessRecord {
+  if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
+  const entry = [...broker.view.image.access.values()].find(
+    ({ $case, value }) => $case === 'scram' && value.user === user && value.mechanism === mechanism,
+  )
+  if (entry === undefined) throw new TidemarkError('UNKNOWN_USER', `${user} has no password for ${mechanism}`)
+  return { entry, removed: true }
+}
+
+function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: PasswordChange): AccessRecord {
+  checkName('user', user)
+  if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
+  if (iterations < ITERATIONS_MIN || iterations > ITERATIONS_MAX)
+    throw unacceptable(`${iterations} iterations, allowed are ${ITERATIONS_MIN} to ${ITERATIONS_MAX}`)
+  const wanted = mechanism === 'SCRAM-SHA-256' ? 32 : 64
+  if (saltedPassword.length !== wanted)
+    throw unacceptable(`a salted password of ${saltedPassword.length} bytes, ${mechanism} makes ${wanted}`)
+  if (salt.length === 0 || salt.length > SALT_BYTES_MAX)
+    throw unacceptable(`a salt of ${salt.length} bytes, allowed are 1 to ${SALT_BYTES_MAX}`)
+  const value: ScramCredential = { user, mechanism, ...secretsOf(mechanism, saltedPassword, salt, iterations) }
+  return { entry: { $case: 'scram', value }, removed: false }
+}
+
+/** Throws `UNACCEPTABLE_CREDENTIAL`. */
+function checkName(what: string, name: string): void {
+  const problem =
+    name === ''
+      ? 'is empty'
+      : name.length > NAME_LENGTH_MAX
+        ? `has ${name.length} characters, at most ${NAME_LENGTH_MAX} are allowed`
+        : name === '*'
+          ? 'means everybody'
+          : /\p{Cc}/u.test(name) || !name.isWellFormed()
+            ? 'has characters that no name has'
+            : undefined
+  if (problem !== undefined) throw unacceptable(`the name of the ${what} ${problem}`)
+}
+
+function unknownUser(user: string): TidemarkError {
+  return new TidemarkError('UNKNOWN_USER', `there is no user ${JSON.stringify(user.slice(0, NAME_LENGTH_MAX))}`)
+}
+
+function unknownMechanism(name: string): TidemarkError {
+  return new TidemarkError('UNSUPPORTED', `there are SCRAM-SHA-256 and SCRAM-SHA-512, and not ${JSON.stringify(name.slice(0, 80))}`)
+}
+
+function unacceptable(problem: string): TidemarkError {
+  return new TidemarkError('UNACCEPTABLE_CREDENTIAL', problem)
+}

@@ -1,0 +1,277 @@
+/** Groups with everything there is to know of them. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
+import type { Broker } from '../../broker.ts'
+import { groupConfigOf } from '../group-config.ts'
+import { type Member, nameOf, pendingOf, type StoredOffset } from '../group-state.ts'
+import { type JoinedMember, metadataOf } from '../classic-state.ts'
+import { CONSUMER_PROTOCOL, readAssignment, readSubscription } from '../consumer-protocol.ts'
+import type { GroupLag, PartitionLag } from '../lag.ts'
+import type { GroupType, LiveGroup } from '../live-group.ts'
+import { partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
+import { holdersOf } from '../readers.ts'
+import { groupAssignor } from '../reconcile.ts'
+import { subscribedTopics, type TopicView } from '../topic-view.ts'
+import { partitionsOf, recentLags } from './group-lag.ts'
+import { checkKnown, GROUPS_PER_REQUEST_MAX, type GroupStateName, stateNameOf } from './groups.ts'
+import { type AssignedPartitions, assignmentOf, bundlesOf } from './heartbeat.ts'
+import { checkCount } from '../../records/operations/logs.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+
+export interface MemberDescription {
+  readonly memberId: string
+  /** Undefined: not a static member. */
+  readonly instanceId: string | undefined
+  readonly clientId: string
+  /** The other end of its connection. Undefined: this node has not heard of it since it coordinates the group. */
+  readonly peer: string | undefined
+  readonly memberEpoch: number
+  readonly topics: readonly string[]
+  readonly topicPattern: string | undefined
+  readonly assignor: string
+  readonly assignment: readonly AssignedPartitions[]
+  /** Partitions that are meant for it, whoever has them now. */
+  readonly target: readonly AssignedPartitions[]
+  /** What it was told to let go of and has not yet. */
+  readonly revoking: readonly AssignedPartitions[]
+  /** Partitions meant for it that others have not let go of yet. */
+  readonly pendingCount: number
+  /** No partition is meant for it. */
+  readonly isIdle: boolean
+  /** A static member that has left for a while. */
+  readonly isAway: boolean
+  /** Where it runs, as a Kafka consumer says. */
+  readonly rackId: string | undefined
+  /** Since its last heartbeat. */
+  readonly silentMs: number
+  readonly sessionTimeoutMs: number
+  readonly rebalanceTimeoutMs: number
+  /** It cannot be told that the group is paused. */
+  readonly isKafka: boolean
+  /** What a member that speaks Kafka's classic protocol says of itself, and what it was given, as only members understand it. */
+  readonly classic?: { readonly metadata: Buffer; readonly assignment: Buffer }
+}
+
+/** How a group is doing in one partition. */
+export interface GroupPartition {
+  /** Undefined: the topic is gone, and nobody committed anything of it. */
+  readonly topic: string | undefined
+  readonly topicId: string
+  readonly partition: number
+  /** The member that holds it. */
+  readonly memberId: string | undefined
+  readonly committed: StoredOffset | undefined
+  /** An error where the leader could not be asked. Undefined: nobody was asked. */
+  readonly lag: PartitionLag | TidemarkError | undefined
+}
+
+export interface GroupDescription {
+  readonly group: string
+  readonly error: TidemarkError | undefined
+  readonly state: GroupStateName
+  readonly type: GroupType
+  /** What its members use it for, where they speak Kafka's classic protocol. Undefined: it has no such members. */
+  readonly protocolType: string | undefined
+  /** Undefined without members. Of members that speak Kafka's classic protocol it is the one they have chosen. */
+  readonly assignor: string | undefined
+  readonly groupEpoch: number
+  /** By instance and member id. */
+  readonly members: readonly MemberDescription[]
+  /** Partitions that are assigned or have an offset, by topic and number. */
+  readonly partitions: readonly GroupPartition[]
+  /** Milliseconds since 1970. Undefined: it has members, or never had any. */
+  readonly emptySinceMs: number | undefined
+  /** The node that answers. */
+  readonly coordinatorId: number
+  /** It stands still on purpose, but for its Kafka consumers. */
+  readonly isPaused: boolean
+}
+
+/**
+ * One description per group, in order, without the topics that the caller may not describe. `withoutLag`: other nodes are not asked how far
+ * the group is behind.
+ */
+export async function describeGroups(
+  context: RequestContext,
+  broker: Broker,
+  { groups, withoutLag }: { readonly groups: readonly string[]; readonly withoutLag: boolean },
+): Promise<GroupDescription[]> {
+  broker.checkServing()
+  checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
+  const described = await Promise.all(groups.map((group) => describeGroup(context, broker, group)))
+  if (withoutLag) return described.map(({ description }) => description)
+  const lags = await recentLags(
+    broker,
+    described.flatMap(({ live }) => live ?? []),
+  )
+  return described.map(({ description }) => withLag(description, lags.get(description.group)))
+}
+
+interface Described {
+  /** Undefined with an error. */
+  readonly live: LiveGroup | undefined
+  readonly description: GroupDescription
+}
+
+async function describeGroup({ access }: RequestContext, broker: Broker, group: string): Promise<Described> {
+  try {
+    access.check('describe', 'group', group)
+    validateGroupId(group)
+    const shard = broker.groups.presentShardOf(group)
+    return await shard.change(group, (live) => {
+      checkKnown(live, group)
+      return { records: [], answer: () => ({ live, description: redacted(descriptionOf(broker, live), live, broker, visibleTo(access)) }) }
+    })
+  } catch (error) {
+    return { live: undefined, description: failedDescription(group, TidemarkError.from(error), broker.config.nodeId) }
+  }
+}
+
+function failedDescription(group: string, error: TidemarkError, coordinatorId: number): GroupDescription {
+  return {
+    group,
+    error,
+    state: 'empty',
+    type: 'classic',
+    protocolType: undefined,
+    assignor: undefined,
+    groupEpoch: 0,
+    members: [],
+    partitions: [],
+    emptySinceMs: undefined,
+    coordinatorId,
+    isPaused: false,
+  }
+}
+
+function descriptionOf(broker: Broker, live: LiveGroup): GroupDescription {
+  const { state, classic } = live
+  const isClassic = classic.members.size > 0
+  const members = [...state.members.values()].sort(byName)
+  return {
+    group: state.group,
+    error: undefined,
+    state: stateNameOf(live),
+    type: live.type,
+    protocolType: isClassic ? classic.state.protocolType : undefined,
+    assignor: isClassic ? classic.state.protocol : members.length === 0 ? undefined : groupAssignor(members),
+    groupEpoch: Math.max(state.epoch, classic.state.generation),
+    members: isClassic
+      ? [...classic.members.values()].sort(byName).map((member) => classicDescription(member, live, broker))
+      : members.map((member) => memberDescription(member, live, broker)),
+    partitions: groupPartitions(live, broker.groups.topics),
+    emptySinceMs: state.emptySinceMs || undefined,
+    coordinatorId: broker.config.nodeId,
+    isPaused: groupConfigOf(broker.view.image, state.group).paused,
+  }
+}
+
+function redacted(description: GroupDescription, { state }: LiveGroup, { groups }: Broker, isVisible: TopicFilter): GroupDescription {
+  const { topics } = groups
+  const isShown = ({ topic }: { readonly topic: string | undefined }): boolean => topic === undefined || isVisible(topic)
+  const isAllVisible = description.partitions.every(isShown) && description.members.every((member) => member.topics.every(isVisible))
+  const members = description.members.map(({ classic, ...member }): MemberDescription => {
+    const stored = state.members.get(member.memberId)
+    const isPatternShown = stored === undefined || subscribedTopics({ ...stored, topics: [] }, topics).every(({ name }) => isVisible(name))
+    return {
+      ...member,
+      topics: member.topics.filter(isVisible),
+      // A pattern can spell out the name of a topic that it matches.
+      topicPattern: isPatternShown ? member.topicPattern : undefined,
+      assignment: member.assignment.filter(isShown),
+      target: member.target.filter(isShown),
+      revoking: member.revoking.filter(isShown),
+      // The opaque user data of a classic member can name any topic of the group.
+      ...(classic !== undefined && isAllVisible && { classic }),
+    }
+  })
+  return { ...description, members, partitions: description.partitions.filter(isShown) }
+}
+
+function byName(a: Named, b: Named): number {
+  return nameOf(a) < nameOf(b) ? -1 : 1
+}
+
+type Named = Parameters<typeof nameOf>[0]
+
+function classicDescription(member: JoinedMember, { classic }: LiveGroup, { groups, runtime }: Broker): MemberDescription {
+  const { memberId, instanceId, clientId, peer, sessionTimeoutMs, rebalanceTimeoutMs, assignment } = member
+  const { generation, protocolType, protocol } = classic.state
+  const metadata = metadataOf(member, protocol)
+  const isConsumer = protocolType === CONSUMER_PROTOCOL
+  const assigned = (isConsumer ? readAssignment(assignment) : []).flatMap(({ topic, partitions }) => {
+    const topicId = groups.topics.byName(topic)?.topicId
+    return topicId === undefined ? [] : [{ topic, topicId, assignedEpoch: generation, partitions }]
+  })
+  return {
+    memberId,
+    instanceId: instanceId || undefined,
+    clientId,
+    peer: peer || undefined,
+    memberEpoch: generation,
+    topics: isConsumer ? readSubscription(metadata).sort() : [],
+    topicPattern: undefined,
+    assignor: protocol,
+    assignment: assigned,
+    target: assigned,
+    revoking: [],
+    pendingCount: 0,
+    isIdle: isConsumer && assigned.length === 0,
+    isAway: false,
+    rackId: undefined,
+    silentMs: Math.round(classic.silentMs(memberId, runtime.clock.monotonic())),
+    sessionTimeoutMs,
+    rebalanceTimeoutMs,
+    isKafka: true,
+    classic: { metadata, assignment },
+  }
+}
+
+function memberDescription(member: Member, { sessions }: LiveGroup, { groups, runtime }: Broker): MemberDescription {
+  const { memberId, instanceId, clientId, epoch, topics, topicPattern, assignor, away, rackId, target } = member
+  const { sessionTimeoutMs, rebalanceTimeoutMs } = member
+  return {
+    memberId,
+    instanceId: instanceId || undefined,
+    clientId,
+    peer: sessions.peer(memberId) || undefined,
+    memberEpoch: epoch,
+    topics,
+    topicPattern: topicPattern || undefined,
+    assignor,
+    assignment: assignmentOf(member, groups.topics),
+    target: bundlesOf(
+      [...target].map((key) => [key, 0]),
+      groups.topics,
+    ),
+    revoking: assignmentOf(member, groups.topics, true),
+    pendingCount: pendingOf(member).length,
+    isIdle: target.size === 0,
+    isAway: away,
+    rackId: rackId || undefined,
+    silentMs: Math.round(sessions.silentMs(memberId, runtime.clock.monotonic())),
+    sessionTimeoutMs,
+    rebalanceTimeoutMs,
+    isKafka: member.kafka,
+  }
+}
+
+function groupPartitions({ state }: LiveGroup, topics: TopicView): GroupPartition[] {
+  const owners = holdersOf(state, topics)
+  const partitions = partitionsOf(state, topics).map((key): GroupPartition => {
+    const topicId = topicIdOf(key)
+    const committed = state.offsets.get(key)
+    const topic = topics.byId(topicId)?.name ?? committed?.topic
+    return { topic, topicId, partition: partitionOf(key), memberId: owners.get(key), committed, lag: undefined }
+  })
+  return partitions.sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : (a.topic ?? '') < (b.topic ?? '') ? -1 : 1))
+}
+
+function withLag(description: GroupDescription, lags: GroupLag | undefined): GroupDescription {
+  const partitions = description.partitions.map((partition) => ({
+    ...partition,
+    lag: lags?.get(partitionKey(partition.topicId, partition.partition)),
+  }))
+  return { ...description, partitions }
+}

@@ -1,0 +1,81 @@
+/** Opens the controller of a node that has the role: the Raft log of its quorum, and the state machine that applies it. */
+import { Controller, type ControllerParts } from '../../controller/controller.ts'
+import { GrpcQuorumTransport } from '../../controller/grpc-quorum-transport.ts'
+import { isOlderDisk } from '../../controller/metadata/nodes.ts'
+import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
+import type { QuorumSender } from '../../controller/quorum-transport.ts'
+import { openRaftLog, type RaftLog } from '../../controller/raft-log.ts'
+import type { RaftStore } from '../../controller/raft-store.ts'
+import type { VoterDescription } from '../../protocol/gen/tidemark/v1/controller.ts'
+import type { Runtime } from '../../runtime/runtime.ts'
+import type { NodeConfig } from '../config/config.ts'
+
+export interface ControllerNode {
+  readonly log: RaftLog
+  readonly controller: Controller
+}
+
+export interface ControllerNodeParts {
+  readonly config: NodeConfig
+  readonly runtime: Runtime
+  /** The metadata to which the log is applied. */
+  readonly view: MetadataView
+  readonly directoryId: string
+  readonly run: Pick<QuorumSender, 'starts' | 'incarnationId'>
+  readonly clusterId: () => string
+  readonly store: RaftStore
+  /** How many batches are between two snapshots. Undefined: the default. */
+  readonly snapshotEvery: number | undefined
+  readonly channels: () => Promise<PeerChannels>
+  readonly claimed: (sender: QuorumSender) => void
+  readonly addressOf: (nodeId: number) => PeerAddress | undefined
+  /** Asks for the controllers of a running cluster, for a node that joins it. */
+  readonly contacts: () => Promise<readonly VoterDescription[]>
+  /** Where this node is reached, if it begins a cluster alone. */
+  readonly address: { readonly host: string; readonly port: number }
+}
+
+/** Opens the controller on the store, and closes the store with it. Nothing happens by itself before `log.start`. */
+export async function openControllerNode(parts: ControllerNodeParts): Promise<ControllerNode> {
+  const { config, runtime, store, directoryId, run, view } = parts
+  const log = await openRaftLog({
+    runtime,
+    nodeId: config.nodeId,
+    directoryId,
+    run,
+    isOlderDisk: (nodeId, sender) => {
+      const known = view.image.nodes.get(nodeId)
+      return known !== undefined && isOlderDisk(known, sender)
+    },
+    clusterId: parts.clusterId,
+    store,
+    openTransport: (receiver) => new GrpcQuorumTransport(receiver, runtime.clock, parts.channels),
+    claimed: parts.claimed,
+    firstVoters: firstVoters(parts),
+    contacts: parts.contacts,
+    addressOf: parts.addressOf,
+    electionTimeoutMs: config.electionTimeoutMs,
+    heartbeatIntervalMs: config.electionHeartbeatIntervalMs,
+    ...(parts.snapshotEvery !== undefined && { snapshotEvery: parts.snapshotEvery }),
+  })
+  const controllerParts: ControllerParts = {
+    runtime,
+    sessionTimeoutMs: config.sessionTimeoutMs,
+    defaults: { partitions: config.defaultPartitions, replicas: config.defaultReplicas },
+  }
+  try {
+    return { log, controller: new Controller(log, controllerParts, view) }
+  } catch (error) {
+    // The first error says why the controller cannot be opened. An error of closing would hide it.
+    await log.close().catch(() => {})
+    throw error
+  }
+}
+
+/** All first voters must arrive at the same list, so it has nothing that only one of them knows. */
+function firstVoters({ config, directoryId, address }: ControllerNodeParts): VoterDescription[] {
+  if (config.join.length > 0) return []
+  if (config.voters.length === 0) return [{ nodeId: config.nodeId, directoryId, ...address }]
+  return config.voters.map(({ nodeId, host, port }) => ({ nodeId, host, port, directoryId: '' }))
+}

@@ -1,0 +1,45 @@
+/**
+ * The lease under which a node may act as a coordinator.
+ *
+ * A heartbeat response carries the controller's metadata version. Once the node has applied that version, it knows every decision made
+ * before it sent the heartbeat, and the lease runs for one session from the time of sending. A later response with a version that the node
+ * has not applied yet does not end the lease: any metadata change causes that for a moment, and a new coordinator waits out the whole lease
+ * anyway (`unawareMaxMs` in `node-lifecycle.ts`).
+ */
+import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { HeartbeatResponse } from '../../controller/requests.ts'
+import type { Clock } from '../../runtime/runtime.ts'
+
+interface Renewal {
+  /** Monotonic. */
+  readonly expiresAtMs: number
+  /** The renewal takes effect when the node has applied this version. */
+  readonly metadataVersion: number
+}
+
+export class MetadataLease {
+  readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #view: Pick<MetadataView, 'image'>
+  readonly #durationMs: number
+  /** At most the heartbeats of one session. */
+  #renewals: readonly Renewal[] = []
+
+  constructor(clock: Pick<Clock, 'monotonic'>, view: Pick<MetadataView, 'image'>, durationMs: number) {
+    this.#clock = clock
+    this.#view = view
+    this.#durationMs = durationMs
+  }
+
+  get isValid(): boolean {
+    const nowMs = this.#clock.monotonic()
+    const { version } = this.#view.image
+    return this.#renewals.some(({ expiresAtMs, metadataVersion }) => nowMs < expiresAtMs && version >= metadataVersion)
+  }
+
+  /** Records the response to a heartbeat that was sent at `sentAtMs` (monotonic). Fencing revokes the lease at once. */
+  onHeartbeat(sentAtMs: number, { fenced, metadataVersion }: Pick<HeartbeatResponse, 'fenced' | 'metadataVersion'>): void {
+    const nowMs = this.#clock.monotonic()
+    const unexpired = this.#renewals.filter(({ expiresAtMs }) => nowMs < expiresAtMs)
+    this.#renewals = fenced ? [] : [...unexpired, { expiresAtMs: sentAtMs + this.#durationMs, metadataVersion }]
+  }
+}

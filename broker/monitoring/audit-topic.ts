@@ -1,0 +1,59 @@
+/** Writes the records of the audit into the topic `__audit`, on whichever node its leader is. The topic is made for the first record. */
+import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { Clock } from '../../runtime/runtime.ts'
+import type { ActiveController } from '../../controller/active-controller.ts'
+import type { MetadataView } from '../../controller/metadata-view.ts'
+import type { NodeConfig } from '../config/config.ts'
+import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
+import type { PartitionRegistry } from '../partitions/partition-registry.ts'
+import { type Router, THIS_NODE } from '../records/router.ts'
+import type { AuditRecord, WriteAudit } from '../access/audit/audit.ts'
+
+const COMMIT_TIMEOUT_MS = 5000
+
+export interface AuditTopicParts {
+  readonly config: NodeConfig
+  readonly clock: Clock
+  readonly view: MetadataView
+  readonly controller: Pick<ActiveController, 'ask'>
+  /** Undefined: the node is starting. */
+  readonly broker: () => { readonly partitions: PartitionRegistry; readonly router: Router } | undefined
+}
+
+export function auditTopic({ config, clock, view, controller, broker }: AuditTopicParts): WriteAudit {
+  // One partition: whoever reads the audit has everything in its order.
+  const topic = new InternalTopic({ name: AUDIT_TOPIC, view, controller, partitions: 1, ...copiesWanted(config) })
+  return async (records) => {
+    const node = broker()
+    if (node === undefined) throw new TidemarkError('UNAVAILABLE', 'the node is starting')
+    if (await topic.ensure()) await node.partitions.opened([AUDIT_TOPIC])
+
+    const target = { topic: AUDIT_TOPIC, partition: 0 }
+    const batch = batchOf(records)
+    const partitions = [{ ...target, topicId: undefined, leaderEpoch: undefined, batch }]
+    await node.router.toLeader(THIS_NODE, target, {
+      kind: 'write',
+      timeoutMs: COMMIT_TIMEOUT_MS,
+      local: () => appendHere(node.partitions, batch, clock),
+      remote: async (leader) => void (await leader.produce({ acks: 'all', timeoutMs: COMMIT_TIMEOUT_MS, partitions })),
+    })
+  }
+}
+
+async function appendHere(partitions: PartitionRegistry, batch: Buffer, clock: Clock): Promise<void> {
+  const partition = partitions.find(AUDIT_TOPIC, 0, undefined)
+  partition.checkLeadership(undefined)
+  partition.checkEnoughReplicas()
+  const { lastOffset } = partition.append(batch)
+  await new Promise<void>((resolve, reject) => {
+    partition.when('committed', lastOffset + 1, clock.monotonic() + COMMIT_TIMEOUT_MS, (error) => (error ? reject(error) : resolve()))
+  })
+}
+
+function batchOf(records: readonly AuditRecord[]): Buffer {
+  const builder = new BatchBuilder()
+  for (const { key, value, atMs } of records) builder.append(Buffer.from(key), Buffer.from(value), atMs)
+  return builder.buildSync()
+}

@@ -1,0 +1,67 @@
+/**
+ * A byte rate that several peers share. Pure: time comes from the clock.
+ *
+ * A transfer is charged afterwards and may exceed its allowance, so a batch of any size gets through, and the next transfer waits until the
+ * debt is paid. A peer that has to wait does so only for the bytes charged before it first asked. Otherwise a peer that asks more often
+ * would starve the others.
+ */
+import type { Clock } from '../../../runtime/runtime.ts'
+
+/** An allowance is this much time at the full rate, plus any credit. */
+const SLICE_MS = 100
+
+/** Unused time becomes credit up to this limit, which makes up for slow round trips. */
+const CREDIT_MAX_MS = 500
+
+export interface Allowance {
+  /** 0: the peer has to wait. */
+  readonly bytes: number
+  readonly waitMs: number
+}
+
+export class RateLimiter {
+  readonly #clock: Pick<Clock, 'monotonic'>
+  readonly #bytesPerMs: number
+  /** Running totals. The difference is the credit or the debt. */
+  #earnedBytes = 0
+  #chargedBytes = 0
+  #usedAtMs: number
+  /** For each waiting peer, the value of `#earnedBytes` at which it may proceed. */
+  readonly #turns = new Map<number, number>()
+
+  constructor(clock: Pick<Clock, 'monotonic'>, bytesPerSecond: number) {
+    this.#clock = clock
+    this.#bytesPerMs = bytesPerSecond / 1000
+    this.#usedAtMs = clock.monotonic()
+  }
+
+  /** Time since the last call of `allowance` or `charge`. */
+  get idleMs(): number {
+    return this.#clock.monotonic() - this.#usedAtMs
+  }
+
+  allowance(peerId: number): Allowance {
+    this.#earn()
+    const turn = this.#turns.get(peerId) ?? this.#chargedBytes
+    if (this.#earnedBytes < turn) {
+      this.#turns.set(peerId, turn)
+      return { bytes: 0, waitMs: Math.ceil((turn - this.#earnedBytes) / this.#bytesPerMs) }
+    }
+    const creditBytes = Math.max(0, this.#earnedBytes - this.#chargedBytes)
+    return { bytes: Math.ceil(creditBytes + SLICE_MS * this.#bytesPerMs), waitMs: 0 }
+  }
+
+  charge(peerId: number, bytes: number): void {
+    if (bytes === 0) return
+    this.#earn()
+    this.#chargedBytes += bytes
+    this.#turns.delete(peerId)
+  }
+
+  #earn(): void {
+    const nowMs = this.#clock.monotonic()
+    const earnedBytes = this.#earnedBytes + (nowMs - this.#usedAtMs) * this.#bytesPerMs
+    this.#earnedBytes = Math.min(earnedBytes, this.#chargedBytes + CREDIT_MAX_MS * this.#bytesPerMs)
+    this.#usedAtMs = nowMs
+  }
+}

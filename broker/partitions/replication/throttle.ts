@@ -1,0 +1,77 @@
+/**
+ * The replication throttle of one node in one direction. Pure: time comes from the clock, and the rates from the metadata image.
+ *
+ * Replicas with the same rate share one limiter. A changed rate is therefore a new limiter, without the debt of the old one.
+ */
+import type { MetadataImage } from '../../../controller/metadata/image.ts'
+import { type ThrottleDirection, throttleRateOf } from '../../../controller/metadata/throttles.ts'
+import type { TopicPartition } from '../../../protocol/ids.ts'
+import type { Clock } from '../../../runtime/runtime.ts'
+import { type Allowance, RateLimiter } from './rate-limiter.ts'
+
+/** A throttled replica is fetched several times in this period, so a limiter that is idle for longer limits nothing. */
+const IDLE_MS = 5000
+
+export interface ThrottleParts {
+  readonly nodeId: number
+  readonly clock: Pick<Clock, 'monotonic'>
+  readonly view: { readonly image: MetadataImage }
+}
+
+export interface Grant extends Allowance {
+  /** Call this with the bytes that were transferred, which may be more than `bytes`. */
+  charge(bytes: number): void
+}
+
+export type Throttles = Readonly<Record<ThrottleDirection, Throttle>>
+
+export function createThrottles(parts: ThrottleParts): Throttles {
+  return { leader: new Throttle('leader', parts), follower: new Throttle('follower', parts) }
+}
+
+export class Throttle {
+  readonly #direction: ThrottleDirection
+  readonly #parts: ThrottleParts
+  /** By rate. */
+  readonly #limiters = new Map<number, RateLimiter>()
+  #throttledBytes = 0
+
+  constructor(direction: ThrottleDirection, parts: ThrottleParts) {
+    this.#direction = direction
+    this.#parts = parts
+  }
+
+  /** Bytes transferred under a limit since the node started. */
+  get throttledBytes(): number {
+    return this.#throttledBytes
+  }
+
+  /** The sum of the rates that currently limit a replica. */
+  get bytesPerSecond(): number {
+    return [...this.#limiters].reduce((sum, [rate, { idleMs }]) => (idleMs > IDLE_MS ? sum : sum + rate), 0)
+  }
+
+  /** For a replica that is not in sync. `peerId` is the node at the other end of the fetch. Undefined: no limit. */
+  grant({ topic: name, partition }: TopicPartition, peerId: number): Grant | undefined {
+    const { nodeId, view } = this.#parts
+    const topic = view.image.topics.get(name)
+    const ends = this.#direction === 'leader' ? { leaderId: nodeId, followerId: peerId } : { leaderId: peerId, followerId: nodeId }
+    const rate = topic && throttleRateOf(view.image, { topic, partition, ...ends }, this.#direction)
+    if (rate === undefined) return undefined
+    const limiter = this.#limiters.get(rate) ?? this.#addLimiter(rate)
+    return {
+      ...limiter.allowance(peerId),
+      charge: (bytes) => {
+        limiter.charge(peerId, bytes)
+        this.#throttledBytes += bytes
+      },
+    }
+  }
+
+  #addLimiter(rate: number): RateLimiter {
+    for (const [other, { idleMs }] of this.#limiters) if (idleMs > IDLE_MS) this.#limiters.delete(other)
+    const limiter = new RateLimiter(this.#parts.clock, rate)
+    this.#limiters.set(rate, limiter)
+    return limiter
+  }
+}

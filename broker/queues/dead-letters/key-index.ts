@@ -1,0 +1,156 @@
+/**
+ * The newest offset of each key in a compacted partition that this node leads, for deciding whether a dead letter is superseded.
+ *
+ * An index reads the log once and then follows its end, so a redrive costs one pass and not one per letter. Its memory is bounded: it
+ * covers the keys of a window of offsets, and records after the window only update those keys. A letter outside it starts a new window.
+ */
+import { KeyOffsets } from '../../../log/key-offsets.ts'
+import { readLastOffset } from '../../../protocol/batch-header.ts'
+import type { Runtime, Timer } from '../../../runtime/runtime.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import type { ReadMemory } from '../../limits/read-memory.ts'
+import { decodablePortions, READ_STEP_BYTES, readLocalBatches } from '../../records/read-batches.ts'
+
+/** Keys per window, which take 30 bytes each. */
+const WINDOW_KEYS = 500_000
+
+/** For all indexes of a node. The least recently used are dropped first. */
+const MEMORY_BYTES = 64 * 1024 * 1024
+
+/** How many full windows fit into that memory. */
+export const WINDOWS_MAX = 4
+
+/** An index that is still being built is not dropped for another one within this time of its last use. Otherwise neither might finish. */
+const BUILDING_MS = 5000
+
+/** An unused index is dropped after one to two of these periods. */
+const IDLE_MS = 10 * 60_000
+
+type IndexRuntime = Pick<Runtime, 'clock' | 'timers' | 'random'> & { readonly readMemory: ReadMemory }
+
+export class KeyIndex {
+  readonly #runtime: IndexRuntime
+  readonly #partition: Partition
+  readonly #leaderEpoch: number
+  readonly #keys: KeyOffsets
+  readonly #from: number
+  /** The first record whose key did not fit. */
+  #windowEnd = Number.POSITIVE_INFINITY
+  #next: number
+  #isBuilt = false
+
+  /** The window includes `offset`. It starts earlier, because letters are only roughly in the order of their originals. */
+  constructor(runtime: IndexRuntime, partition: Partition, offset: number, windowKeys: number) {
+    this.#runtime = runtime
+    this.#partition = partition
+    this.#leaderEpoch = partition.leaderEpoch
+    this.#from = Math.max(0, offset - Math.floor(windowKeys / 2))
+    this.#next = this.#from
+    const keyCount = Math.min(windowKeys, partition.log.logEndOffset - this.#from + 1000)
+    this.#keys = new KeyOffsets(keyCount, Number.POSITIVE_INFINITY, runtime.random)
+  }
+
+  get memoryBytes(): number {
+    return this.#keys.memoryBytes
+  }
+
+  /** Whether it has reached the end of the log once. */
+  get isBuilt(): boolean {
+    return this.#isBuilt
+  }
+
+  /** Whether it has seen every record of the log, including those that are not committed yet. */
+  get isCurrent(): boolean {
+    return this.#next >= this.#partition.log.logEndOffset
+  }
+
+  /** False after a change of the leader, which may have truncated the log. */
+  covers(offset: number): boolean {
+    return offset >= this.#from && offset < this.#windowEnd && this.#partition.leaderEpoch === this.#leaderEpoch
+  }
+
+  newestOf(key: Buffer): number {
+    return this.#keys.newestOf(key, 0, key.length)
+  }
+
+  /** Reads to the end of the log. False if it has not got there by `deadlineMs` (monotonic); the next call continues. */
+  async catchUp(deadlineMs: number): Promise<boolean> {
+    const { clock, timers } = this.#runtime
+    const { log } = this.#partition
+    while (!this.isCurrent) {
+      if (clock.monotonic() > deadlineMs) return false
+      const from = Math.max(this.#next, log.logStartOffset)
+      const { highWatermark } = this.#partition
+      const batches = await readLocalBatches(this.#partition, from, READ_STEP_BYTES, log.logEndOffset)
+      for (const batch of batches) await this.#add(batch)
+      // Compaction has removed the rest of the committed records.
+      if (batches.length === 0) this.#next = Math.max(this.#next, from, highWatermark)
+      if (!this.isCurrent) await new Promise<void>((resolve) => timers.nextTurn(resolve))
+    }
+    this.#isBuilt = true
+    return true
+  }
+
+  async #add(batch: Buffer): Promise<void> {
+    for await (const records of decodablePortions(this.#runtime.readMemory, batch, { from: this.#next })) {
+      for (const { key, offset } of records) {
+        // A concurrent call may have added the record meanwhile.
+        if (key === null || offset < this.#next) continue
+        if (!this.#keys.note(key, 0, key.length, offset)) this.#windowEnd = Math.min(this.#windowEnd, offset)
+        this.#next = offset + 1
+      }
+    }
+    this.#next = Math.max(this.#next, readLastOffset(batch) + 1)
+  }
+}
+
+interface UsedIndex {
+  readonly index: KeyIndex
+  readonly usedMs: number
+}
+
+export class KeyIndexes {
+  readonly #runtime: IndexRuntime
+  readonly #windowKeys: number
+  /** Least recently used first. */
+  readonly #indexes = new Map<Partition, UsedIndex>()
+  /** Runs only while there are indexes. */
+  #sweep: Timer | undefined
+
+  constructor(runtime: IndexRuntime, windowKeys: number = WINDOW_KEYS) {
+    this.#runtime = runtime
+    this.#windowKeys = windowKeys
+  }
+
+  /** An index whose window includes `offset`, as far as it has read the log. Undefined: there is no memory for it at the moment. */
+  covering(partition: Partition, offset: number): KeyIndex | undefined {
+    const nowMs = this.#runtime.clock.monotonic()
+    const known = this.#indexes.get(partition)
+    const isBusy = ({ index, usedMs }: UsedIndex): boolean => !index.isBuilt && nowMs - usedMs < BUILDING_MS
+    if (known !== undefined && !known.index.covers(offset) && isBusy(known)) return undefined
+    const index = known?.index.covers(offset) === true ? known.index : new KeyIndex(this.#runtime, partition, offset, this.#windowKeys)
+    this.#indexes.delete(partition)
+    let bytes = [...this.#indexes.values()].reduce((sum, other) => sum + other.index.memoryBytes, index.memoryBytes)
+    for (const [other, used] of this.#indexes) {
+      if (bytes <= MEMORY_BYTES || isBusy(used)) continue
+      this.#indexes.delete(other)
+      bytes -= used.index.memoryBytes
+    }
+    if (bytes > MEMORY_BYTES) return undefined
+    this.#indexes.set(partition, { index, usedMs: nowMs })
+    this.#sweep ??= this.#runtime.timers.every(IDLE_MS, () => this.#dropIdle())
+    return index
+  }
+
+  clear(): void {
+    this.#indexes.clear()
+    this.#sweep?.cancel()
+    this.#sweep = undefined
+  }
+
+  #dropIdle(): void {
+    const nowMs = this.#runtime.clock.monotonic()
+    for (const [partition, { usedMs }] of this.#indexes) if (nowMs - usedMs > IDLE_MS) this.#indexes.delete(partition)
+    if (this.#indexes.size === 0) this.clear()
+  }
+}

@@ -1,0 +1,183 @@
+/**
+ * The letters of one queue in one partition of its dead-letter topic, on the coordinator of that partition.
+ *
+ * A letter is resolved when it is finished in the queue state of (dead-letter topic, group, partition). Older clients lease and acknowledge
+ * letters in the same state, so both agree. The intent of that state holds the `RedriveJournal`.
+ */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { readLastOffset } from '../../../protocol/batch-header.ts'
+import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { asBuffer } from '../../../protocol/buffers.ts'
+import { deadLetterTopics, originOf } from '../../../protocol/dead-letters.ts'
+import { RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import type { Broker } from '../../broker.ts'
+import { finishJobs } from '../finish-jobs.ts'
+import type { QueuePlace, QueueState } from '../queue-state.ts'
+import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../../records/read-batches.ts'
+import type { Target } from '../../records/router.ts'
+import { type Letter, sizeOf } from './page.ts'
+
+/** One scan ends after so many offsets, or with the record with which it has decoded so many bytes. */
+const SCANNED_OFFSETS_MAX = 10_000
+const SCANNED_BYTES_MAX = 8 * 1024 * 1024
+
+/** Requests whose retries are recognized. */
+const RECEIPTS_MAX = 8
+
+export interface LetterQueueName {
+  /** The topic of the queue. */
+  readonly topic: string
+  readonly group: string
+  readonly deadTopic: TopicMetadata
+  readonly partition: number
+}
+
+export interface ScanRequest {
+  readonly from: number
+  readonly upTo: number
+  readonly maxLetters: number
+  /** The first letter may be larger. */
+  readonly maxBytes: number
+  readonly isWanted: (letter: Letter) => boolean
+}
+
+export interface Scan {
+  /** The unresolved letters that are wanted, in order. */
+  readonly letters: readonly Letter[]
+  /** The offsets of all letters of the queue, wanted or not. */
+  readonly own: ReadonlySet<number>
+  readonly from: number
+  /** The first offset that was not scanned. */
+  readonly upTo: number
+}
+
+/** A change of the queue state. */
+export interface Resolution {
+  readonly offsets: readonly number[]
+  readonly journal: RedriveJournal
+}
+
+export class LetterQueue {
+  readonly name: LetterQueueName
+  readonly log: LogRange
+  readonly #broker: Broker
+  #state: QueueState
+
+  private constructor(broker: Broker, name: LetterQueueName, log: LogRange, state: QueueState) {
+    this.#broker = broker
+    this.name = name
+    this.log = log
+    this.#state = state
+  }
+
+  /** Rejects unless this node is the coordinator and has loaded the state. Creates nothing. */
+  static async open(broker: Broker, name: LetterQueueName): Promise<LetterQueue> {
+    const [state, log] = await Promise.all([
+      broker.queues.coordinator.change(name.deadTopic.name, placeOf(name), (present) => ({ records: [], answer: () => present })),
+      logRangeOf(broker, targetOf(name)),
+    ])
+    return new LetterQueue(broker, name, log, state)
+  }
+
+  get journal(): RedriveJournal {
+    return journalOf(this.#state)
+  }
+
+  /** Whether a worker on the dead-letter topic, such as an older client, is handling the letter. */
+  isLeased({ record }: Letter): boolean {
+    return this.#state.job(record.offset)?.state === 'leased'
+  }
+
+  async scan({ isWanted, maxLetters, maxBytes, ...range }: ScanRequest): Promise<Scan> {
+    const from = Math.max(range.from, this.log.logStartOffset, this.#state.progress?.startOffset ?? 0)
+    const endOffset = Math.min(range.upTo, this.log.highWatermark, from + SCANNED_OFFSETS_MAX)
+    const letters: Letter[] = []
+    const own = new Set<number>()
+    let [next, scannedBytes, letterBytes] = [from, 0, 0]
+    while (next < endOffset && scannedBytes < SCANNED_BYTES_MAX) {
+      const batches = await readBatches(this.#broker, targetOf(this.name), next)
+      if (batches.length === 0) next = endOffset
+      for (const batch of batches) {
+        if (next >= endOffset || scannedBytes >= SCANNED_BYTES_MAX) break
+        scannedBytes += batch.length
+        for await (const record of this.#recordsOf(batch, next, endOffset)) {
+          if (scannedBytes >= SCANNED_BYTES_MAX && record.offset > from) return { letters, own, from, upTo: record.offset }
+          const bytes = sizeOf(record)
+          scannedBytes += bytes
+          if (!this.#state.isUnfinished(record.offset)) continue
+          const origin = originOf(record.headers)
+          if (origin?.group !== this.name.group) continue
+          if (this.#canOwn(origin.topic)) own.add(record.offset)
+          if (origin.topic !== this.name.topic || !isWanted({ record, origin })) continue
+          letterBytes += bytes
+          if (letters.length >= maxLetters || (letters.length > 0 && letterBytes > maxBytes))
+            return { letters, own, from, upTo: record.offset }
+          letters.push({ record, origin })
+        }
+        next = Math.min(endOffset, readLastOffset(batch) + 1)
+      }
+    }
+    return { letters, own, from, upTo: next }
+  }
+
+  /** Changes the state atomically. `decide` gets the present journal, and may throw. */
+  async commit(decide: (journal: RedriveJournal, isUnresolved: (offset: number) => boolean) => Resolution): Promise<void> {
+    const { logStartOffset } = this.log
+    this.#state = await this.#broker.queues.coordinator.change(this.name.deadTopic.name, placeOf(this.name), (state) => {
+      const { offsets, journal } = decide(journalOf(state), (offset) => state.isUnfinished(offset))
+      const intent = asBuffer(RedriveJournal.encode(journal).finish())
+      return { records: finishJobs(state, { logStartOffset, offsets, intent }), answer: () => state }
+    })
+  }
+
+  /**
+   * The scanned offsets that hold no letter of this queue and can be finished, assuming that `resolved` are. Otherwise they would keep the
+   * state from advancing. Other queues are not affected, because they have another group and so another state. Offsets after an unresolved
+   * letter are left for a later scan: marking them would only enlarge the state.
+   */
+  strayOffsets({ own, from, upTo }: Scan, resolved: readonly number[]): number[] {
+    const state = this.#state
+    const nextOffset = Math.max(state.progress?.nextOffset ?? 0, this.log.logStartOffset)
+    if (from > nextOffset) return []
+    const isResolved = new Set(resolved)
+    const strays: number[] = []
+    for (let offset = from; offset < upTo; offset++) {
+      if (!state.isUnfinished(offset) || isResolved.has(offset)) continue
+      if (!own.has(offset)) strays.push(offset)
+      else if (offset >= nextOffset) break
+    }
+    return strays
+  }
+
+  async *#recordsOf(batch: Buffer, from: number, upTo: number): AsyncGenerator<RecordView> {
+    for await (const records of decodablePortions(this.#broker.readMemory, batch, { from, upTo })) yield* records
+  }
+
+  /** The truncated dead-letter topic names of two topics can be equal. Those queues share a state if they have the same group. */
+  #canOwn(topic: string): boolean {
+    return topic === this.name.topic || deadLetterTopics(topic, this.name.group).includes(this.name.deadTopic.name)
+  }
+}
+
+/** How many letters earlier attempts of the request have resolved. */
+export function resolvedBy({ receipts }: RedriveJournal, requestId: string): number {
+  return receipts.find((receipt) => receipt.requestId === requestId)?.count ?? 0
+}
+
+export function withReceipt(journal: RedriveJournal, requestId: string, count: number): RedriveJournal {
+  if (count === 0) return journal
+  const others = journal.receipts.filter((receipt) => receipt.requestId !== requestId)
+  return { ...journal, receipts: [...others, { requestId, count: resolvedBy(journal, requestId) + count }].slice(-RECEIPTS_MAX) }
+}
+
+export function placeOf({ group, deadTopic, partition }: LetterQueueName): QueuePlace {
+  return { group, topicId: deadTopic.topicId, partition }
+}
+
+function targetOf({ deadTopic, partition }: LetterQueueName): Target {
+  return { topic: deadTopic.name, topicId: deadTopic.topicId, partition }
+}
+
+function journalOf({ progress }: QueueState): RedriveJournal {
+  return RedriveJournal.decode(progress?.intent ?? Buffer.alloc(0))
+}

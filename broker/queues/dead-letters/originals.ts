@@ -1,0 +1,162 @@
+/**
+ * The part of a redrive that runs on the leader of the destination partition, which has the original records.
+ *
+ * In a compacted topic a letter may be redriven only if its original is still in the log and no later record has its key. The first
+ * condition covers a key whose tombstone has been compacted away, because compaction removes the original before the tombstone. So the
+ * original is always read after the key index has caught up.
+ */
+import { createHash } from 'node:crypto'
+import { readLastOffset } from '../../../protocol/batch-header.ts'
+import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { applicationHeaders, verifiedHistory } from '../../../protocol/dead-letters.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { pause } from '../../../protocol/retry.ts'
+import { isCompacted } from '../../../protocol/topic-config.ts'
+import type { Broker } from '../../broker.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import { produceLocally } from '../../records/append.ts'
+import { presentTopic } from '../../records/current-topic.ts'
+import { decodablePortions, ledPartition, readLocalBatches } from '../../records/read-batches.ts'
+import { type KeyIndex, KeyIndexes } from './key-index.ts'
+
+/** Time for reading the key index in one call, and again for reading the originals. */
+const STEP_MS = 1000
+
+/** How long the replicas may take to acknowledge a batch. */
+export const APPEND_TIMEOUT_MS = 10_000
+
+export interface Destination {
+  readonly topic: string
+  readonly topicId: string
+  readonly partition: number
+}
+
+export interface InspectRequest extends Destination {
+  readonly claims: readonly { readonly offset: number; readonly digest: Buffer }[]
+  readonly checkKeys: boolean
+}
+
+export interface Original {
+  /** `unverifiable`: retention has deleted the offset, or it holds another record. */
+  readonly state: 'current' | 'superseded' | 'unverifiable'
+  /** Undefined: the original was not found. */
+  readonly first?: string | undefined
+  readonly redriven: number
+}
+
+export interface Inspection {
+  readonly highWatermark: number
+  /** For the first claims, in order. The others need another call. */
+  readonly originals: readonly Original[]
+}
+
+export interface AppendRequest extends Destination {
+  readonly batch: Buffer
+  readonly originOffsets: readonly number[]
+}
+
+/** Identifies the content of a record, which a dead letter shares with its original. */
+export function digestOf({ key, value, headers }: RecordView): Buffer {
+  const parts = [key, value, ...applicationHeaders(headers).flatMap(([name, bytes]) => [Buffer.from(name), bytes])]
+  const hash = createHash('sha256').update(`${parts.map((part) => part?.length ?? -1).join()};`)
+  for (const part of parts) if (part !== null) hash.update(part)
+  return hash.digest()
+}
+
+export class Originals {
+  readonly #broker: Broker
+  readonly #indexes: KeyIndexes
+
+  constructor(broker: Broker) {
+    this.#broker = broker
+    this.#indexes = new KeyIndexes({ ...broker.runtime, readMemory: broker.readMemory })
+    broker.onStop(() => this.#indexes.clear())
+  }
+
+  async inspect(request: InspectRequest): Promise<Inspection> {
+    this.#broker.checkServing()
+    const partition = ledPartition(this.#broker, request)
+    const { highWatermark, log } = partition
+    const { claims, checkKeys } = request
+    const isInLog = (offset: number): boolean => offset >= log.logStartOffset && offset < highWatermark
+    const offsets = claims.map(({ offset }) => offset).filter(isInLog)
+    const needsIndex = checkKeys && offsets.length > 0
+    const index = needsIndex ? await this.#currentIndex(partition, offsets) : undefined
+    if (needsIndex && index === undefined) return { highWatermark, originals: [] }
+    const found = await this.#read(partition, offsets, this.#deadline(), (record) => ({
+      digest: digestOf(record),
+      history: verifiedHistory(record),
+      isNewest: index === undefined || record.key === null || index.newestOf(record.key) === record.offset,
+    }))
+    const originals: Original[] = []
+    for (const { offset, digest } of claims) {
+      if (isInLog(offset) && (!found.has(offset) || index?.covers(offset) === false)) break
+      const original = found.get(offset)
+      if (original?.digest.equals(digest) === true) {
+        const { first = `${request.partition}-${offset}`, redriven } = original.history
+        originals.push({ state: original.isNewest ? 'current' : 'superseded', first, redriven })
+      } else originals.push({ state: original === undefined && isInLog(offset) ? 'superseded' : 'unverifiable', redriven: 0 })
+    }
+    return { highWatermark, originals }
+  }
+
+  /** Resolves when the batch is committed. Rejects with `BUSY`, and writes nothing, if a key has changed since `inspect`. */
+  async append(context: RequestContext, request: AppendRequest): Promise<void> {
+    const { topic, topicId, batch, originOffsets } = request
+    try {
+      this.#broker.checkServing()
+      const partition = ledPartition(this.#broker, request)
+      if (isCompacted(presentTopic(this.#broker.view.image, { name: topic, topicId }).config)) {
+        const index = await this.#currentIndex(partition, originOffsets)
+        if (index === undefined) throw keysChanged(request)
+        const keys = await this.#read(partition, originOffsets, Number.POSITIVE_INFINITY, ({ key }) => key && Buffer.from(key))
+        const deadlineMs = this.#deadline()
+        while (!index.isCurrent) if (!(await index.catchUp(deadlineMs))) throw keysChanged(request)
+        // Nothing is awaited from here until the append, so no producer can get in between.
+        for (const [offset, key] of keys) if (!key || !index.covers(offset) || index.newestOf(key) !== offset) throw keysChanged(request)
+      }
+    } catch (error) {
+      throw withOutcome(TidemarkError.from(error), 'failed')
+    }
+    const partitions = [{ topic, topicId, partition: request.partition, leaderEpoch: undefined, batch }]
+    await produceLocally(context, this.#broker, { acks: 'all', timeoutMs: APPEND_TIMEOUT_MS, isFromNode: true, partitions })
+  }
+
+  /** An index that covers the first offset and has reached the end of the log. Undefined: not within `STEP_MS`. */
+  async #currentIndex(partition: Partition, [first = 0]: readonly number[]): Promise<KeyIndex | undefined> {
+    const index = this.#indexes.covering(partition, first)
+    if (index === undefined) await pause(STEP_MS, this.#broker.runtime.timers, undefined)
+    return (await index?.catchUp(this.#deadline())) === true ? index : undefined
+  }
+
+  /** Reads the offsets in the given order, at least one and then until the deadline. Undefined in the result: the log has no such record. */
+  async #read<Result>(
+    partition: Partition,
+    offsets: readonly number[],
+    deadlineMs: number,
+    extract: (record: RecordView) => Result,
+  ): Promise<ReadonlyMap<number, Result | undefined>> {
+    const found = new Map<number, Result | undefined>()
+    const wanted = { from: 0, upTo: offsets.reduce((max, offset) => Math.max(max, offset), 0) + 1, offsets: new Set(offsets) }
+    for (const offset of offsets) {
+      if (found.has(offset)) continue
+      if (found.size > 0 && this.#broker.runtime.clock.monotonic() > deadlineMs) break
+      const [batch] = await readLocalBatches(partition, offset, 1, partition.highWatermark)
+      const lastOffset = batch === undefined ? offset : readLastOffset(batch)
+      for (const other of offsets) if (other >= offset && other <= lastOffset && !found.has(other)) found.set(other, undefined)
+      if (batch === undefined) continue
+      for await (const records of decodablePortions(this.#broker.readMemory, batch, wanted))
+        for (const record of records) found.set(record.offset, extract(record))
+    }
+    return found
+  }
+
+  #deadline(): number {
+    return this.#broker.runtime.clock.monotonic() + STEP_MS
+  }
+}
+
+function keysChanged({ topic, partition }: Destination): TidemarkError {
+  return new TidemarkError('BUSY', `keys of ${topic}-${partition} changed while dead letters were being redriven`, { retryAfterMs: 10 })
+}

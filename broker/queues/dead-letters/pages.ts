@@ -1,0 +1,155 @@
+/** Runs pages on the coordinator of a dead-letter partition. Pages that change the same partition run one after the other. */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { Broker } from '../../broker.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { queueKey } from '../queue-records.ts'
+import { LetterQueue, type LetterQueueName, placeOf, resolvedBy, type Scan, withReceipt } from './letter-queue.ts'
+import { Originals } from './originals.ts'
+import { type Cursor, type Letter, type ListedLetter, matches, type Page, PAGE_SIZE_MAX, type PageRequest, sizeOf } from './page.ts'
+import { type AcceptedLetter, type Plan, planRedrive, planSelection } from './plan.ts'
+import { Redrive } from './redrive.ts'
+
+/** Pages that run or wait on one node. Each holds its letters in memory. */
+const PAGES_MAX = 32
+
+/** Bytes of letters per page: well below the 4 MiB that any gRPC client accepts. */
+const PAGE_BYTES = 2 * 1024 * 1024
+
+/** A small page still looks at so many letters, so that it gets past those that it skips. */
+const LOOKAHEAD_MIN = 100
+
+export interface PageResult extends Pick<Page, 'letters' | 'count' | 'reasons' | 'skipped'> {
+  /** Where the next page starts. */
+  readonly upTo: number
+  /** See `Cursor`. */
+  readonly endOffset: number
+}
+
+const instances = new WeakMap<Broker, DeadLetterPages>()
+
+export class DeadLetterPages {
+  readonly broker: Broker
+  readonly originals: Originals
+  /** By queue: settles when the last page that waits for it is done. */
+  readonly #turns = new Map<string, Promise<unknown>>()
+  #pageCount = 0
+
+  private constructor(broker: Broker) {
+    this.broker = broker
+    this.originals = new Originals(broker)
+  }
+
+  /** One instance per node, shared by its gRPC and HTTP listeners. */
+  static of(broker: Broker): DeadLetterPages {
+    const pages = instances.get(broker) ?? new DeadLetterPages(broker)
+    instances.set(broker, pages)
+    return pages
+  }
+
+  async run(context: RequestContext, name: LetterQueueName, cursor: Cursor, request: PageRequest): Promise<PageResult> {
+    if (this.#pageCount >= PAGES_MAX)
+      throw new TidemarkError('BUSY', `this node is serving ${PAGES_MAX} pages of dead letters`, { retryAfterMs: 100, outcome: 'failed' })
+    const run = (): Promise<PageResult> => this.#run(context, name, cursor, request)
+    this.#pageCount++
+    try {
+      return await (request.isDryRun ? run() : this.#inTurn(queueKey(placeOf(name)), run))
+    } finally {
+      this.#pageCount--
+    }
+  }
+
+  async #inTurn<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
+    const turn = (this.#turns.get(key) ?? Promise.resolve()).then(run, run)
+    this.#turns.set(key, turn)
+    try {
+      return await turn
+    } finally {
+      if (this.#turns.get(key) === turn) this.#turns.delete(key)
+    }
+  }
+
+  async #run(context: RequestContext, name: LetterQueueName, cursor: Cursor, request: PageRequest): Promise<PageResult> {
+    const { quotas } = this.broker
+    const { action, isDryRun, detail, requestId } = request
+    if (context.signal.aborted) throw new TidemarkError('CANCELLED', 'the caller has cancelled the request', { outcome: 'failed' })
+    const overQuota = detail === 'none' ? undefined : quotas.refusal(context, 'consumer_byte_rate')
+    if (overQuota !== undefined) throw overQuota
+    const queue = await LetterQueue.open(this.broker, name)
+    const endOffset = Math.min(cursor.endOffset ?? Number.POSITIVE_INFINITY, queue.log.highWatermark)
+    if (!isDryRun && !(await new Redrive(this, queue).recover()))
+      throw new TidemarkError('BUSY', 'an interrupted redrive of these dead letters is being completed', {
+        retryAfterMs: 10,
+        outcome: 'failed',
+      })
+    const earlierCount = isDryRun ? 0 : resolvedBy(queue.journal, requestId)
+    const limit = Math.max(0, Math.min(request.pageSize || PAGE_SIZE_MAX, PAGE_SIZE_MAX) - earlierCount)
+    const scan = await queue.scan({
+      from: cursor.offset,
+      upTo: Math.min(endOffset, cursor.stopOffset ?? endOffset),
+      maxLetters: Math.max(limit, LOOKAHEAD_MIN),
+      maxBytes: detail === 'full' ? Math.min(PAGE_BYTES, quotas.readableBytes(context)) : PAGE_BYTES,
+      isWanted: (letter) => matches(request.filter, letter),
+    })
+    const source = this.broker.view.image.topics.get(name.topic)
+    const selection = { letters: scan.letters, limit, isLeased: (letter: Letter) => action !== 'list' && queue.isLeased(letter) }
+    const plan =
+      action === 'redrive'
+        ? await planRedrive(this, required(source, name.topic), selection)
+        : await planSelection(this, detail === 'none' ? undefined : source, selection)
+    if (!isDryRun) await this.#apply(context, queue, request, { source, scan, plan })
+    const letters = detail === 'none' ? [] : plan.accepted.map((letter) => listed(name, letter, detail))
+    const bytes = letters.reduce((sum, { record }) => sum + sizeOf(record), 0)
+    quotas.count('consumer_byte_rate', context, bytes)
+    const byReason = action === 'list' ? [...Map.groupBy(plan.accepted, ({ origin }) => origin.reason)] : []
+    const reasons = byReason.map(([reason, all]) => ({ reason, count: all.length }))
+    const count = earlierCount + plan.accepted.length
+    return { letters, count, reasons, skipped: plan.skipped, upTo: plan.cutOffset ?? scan.upTo, endOffset }
+  }
+
+  async #apply(
+    context: RequestContext,
+    queue: LetterQueue,
+    { action, topic, requestId }: PageRequest,
+    { source, scan, plan }: { readonly source: TopicMetadata | undefined; readonly scan: Scan; readonly plan: Plan },
+  ): Promise<void> {
+    const redrive = new Redrive(this, queue)
+    let hasChanged = false
+    try {
+      for (const batch of plan.batches) {
+        await redrive.write(context, required(source, topic), requestId, batch)
+        hasChanged = true
+      }
+      const dropped = action === 'drop' ? plan.accepted.map(({ record }) => record.offset) : []
+      const offsets = [...dropped, ...queue.strayOffsets(scan, dropped)]
+      if (offsets.length > 0) await queue.commit((journal) => ({ offsets, journal: withReceipt(journal, requestId, dropped.length) }))
+    } catch (error) {
+      if (!hasChanged) throw error
+      // Any other node would take a refusal to mean that nothing has changed. The retry reports the refusal itself.
+      const { message, retryAfterMs } = TidemarkError.from(error)
+      throw new TidemarkError('UNAVAILABLE', `the page was redriven only in part: ${message}`, { retryAfterMs, outcome: 'indeterminate' })
+    }
+  }
+}
+
+function required(source: TopicMetadata | undefined, name: string): TopicMetadata {
+  if (source !== undefined) return source
+  throw new TidemarkError('UNKNOWN_TOPIC', `cannot redrive dead letters: no topic named ${JSON.stringify(name)}`, { outcome: 'failed' })
+}
+
+function listed(
+  { deadTopic, partition }: LetterQueueName,
+  { record, origin, history }: AcceptedLetter,
+  detail: 'keys' | 'full',
+): ListedLetter {
+  return {
+    topic: deadTopic.name,
+    partition,
+    record: detail === 'full' ? record : { ...record, value: null, headers: [] },
+    originPartition: origin.partition,
+    originOffset: origin.offset,
+    attempts: origin.attempts,
+    reason: origin.reason,
+    redriven: history.redriven,
+  }
+}

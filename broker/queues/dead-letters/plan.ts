@@ -1,0 +1,199 @@
+/** Decides what a page does with its letters: which it accepts, which it skips, and which batches a redrive writes. Changes nothing. */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { BatchBuilder } from '../../../protocol/batch-builder.ts'
+import { compressToFit } from '../../../protocol/batch-rewrite.ts'
+import { NO_HISTORY, type RedriveHistory, redrivenHeaders, type SkipReason } from '../../../protocol/dead-letters.ts'
+import { isCompacted } from '../../../protocol/topic-config.ts'
+import type { Broker } from '../../broker.ts'
+import { THIS_NODE } from '../../records/router.ts'
+import { WINDOWS_MAX } from './key-index.ts'
+import { digestOf, type InspectRequest, type Original, type Originals } from './originals.ts'
+import type { Letter, SkippedLetter } from './page.ts'
+
+/** A record that was redriven so often is skipped: it needs a person to look at it. */
+const REDRIVES_MAX = 3
+
+/** Batches per page, which also bounds the partitions that a page calls. */
+const BATCHES_MAX = 16
+const BATCH_BYTES = 1024 * 1024
+
+const INSPECT_TIMEOUT_MS = 10_000
+
+export interface PlanParts {
+  readonly broker: Broker
+  readonly originals: Originals
+}
+
+export interface AcceptedLetter extends Letter {
+  /** Verified, unlike that of the origin. */
+  readonly history: RedriveHistory
+}
+
+export interface PlannedBatch {
+  readonly partition: number
+  /** The high watermark of the partition before the batch is sent. */
+  readonly searchFrom: number
+  readonly letters: readonly Letter[]
+  /** Without a producer stamp. */
+  readonly batch: Buffer
+}
+
+export interface Plan {
+  readonly accepted: AcceptedLetter[]
+  readonly skipped: SkippedLetter[]
+  readonly batches: PlannedBatch[]
+  /** The offset of the first letter that is left for the next page. Undefined: the plan covers all letters. */
+  cutOffset: number | undefined
+}
+
+export interface PlanRequest {
+  readonly letters: readonly Letter[]
+  /** Maximum number of letters to accept. */
+  readonly limit: number
+  readonly isLeased: (letter: Letter) => boolean
+}
+
+/** For a list or a drop. `source` is undefined if the topic was deleted, or if the caller does not need the history of the letters. */
+export async function planSelection(parts: PlanParts, source: TopicMetadata | undefined, request: PlanRequest): Promise<Plan> {
+  const plan: Plan = { accepted: [], skipped: [], batches: [], cutOffset: undefined }
+  const needsOriginal = ({ record, origin }: Letter): boolean =>
+    record.isFromNode !== true && origin.history.redriven > 0 && source?.partitions[origin.partition] !== undefined
+  const claimed = request.letters.filter(needsOriginal)
+  const inspected = source && (await inspect(parts, source, claimed, { needsOriginal, checkKeys: false }))
+  for (const letter of request.letters) {
+    const original = inspected?.originals.get(letter)
+    if (request.isLeased(letter)) plan.skipped.push(skip(letter, 'leased'))
+    else if (plan.accepted.length >= request.limit || (needsOriginal(letter) && original === undefined)) return cut(plan, letter)
+    else plan.accepted.push({ ...letter, history: historyOf(letter, original, source) })
+  }
+  return plan
+}
+
+export async function planRedrive(parts: PlanParts, source: TopicMetadata, request: PlanRequest): Promise<Plan> {
+  const plan: Plan = { accepted: [], skipped: [], batches: [], cutOffset: undefined }
+  const checkKeys = isCompacted(source.config)
+  const needsOriginal = ({ record }: Letter): boolean => checkKeys || record.isFromNode !== true
+  const placed = request.letters.filter(({ origin }) => source.partitions[origin.partition] !== undefined)
+  const { originals, highWatermarks } = await inspect(parts, source, placed, { needsOriginal, checkKeys })
+  const { time, runtime } = parts.broker
+  const packer = new Packer(source.config.maxMessageBytes, time.atLeast() ?? runtime.clock.now())
+  const decide = async (letter: Letter): Promise<SkipReason | 'accepted' | 'cut'> => {
+    const { record, origin } = letter
+    if (request.isLeased(letter)) return 'leased'
+    if (source.partitions[origin.partition] === undefined) return 'no-partition'
+    if (checkKeys && record.key === null) return 'no-key'
+    const [original, searchFrom] = [originals.get(letter), highWatermarks.get(origin.partition)]
+    if (searchFrom === undefined || (needsOriginal(letter) && original === undefined)) return 'cut'
+    if (checkKeys && original !== undefined && original.state !== 'current') return original.state
+    const accepted = { ...letter, history: historyOf(letter, original, source) }
+    if (accepted.history.redriven >= REDRIVES_MAX) return 'exhausted'
+    if (plan.accepted.length >= request.limit) return 'cut'
+    const packed = await packer.add(accepted, searchFrom)
+    if (packed === 'accepted') plan.accepted.push(accepted)
+    return packed
+  }
+  for (const letter of request.letters) {
+    const decision = await decide(letter)
+    if (decision === 'cut') {
+      cut(plan, letter)
+      break
+    }
+    if (decision !== 'accepted') plan.skipped.push(skip(letter, decision))
+  }
+  plan.batches.push(...packer.finish())
+  return plan
+}
+
+interface OpenBatch {
+  readonly partition: number
+  readonly searchFrom: number
+  readonly letters: Letter[]
+  readonly builder: BatchBuilder
+  /** Of a batch whose only record is too large otherwise. */
+  readonly compressed: Buffer | undefined
+}
+
+/** Packs letters into batches for their original partitions, in order. */
+class Packer {
+  readonly #maxMessageBytes: number
+  readonly #nowMs: number
+  readonly #batches: OpenBatch[] = []
+
+  constructor(maxMessageBytes: number, nowMs: number) {
+    this.#maxMessageBytes = maxMessageBytes
+    this.#nowMs = nowMs
+  }
+
+  async add(letter: AcceptedLetter, searchFrom: number): Promise<'accepted' | 'too-large' | 'cut'> {
+    const { key, value } = letter.record
+    const { partition } = letter.origin
+    const headers = redrivenHeaders(letter.record.headers, letter.history)
+    const bytes = BatchBuilder.sizeBoundBytes(key, value, headers)
+    const open = this.#batches.findLast((batch) => batch.partition === partition)
+    if (open !== undefined && open.builder.sizeBytes + bytes <= Math.min(BATCH_BYTES, this.#maxMessageBytes)) {
+      open.builder.append(key, value, this.#nowMs, headers)
+      open.letters.push(letter)
+      return 'accepted'
+    }
+    if (this.#batches.length >= BATCHES_MAX) return 'cut'
+    const builder = new BatchBuilder()
+    builder.append(key, value, this.#nowMs, headers)
+    const isOversized = builder.sizeBytes > this.#maxMessageBytes
+    const compressed = isOversized ? await compressToFit(builder.buildSync(), this.#maxMessageBytes) : undefined
+    if (isOversized && compressed === undefined) return 'too-large'
+    this.#batches.push({ partition, searchFrom, letters: [letter], builder, compressed })
+    return 'accepted'
+  }
+
+  finish(): PlannedBatch[] {
+    return this.#batches.map(({ builder, compressed, ...planned }) => ({ ...planned, batch: compressed ?? builder.buildSync() }))
+  }
+}
+
+interface Inspected {
+  /** Without the letters that need no original, and those that the leaders had no time for. */
+  readonly originals: ReadonlyMap<Letter, Original>
+  readonly highWatermarks: ReadonlyMap<number, number>
+}
+
+/** Calls the leaders of the first few partitions that the letters came from. */
+async function inspect(
+  { broker, originals }: PlanParts,
+  source: TopicMetadata,
+  letters: readonly Letter[],
+  { needsOriginal, checkKeys }: { readonly needsOriginal: (letter: Letter) => boolean; readonly checkKeys: boolean },
+): Promise<Inspected> {
+  const inspected = { originals: new Map<Letter, Original>(), highWatermarks: new Map<number, number>() }
+  const partitions = [...Map.groupBy(letters, ({ origin }) => origin.partition)].slice(0, checkKeys ? WINDOWS_MAX : BATCHES_MAX)
+  const calls = partitions.map(async ([partition, all]) => {
+    const claimed = all.filter(needsOriginal)
+    const claims = claimed.map(({ record, origin }) => ({ offset: origin.offset, digest: digestOf(record) }))
+    const request: InspectRequest = { topic: source.name, topicId: source.topicId, partition, claims, checkKeys }
+    const response = await broker.router.toLeader(THIS_NODE, request, {
+      kind: 'read',
+      timeoutMs: INSPECT_TIMEOUT_MS,
+      local: () => originals.inspect(request),
+      remote: (node) => node.inspectOriginals(request),
+    })
+    inspected.highWatermarks.set(partition, response.highWatermark)
+    for (const [at, original] of response.originals.entries()) inspected.originals.set(claimed[at] as Letter, original)
+  })
+  await Promise.all(calls)
+  return inspected
+}
+
+/** The headers count only in a letter that a node wrote. For any other, the history comes from the original record, if that matches. */
+function historyOf({ record, origin }: Letter, original: Original | undefined, source: TopicMetadata | undefined): RedriveHistory {
+  if (record.isFromNode !== true) return original === undefined ? NO_HISTORY : { first: original.first, redriven: original.redriven }
+  // In a topic that was created again, the same offset belongs to another record.
+  return origin.topicId === source?.topicId ? origin.history : { ...origin.history, first: undefined }
+}
+
+function skip({ origin }: Letter, reason: SkipReason): SkippedLetter {
+  return { originPartition: origin.partition, originOffset: origin.offset, reason }
+}
+
+function cut(plan: Plan, { record }: Letter): Plan {
+  plan.cutOffset = record.offset
+  return plan
+}

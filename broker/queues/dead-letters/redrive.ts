@@ -1,0 +1,194 @@
+/**
+ * Writes the batches of a redrive so that each letter is written once.
+ *
+ * ```
+ * begin    the letters, the producer id and the sequence of the batch are committed to the journal
+ * append   the batch is committed in the destination partition
+ * resolve  the letters are finished and the journal entry is removed, in one change
+ * ```
+ * If a node fails in between, the next redrive or drop of the partition completes the entry first. It searches the destination for the
+ * batch, because a partition forgets a producer after a day. If the batch is not there, it is sent again with the same producer id and
+ * sequence, which the leader deduplicates against an attempt that is still in flight.
+ */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { topicById } from '../../../controller/metadata/lookup.ts'
+import { patchProducer, readBaseSequence, readLastOffset, readLastOffsetDelta, readProducerId } from '../../../protocol/batch-header.ts'
+import { type ErrorCode, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import type { PendingRedrive } from '../../../protocol/gen/tidemark/v1/redrive.ts'
+import { nodeContext } from '../../records/node-context.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { withNodeStamp } from '../../records/append.ts'
+import { logRangeOf, readBatches } from '../../records/read-batches.ts'
+import { type LetterQueue, withReceipt } from './letter-queue.ts'
+import { APPEND_TIMEOUT_MS, type AppendRequest } from './originals.ts'
+import { type PlannedBatch, type PlanParts, planRedrive } from './plan.ts'
+
+/** How long one page searches for a pending batch. The next page continues. */
+const SEARCH_MS = 2000
+
+/** The leader's additional time for checking keys and responding. */
+const RESPONSE_MS = 5000
+
+/** The destination has changed since the batch was planned, and does not have the batch. Planning it again helps. */
+const OUTDATED: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'OUT_OF_ORDER_SEQUENCE'])
+
+export class Redrive {
+  readonly #parts: PlanParts
+  readonly #queue: LetterQueue
+
+  constructor(parts: PlanParts, queue: LetterQueue) {
+    this.#parts = parts
+    this.#queue = queue
+  }
+
+  /** Writes the batch with the permissions of the caller, and resolves its letters. */
+  async write(context: RequestContext, source: TopicMetadata, requestId: string, planned: PlannedBatch): Promise<void> {
+    const { partition, searchFrom, letters } = planned
+    const { topicId } = source
+    const offsets = letters.map(({ record }) => record.offset)
+    let refusal: TidemarkError | undefined
+    await withNodeStamp(this.#parts.broker, { topicId, partition }, letters.length, async ({ id: producerId, baseSequence }) => {
+      const pending = { requestId, topicId, partition, producerId, baseSequence, searchFrom, offsets }
+      try {
+        await this.#begin(pending)
+        const error = await this.#append(context, source, pending, planned)
+        await this.#resolve(pending, error === undefined ? offsets.length : 0)
+        refusal = error
+        if (error !== undefined) throw error
+      } catch (error) {
+        // The stamp has been in the journal, so the pool must not use it for another batch.
+        throw withOutcome(TidemarkError.from(error), 'indeterminate')
+      }
+    }).catch((error: unknown) => {
+      throw refusal === undefined ? error : retriableIfOutdated(refusal)
+    })
+  }
+
+  /** Completes the pending batch of the journal, if there is one. False: that needs another call. */
+  async recover(): Promise<boolean> {
+    const { pending } = this.#queue.journal
+    if (pending === undefined) return true
+    const source = await this.#destinationOf(pending)
+    const writtenCount = source === undefined ? 0 : await this.#search(source, pending)
+    if (writtenCount === undefined) return false
+    const count = writtenCount > 0 || source === undefined ? writtenCount : await this.#resend(source, pending)
+    if (count !== undefined) await this.#resolve(pending, count)
+    return count !== undefined
+  }
+
+  /** Another coordinator may have worked on the queue since the batch was planned. */
+  #begin(pending: PendingRedrive): Promise<void> {
+    return this.#queue.commit((journal, isUnresolved) => {
+      if (journal.pending !== undefined || !pending.offsets.every(isUnresolved))
+        throw new TidemarkError('BUSY', 'another request has resolved some of these dead letters', { retryAfterMs: 10 })
+      return { offsets: [], journal: { ...journal, pending } }
+    })
+  }
+
+  /** Resolves the first `count` letters of the batch. The others stay unresolved. */
+  #resolve(pending: PendingRedrive, count: number): Promise<void> {
+    return this.#queue.commit((journal) => {
+      if (!isSameBatch(journal.pending, pending)) return { offsets: [], journal }
+      return {
+        offsets: pending.offsets.slice(0, count),
+        journal: withReceipt({ ...journal, pending: undefined }, pending.requestId, count),
+      }
+    })
+  }
+
+  /** Resolves with the error if this attempt has certainly written nothing. Rejects if it may have. */
+  async #append(
+    context: RequestContext,
+    source: TopicMetadata,
+    { topicId, partition, producerId, baseSequence }: PendingRedrive,
+    { batch, letters }: PlannedBatch,
+  ): Promise<TidemarkError | undefined> {
+    const { broker, originals } = this.#parts
+    patchProducer(batch, 0, { id: producerId, epoch: 0, baseSequence })
+    const originOffsets = letters.map(({ origin }) => origin.offset)
+    const request: AppendRequest = { topic: source.name, topicId, partition, batch, originOffsets }
+    try {
+      // Without `isForwarded`: the page may have been forwarded, but this is a call of its own.
+      await broker.router.toLeader({ access: context.access, clientId: context.clientId }, request, {
+        kind: 'write',
+        permissions: [['write', 'topic', source.name]],
+        timeoutMs: APPEND_TIMEOUT_MS + RESPONSE_MS,
+        local: () => originals.append(context, request),
+        remote: (node) => node.appendRedriven(request),
+      })
+      return undefined
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      if (error.outcome === 'failed') return error
+      throw error
+    }
+  }
+
+  /** How many letters of the batch the destination has. Undefined: the search has run out of time, and its position is stored. */
+  async #search(source: TopicMetadata, pending: PendingRedrive): Promise<number | undefined> {
+    const { broker } = this.#parts
+    const { clock } = broker.runtime
+    const deadlineMs = clock.monotonic() + SEARCH_MS
+    const target = { topic: source.name, topicId: source.topicId, partition: pending.partition }
+    const { logStartOffset, highWatermark } = await logRangeOf(broker, target)
+    let next = Math.max(pending.searchFrom, logStartOffset)
+    while (next < highWatermark) {
+      if (clock.monotonic() > deadlineMs) {
+        const moved = { ...pending, searchFrom: next }
+        await this.#queue.commit((journal) => ({
+          offsets: [],
+          journal: isSameBatch(journal.pending, pending) ? { ...journal, pending: moved } : journal,
+        }))
+        return undefined
+      }
+      const batches = await readBatches(broker, target, next)
+      const found = batches.find(
+        (batch) => readProducerId(batch) === pending.producerId && readBaseSequence(batch) === pending.baseSequence,
+      )
+      if (found !== undefined) return readLastOffsetDelta(found) + 1
+      const last = batches.at(-1)
+      next = last === undefined ? highWatermark : readLastOffset(last) + 1
+    }
+    return 0
+  }
+
+  /**
+   * Sends the batch again, or a prefix of it, and resolves with the number of letters. 0: it cannot be rebuilt, for example because a key has
+   * changed. Undefined: the leader needs more time. The node uses its own permissions: the batch was authorized before it entered the journal.
+   */
+  async #resend(source: TopicMetadata, pending: PendingRedrive): Promise<number | undefined> {
+    const { offsets } = pending
+    const wanted = new Set(offsets)
+    const scan = await this.#queue.scan({
+      from: offsets[0] ?? 0,
+      upTo: (offsets.at(-1) ?? 0) + 1,
+      maxLetters: offsets.length,
+      maxBytes: Number.POSITIVE_INFINITY,
+      isWanted: ({ record }) => wanted.has(record.offset),
+    })
+    const plan = await planRedrive(this.#parts, source, { letters: scan.letters, limit: offsets.length, isLeased: () => false })
+    if (plan.cutOffset === offsets[0]) return undefined
+    const [planned] = plan.batches
+    if (planned === undefined || planned.letters.some(({ record }, at) => record.offset !== offsets[at])) return 0
+    const refusal = await this.#append(nodeContext(this.#parts.broker, 'redriven records'), source, pending, planned)
+    if (refusal === undefined) return planned.letters.length
+    if (OUTDATED.has(refusal.code)) return 0
+    throw refusal
+  }
+
+  /** Undefined: it was deleted. */
+  async #destinationOf({ topicId }: PendingRedrive): Promise<TopicMetadata | undefined> {
+    const { view, catchUp } = this.#parts.broker
+    if (topicById(view.image, topicId) === undefined && !(await catchUp.present()))
+      throw new TidemarkError('UNAVAILABLE', `cannot tell whether topic ${topicId} still exists: no controller responds`)
+    return topicById(view.image, topicId)
+  }
+}
+
+function isSameBatch(stored: PendingRedrive | undefined, { producerId, baseSequence }: PendingRedrive): boolean {
+  return stored?.producerId === producerId && stored.baseSequence === baseSequence
+}
+
+function retriableIfOutdated(error: TidemarkError): TidemarkError {
+  return OUTDATED.has(error.code) ? new TidemarkError('BUSY', error.message, { retryAfterMs: 50, outcome: 'failed', cause: error }) : error
+}

@@ -1,0 +1,130 @@
+/**
+ * Operations that only the leader of a partition can run, for clients that cannot follow a leader hint. Each is routed to the leader and
+ * retried for the duration of a failover.
+ */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { authorize, type Permission } from '../../access/access.ts'
+import { onlyAllowed } from '../../access/only-allowed.ts'
+import type { Broker } from '../../broker.ts'
+import type { JobAnswer } from '../partition-queue.ts'
+import type { PeekRequest } from '../../records/remote-node.ts'
+import { type PeekedJob, peekJobs } from './describe-queues.ts'
+import { releaseJobs, routeWork } from './jobs.ts'
+import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from '../../records/operations/logs.ts'
+import { workPermissions, type WorkRequest } from './queues.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+
+/** For one attempt on another node. */
+const TIMEOUT_MS = 10_000
+
+/** A leader that responds sooner without jobs has ended the long poll itself. */
+const WAITED_MIN_MS = 1000
+
+export async function peekJobsAtLeader(context: RequestContext, broker: Broker, request: PeekRequest): Promise<readonly PeekedJob[]> {
+  const permissions: readonly Permission[] = [
+    ['describe', 'group', request.group],
+    ['read', 'topic', request.topic],
+  ]
+  await prepareQueueCall(context, broker, request.topic, permissions)
+  return broker.router.toLeader<readonly PeekedJob[]>(context, request, {
+    kind: 'read',
+    permissions,
+    timeoutMs: TIMEOUT_MS,
+    retryMs: broker.router.failoverMs,
+    local: () => peekJobs(context, broker, request),
+    remote: (node) => node.peekJobs(request),
+  })
+}
+
+export async function workAtLeader(context: RequestContext, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
+  await prepareQueueCall(context, broker, request.topic, workPermissions(request))
+  const { clock } = broker.runtime
+  const startedMs = clock.monotonic()
+  const isLongPoll = request.maxJobs > 0 && request.settlements.length === 0 && !request.retryNow
+  const untilMs = startedMs + (isLongPoll ? Math.min(request.maxWaitMs, broker.config.limits.fetchMaxWaitMs) : 0)
+  let sentMs = startedMs
+  let answer = await routeWork(context, broker, request)
+  // A forwarded request waits only for a short time, so a long poll takes several.
+  const hasWaited = (): boolean => clock.monotonic() - sentMs >= WAITED_MIN_MS
+  while (answer.jobs.length === 0 && hasWaited() && !context.signal.aborted && clock.monotonic() < untilMs) {
+    sentMs = clock.monotonic()
+    const next = await routeWork(context, broker, { ...request, maxWaitMs: Math.max(0, Math.ceil(untilMs - sentMs)) })
+    answer = { ...next, waitedMs: next.waitedMs + sentMs - startedMs }
+  }
+  if (context.signal.aborted) await releaseJobs(broker, request, request.partition, answer.jobs)
+  return answer
+}
+
+/** One result per entry, in order. */
+export function listOffsetsAtLeaders(
+  context: RequestContext,
+  broker: Broker,
+  partitions: readonly ListOffsetsPartition[],
+): Promise<readonly ListOffsetsResult[]> {
+  return onlyAllowed(
+    partitions,
+    ({ topic }) => context.access.refusal('describe', 'topic', topic),
+    (allowed) => findOffsetsAtLeaders(context, broker, allowed),
+    failedLookup,
+  )
+}
+
+/** This node answers first, which also validates the request. Partitions that are led elsewhere get a retriable error from it. */
+async function findOffsetsAtLeaders(
+  context: RequestContext,
+  broker: Broker,
+  partitions: readonly ListOffsetsPartition[],
+): Promise<ListOffsetsResult[]> {
+  const { router } = broker
+  const results = (await findOffsets(broker, partitions)).map((result) => withExactError(broker, result))
+  const unresolved = (): (ListOffsetsPartition & { readonly index: number; readonly error: TidemarkError })[] =>
+    partitions.flatMap((entry, index) => {
+      const refusal = results[index]?.error
+      const error = refusal && router.explain(entry, refusal)
+      return error?.retriable === true && error.code !== 'FENCED_LEADER_EPOCH' ? [{ ...entry, index, error }] : []
+    })
+  const attempt = async (): Promise<void> => {
+    const lookups = [...router.byLeader(unresolved())].map(async ([leader, entries]) => {
+      const found = await router
+        .toNode(context, leader, {
+          kind: 'read',
+          permissions: entries.map(({ topic }) => ['describe', 'topic', topic]),
+          timeoutMs: TIMEOUT_MS,
+          local: () => findOffsets(broker, entries),
+          remote: (node) => node.listOffsets(entries),
+        })
+        .catch((error: unknown) => entries.map((entry) => failedLookup(entry, TidemarkError.from(error))))
+      for (const [at, { index }] of entries.entries()) results[index] = found[at] as ListOffsetsResult
+    })
+    await Promise.all(lookups)
+    const [left] = unresolved()
+    if (left !== undefined) throw left.error
+  }
+  // When the retries are exhausted, the results have the last error of each partition.
+  await router.retry(context, router.failoverMs, attempt).catch(() => {})
+  return results
+}
+
+/** A node that has no replica of a topic reports a partition that does not exist as an unknown topic. */
+function withExactError({ view }: Broker, result: ListOffsetsResult): ListOffsetsResult {
+  const { topic, partition, error } = result
+  const known = view.image.topics.get(topic)?.partitions
+  if (error?.code !== 'UNKNOWN_TOPIC' || known === undefined || known[partition] !== undefined) return result
+  return { ...result, error: new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}`) }
+}
+
+function failedLookup({ topic, partition }: ListOffsetsPartition, error: TidemarkError): ListOffsetsResult {
+  return { topic, partition, error, found: undefined, leaderEpoch: undefined }
+}
+
+/** Authorization comes first, so that an error does not reveal whether the topic exists. */
+async function prepareQueueCall(
+  { access }: RequestContext,
+  broker: Broker,
+  topic: string,
+  permissions: readonly Permission[],
+): Promise<void> {
+  broker.checkServing()
+  authorize(access, permissions)
+  await Promise.all([broker.catchUp.knowing([topic]), broker.lazyQueues.load()])
+}

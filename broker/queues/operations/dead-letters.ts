@@ -1,0 +1,95 @@
+/** Lists, redrives and drops dead letters, one page per request. Each page runs on the coordinator of its dead-letter partition. */
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { deadLetterTopic, deadLetterTopics } from '../../../protocol/dead-letters.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
+import { authorize, type Permission } from '../../access/access.ts'
+import type { Broker } from '../../broker.ts'
+import { placeOf } from '../dead-letters/letter-queue.ts'
+import { type Cursor, decodeCursor, EMPTY_PAGE, encodeCursor, type Page, type PageRequest } from '../dead-letters/page.ts'
+import { DeadLetterPages } from '../dead-letters/pages.ts'
+import { checkLength } from '../../groups/operations/heartbeat.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+
+/** For one attempt on another node. */
+const TIMEOUT_MS = 20_000
+
+const REQUEST_ID_LENGTH_MAX = 64
+
+export async function deadLetterPage(context: RequestContext, broker: Broker, given: PageRequest): Promise<Page> {
+  broker.checkServing()
+  const { topic, group, isDryRun } = given
+  const onQueue = queuePermissions(given)
+  authorize(context.access, onQueue)
+  validate(given)
+  const start = given.pageToken === '' ? undefined : decodeCursor(given.pageToken)
+  const deadTopics = await findDeadTopics(broker, given, start)
+  const names = deadTopics.length === 0 ? [deadLetterTopic(topic, group)] : deadTopics.map(({ name }) => name)
+  const permissions = [...onQueue, ...names.map((name): Permission => ['read', 'topic', name])]
+  authorize(context.access, permissions)
+  checkAllNodesSupport(broker.view.image, 'dead-letter-pages')
+  const deadTopic = start === undefined ? deadTopics[0] : deadTopics.find(({ topicId }) => topicId === start.topicId)
+  if (start !== undefined && deadTopic?.partitions[start.partition] === undefined)
+    throw invalid(`page_token is not for the dead letters of ${topic} and group ${group}, or their topic was deleted`)
+  if (deadTopic === undefined) {
+    if (broker.view.image.topics.has(topic) || !context.access.allows('describe', 'topic', topic)) return EMPTY_PAGE
+    throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
+  }
+  const cursor = start ?? { topicId: deadTopic.topicId, partition: 0, offset: 0 }
+  const name = { topic, group, deadTopic, partition: cursor.partition }
+  // The router retries too, so there is always an idempotency key.
+  const requestId = given.requestId || broker.runtime.random.bytes(12).toString('base64url')
+  const request = { ...given, pageToken: encodeCursor(cursor), requestId }
+  return broker.router.toLeader(context, await broker.queues.coordinatorOf(placeOf(name)), {
+    kind: isDryRun ? 'read' : 'idempotent',
+    permissions,
+    timeoutMs: TIMEOUT_MS,
+    retryMs: broker.router.failoverMs,
+    local: async () => {
+      const { upTo, endOffset, ...page } = await DeadLetterPages.of(broker).run(context, name, cursor, request)
+      const next = upTo < endOffset ? { ...cursor, offset: upTo, endOffset, stopOffset: undefined } : nextPartition(deadTopics, cursor)
+      const samePageToken = encodeCursor({ ...cursor, endOffset, stopOffset: upTo })
+      return { ...page, nextPageToken: next === undefined ? '' : encodeCursor(next), samePageToken }
+    },
+    remote: (node) => node.deadLetterPage(request),
+  })
+}
+
+/** The permissions besides `read` on the dead-letter topic. */
+function queuePermissions({ action, topic, group, isDryRun }: PageRequest): Permission[] {
+  const onGroup: Permission = [action === 'list' ? 'describe' : 'read', 'group', group]
+  return action === 'redrive' && !isDryRun ? [onGroup, ['write', 'topic', topic]] : [onGroup]
+}
+
+function validate({ topic, group, requestId, isDryRun, detail }: PageRequest): void {
+  validateTopicName(topic)
+  validateGroupId(group)
+  if (isInternalTopic(topic)) throw invalid(`topic ${topic} is internal and has no dead letters`)
+  checkLength('request_id', requestId, REQUEST_ID_LENGTH_MAX)
+  if (!isDryRun && detail !== 'none') throw invalid('include_letters requires dry_run')
+}
+
+/** The dead-letter topics of the queue that exist. The first page updates the metadata, because a topic may just have been created. */
+async function findDeadTopics(
+  { view, catchUp }: Broker,
+  { topic, group }: PageRequest,
+  start: Cursor | undefined,
+): Promise<TopicMetadata[]> {
+  const find = (): TopicMetadata[] => deadLetterTopics(topic, group).flatMap((name) => view.image.topics.get(name) ?? [])
+  const isKnown = find().some(({ topicId, partitions }) => topicId === start?.topicId && start.partition < partitions.length)
+  if (isKnown || (await catchUp.present()) || (start === undefined && find().length > 0)) return find()
+  throw new TidemarkError('UNAVAILABLE', `cannot tell whether ${topic} has dead letters: no controller responds`, { outcome: 'failed' })
+}
+
+function nextPartition(deadTopics: readonly TopicMetadata[], { topicId, partition }: Cursor): Cursor | undefined {
+  const at = deadTopics.findIndex((topic) => topic.topicId === topicId)
+  if (partition + 1 < (deadTopics[at]?.partitions.length ?? 0)) return { topicId, partition: partition + 1, offset: 0 }
+  const next = deadTopics[at + 1]
+  return next && { topicId: next.topicId, partition: 0, offset: 0 }
+}
+
+function invalid(message: string): TidemarkError {
+  return new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
+}

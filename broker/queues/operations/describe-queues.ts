@@ -1,0 +1,206 @@
+/** Looking at queues, and emptying them. Whichever node is asked finds those that know: who keeps their state, and who has the records. */
+import type { RecordView } from '../../../protocol/batch-reader.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { visibleTo } from '../../access/topic-visibility.ts'
+import type { Broker } from '../../broker.ts'
+import { groupConfigOf } from '../../groups/group-config.ts'
+import type { KeptJob, QueueSummary } from '../coordinator.ts'
+import { listQueues } from '../list-queues.ts'
+import { RecordReader } from '../record-reader.ts'
+import { type PartitionSummary, unstartedPartitions } from '../unstarted.ts'
+import { askPositions } from '../../records/log-positions.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+
+/** How long to wait for another node. */
+const TIMEOUT_MS = 5000
+
+const PEEKED_MAX = 1000
+
+/** How many bytes of records are shown: what any gRPC client takes. */
+const PEEKED_BYTES = 3 * 1024 * 1024
+
+export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warnings'> {
+  readonly group: string
+  readonly topic: string
+  readonly partition: number
+  /** The leader of the partition did not answer: what nobody has looked at is not counted. */
+  readonly error: TidemarkError | undefined
+  readonly ready: number
+  readonly delayed: number
+  readonly leased: number
+  readonly dead: number
+  readonly startOffset: number
+  /** Of the oldest unfinished job; 0: there is none. */
+  readonly oldestAgeMs: number
+  /** The workers of the group get no jobs for now. */
+  readonly isPaused: boolean
+  /** False: no worker has requested jobs of this partition yet. */
+  readonly isStarted: boolean
+}
+
+/** Empty names: all that the caller may see. Rejects with a retriable error while a coordinator is down or loading. */
+export async function describeQueues(
+  { access }: RequestContext,
+  broker: Broker,
+  { group, topic }: { readonly group: string; readonly topic: string },
+): Promise<QueueDescription[]> {
+  broker.checkServing()
+  if (group !== '') access.check('describe', 'group', group)
+  if (topic !== '') access.check('describe', 'topic', topic)
+  const topicId = topic === '' ? undefined : broker.view.image.topics.get(topic)?.topicId
+  if (topic !== '' && topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+  const found = await listQueues(broker, { group: group || undefined, topicId }, TIMEOUT_MS)
+  const allowed = [...found, ...unstartedPartitions(broker.view.image, found)].filter((queue) =>
+    access.allows('describe', 'group', queue.group),
+  )
+  const isVisible = visibleTo(access)
+  return (await describe(broker, allowed)).filter((queue) => isVisible(queue.topic))
+}
+
+/** With what the leaders of the partitions know. Queues of topics that are gone are left out. */
+export async function describe(broker: Broker, queues: readonly PartitionSummary[]): Promise<QueueDescription[]> {
+  const { topicNamesById } = broker.view.image
+  const named = queues.flatMap((queue) => {
+    const topic = topicNamesById.get(queue.topicId)
+    return topic === undefined ? [] : [{ ...queue, topic }]
+  })
+  named.sort((a, b) => compare(a.group, b.group) || compare(a.topic, b.topic) || a.partition - b.partition)
+  const positions = await askPositions(
+    broker,
+    named.map(({ topic, partition, startOffset }) => ({ topic, partition, target: { kind: 'offset', offset: startOffset } })),
+  )
+  const nowMs = broker.time.atMost()
+  return named.map(
+    ({ group, topic, partition, ready, delayed, leased, dead, startOffset, nextOffset, totals, warnings, unstarted }, at) => {
+      const position = positions[at]
+      const { paused: isPaused } = groupConfigOf(broker.view.image, group)
+      const known = {
+        group,
+        topic,
+        partition,
+        delayed,
+        leased,
+        dead,
+        startOffset,
+        isPaused,
+        totals,
+        warnings,
+        isStarted: unstarted === undefined,
+      }
+      if (position === undefined || TidemarkError.is(position)) return { ...known, ready, error: position, oldestAgeMs: 0 }
+      const newCount = Math.max(0, position.highWatermark - Math.max(nextOffset, position.logStartOffset))
+      const oldestAgeMs = position.found === undefined ? 0 : Math.max(0, nowMs - position.found.timestampMs)
+      const firstOffset = known.isStarted ? startOffset : position.logStartOffset
+      return { ...known, startOffset: firstOffset, ready: ready + newCount, error: undefined, oldestAgeMs }
+    },
+  )
+}
+
+export interface PeekedJob extends KeptJob {
+  readonly record: RecordView
+}
+
+/** The leader of the partition answers: it has the records. */
+export async function peekJobs(
+  context: RequestContext,
+  broker: Broker,
+  request: { readonly group: string; readonly topic: string; readonly partition: number; readonly maxJobs: number },
+): Promise<PeekedJob[]> {
+  broker.checkServing()
+  const { group, topic } = request
+  const { access } = context
+  access.check('describe', 'group', group)
+  access.check('read', 'topic', topic)
+  const partition = broker.partitions.find(topic, request.partition, undefined)
+  partition.checkLeadership(undefined)
+  partition.checkWatermarkKnown()
+  const overQuota = broker.quotas.refusal(context, 'consumer_byte_rate')
+  if (overQuota !== undefined) throw overQuota
+  const bytesMax = Math.min(PEEKED_BYTES, broker.quotas.readableBytes(context))
+  const place = { group, topicId: partition.topicId, partition: request.partition }
+  const max = Math.min(request.maxJobs || 10, PEEKED_MAX)
+  const { jobs, nextOffset } = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(place), {
+    kind: 'read',
+    permissions: [['read', 'topic', topic]],
+    timeoutMs: TIMEOUT_MS,
+    local: () => broker.queues.coordinator.peek(place, max),
+    remote: (node) => node.peekQueue(place, max),
+  })
+  const reader = new RecordReader(partition, broker.readMemory)
+  const all = await readJobs(reader, jobs, Math.max(nextOffset ?? 0, partition.log.logStartOffset), max).finally(() => reader.close())
+  const peeked: PeekedJob[] = []
+  let bytes = 0
+  for (const job of all.slice(0, max)) {
+    const jobBytes = 100 + (job.record.key?.length ?? 0) + (job.record.value?.length ?? 0)
+    if (peeked.length > 0 && bytes + jobBytes > bytesMax) break
+    peeked.push(job)
+    bytes += jobBytes
+  }
+  broker.quotas.count('consumer_byte_rate', context, bytes)
+  return peeked
+}
+
+/** The tracked jobs with their records, followed by the records from `nextOffset` on, as far as they fit into memory. */
+async function readJobs(reader: RecordReader, jobs: readonly KeptJob[], nextOffset: number, max: number): Promise<PeekedJob[]> {
+  const offsets = jobs.map(({ offset }) => offset).sort((a, b) => a - b)
+  const { records, upTo } = await reader.at(offsets, PEEKED_BYTES, true)
+  const known = jobs.flatMap((job) => {
+    const record = records.get(job.offset)
+    return record === undefined ? [] : [{ ...job, record }]
+  })
+  if (Number.isFinite(upTo)) return known
+  const ahead = await reader.ahead(nextOffset, max - jobs.length, known.length === 0)
+  const fresh = ahead.records.map(
+    (record): PeekedJob => ({ offset: record.offset, attempts: 0, state: 'ready', worker: '', reason: '', record }),
+  )
+  return [...known, ...fresh]
+}
+
+export interface PurgeResult {
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+  readonly purged: number
+}
+
+export async function purgeQueues(
+  { access }: RequestContext,
+  broker: Broker,
+  { group, topic, partitions }: { readonly group: string; readonly topic: string; readonly partitions: readonly number[] },
+): Promise<PurgeResult[]> {
+  broker.checkServing()
+  access.check('delete', 'group', group)
+  access.check('read', 'topic', topic)
+  await broker.catchUp.knowing([topic])
+  const metadata = broker.view.image.topics.get(topic)
+  if (metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+  const wanted = partitions.length === 0 ? [...metadata.partitions.keys()] : [...new Set(partitions)]
+  const positions = await askPositions(
+    broker,
+    wanted.map((partition) => ({ topic, partition, target: { kind: 'latest' } })),
+  )
+  return Promise.all(
+    wanted.map(async (partition, at): Promise<PurgeResult> => {
+      const position = positions[at] as (typeof positions)[number]
+      try {
+        if (TidemarkError.is(position)) throw position
+        const place = { group, topicId: metadata.topicId, partition }
+        const range = { from: position.logStartOffset, upTo: position.highWatermark }
+        const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(place), {
+          kind: 'idempotent',
+          permissions: [['delete', 'group', group]],
+          timeoutMs: TIMEOUT_MS,
+          retryMs: TIMEOUT_MS,
+          local: () => broker.queues.coordinator.purge(topic, place, range),
+          remote: (node) => node.purgeQueue(topic, place, range),
+        })
+        return { partition, error: undefined, purged }
+      } catch (error) {
+        return { partition, error: TidemarkError.from(error), purged: 0 }
+      }
+    }),
+  )
+}
+
+function compare(a: string, b: string): number {
+  return a < b ? -1 : Number(a > b)
+}

@@ -1,0 +1,150 @@
+/**
+ * Leases jobs from whichever partitions of a topic have some, for one request of a worker that does not know the leaders.
+ *
+ * A lease starts at the leader, not when the worker gets its response. So a slow or silent leader must not delay jobs that other partitions
+ * have already delivered, and the lease that the worker is told is what remains of it.
+ */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { memoryOf } from '../../../protocol/record-scanner.ts'
+import { atMost } from '../../../protocol/retry.ts'
+import { createDeferred } from '../../../runtime/deferred.ts'
+import type { Runtime, Timer } from '../../../runtime/runtime.ts'
+import type { JobAnswer, TakenJob } from '../partition-queue.ts'
+
+/** A partition that has not responded by then no longer holds up the next one. */
+const SLOW_MS = 250
+
+/** Leased jobs wait for those of other partitions for at most this long, and for at most this share of their lease. */
+const HOLD_MAX_MS = 1000
+const HOLD_SHARE = 0.1
+
+/** No further partition is asked once the jobs take this much memory. */
+const HELD_BYTES_MAX = 8 * 1024 * 1024
+
+export interface ReceivedJob extends TakenJob {
+  readonly partition: number
+  /** Of the answer that it came in. */
+  readonly warning?: string | undefined
+}
+
+export interface JobSource {
+  /**
+   * One request to the leader. With `retry`, it is repeated through a failover. `sentMs` (monotonic): when the attempt began that was
+   * answered.
+   */
+  lease(partition: number, request: LeaseAttempt): Promise<{ readonly answer: JobAnswer; readonly sentMs: number }>
+  /** Returns jobs that the worker will never see. Never rejects. */
+  release(partition: number, jobs: readonly TakenJob[]): Promise<void>
+}
+
+export interface LeaseAttempt {
+  readonly max: number
+  /** Until when (monotonic) to wait for jobs. */
+  readonly untilMs: number
+  readonly retry: boolean
+  /** Aborts when the search is over. */
+  readonly signal: AbortSignal
+}
+
+interface HeldJob extends ReceivedJob {
+  /** The earliest time (monotonic) at which the lease can expire. */
+  readonly expiresMs: number
+}
+
+export class JobSearch {
+  readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
+  readonly #source: JobSource
+  readonly #max: number
+  readonly #held: HeldJob[] = []
+  readonly #over = new AbortController()
+  readonly #ended = createDeferred<void>()
+  #holdTimer: Timer | undefined
+  #error: TidemarkError | undefined
+  /** Long polls in progress. */
+  #pollCount = 0
+
+  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, source: JobSource, max: number) {
+    this.#runtime = runtime
+    this.#source = source
+    this.#max = max
+  }
+
+  get isOver(): boolean {
+    return this.#over.signal.aborted
+  }
+
+  /** Collects the jobs that are ready, and ends the search if there are any. Resolves with the partitions that could not respond. */
+  async sweep(partitions: readonly number[]): Promise<readonly number[]> {
+    const failed: number[] = []
+    const requests: Promise<void>[] = []
+    for (const partition of partitions) {
+      if (this.isOver) break
+      const request = this.#lease(partition, 0, false).catch((error: TidemarkError) =>
+        error.retriable ? void failed.push(partition) : this.#fail(error),
+      )
+      requests.push(request)
+      await atMost(this.#runtime.timers, SLOW_MS, Promise.race([request, this.#ended.promise]))
+    }
+    await Promise.race([Promise.all(requests), this.#ended.promise])
+    if (this.#held.length > 0) this.end()
+    return failed
+  }
+
+  /** Long-polls a partition. The search ends with the first jobs or error, or when all polls are over. */
+  async poll(partition: number, untilMs: number): Promise<void> {
+    this.#pollCount++
+    try {
+      do await this.#lease(partition, untilMs, true)
+      while (!this.isOver && this.#held.length === 0 && this.#runtime.clock.monotonic() < untilMs)
+    } catch (error) {
+      this.#fail(TidemarkError.from(error))
+    }
+    if (--this.#pollCount === 0 || this.#held.length > 0) this.end()
+  }
+
+  /** Jobs that arrive from now on are released. */
+  end(): void {
+    this.#holdTimer?.cancel()
+    this.#over.abort()
+    this.#ended.resolve()
+  }
+
+  /** Resolves when the search is over, with the jobs whose lease has not expired. Rejects only if there are none. */
+  async result(): Promise<readonly ReceivedJob[]> {
+    await this.#ended.promise
+    const nowMs = this.#runtime.clock.monotonic()
+    const jobs = this.#held.map(({ expiresMs, ...job }) => ({ ...job, leaseMs: Math.floor(expiresMs - nowMs) }))
+    if (jobs.length === 0 && this.#error !== undefined) throw this.#error
+    return jobs.filter(({ leaseMs }) => leaseMs > 0)
+  }
+
+  async #lease(partition: number, untilMs: number, retry: boolean): Promise<void> {
+    // A request for one job tells the coordinator that the worker has no other.
+    const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, 2))
+    const { answer, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
+    const nowMs = this.#runtime.clock.monotonic()
+    const live = answer.jobs
+      .map((job) => ({ ...job, partition, warning: answer.warning, expiresMs: sentMs + answer.waitedMs + job.leaseMs }))
+      .filter(({ expiresMs }) => expiresMs > nowMs)
+    // A suspect is the only job in its answer, and has to be the only one in the result.
+    const isSuspect = !this.isOver && live[0]?.isSuspect === true
+    if (isSuspect)
+      for (const [from, jobs] of Map.groupBy(this.#held.splice(0), (job) => job.partition)) void this.#source.release(from, jobs)
+    const kept = live.slice(0, this.isOver ? 0 : this.#max - this.#held.length)
+    if (kept.length < live.length) void this.#source.release(partition, live.slice(kept.length))
+    const [first] = kept
+    if (first === undefined) return
+    this.#held.push(...kept)
+    if (isSuspect || this.#held.length >= this.#max || memoryOfJobs(this.#held) >= HELD_BYTES_MAX) this.end()
+    else this.#holdTimer ??= this.#runtime.timers.after(Math.min(HOLD_MAX_MS, (first.expiresMs - nowMs) * HOLD_SHARE), () => this.end())
+  }
+
+  #fail(error: TidemarkError): void {
+    if (!this.isOver) this.#error = error
+    this.end()
+  }
+}
+
+export function memoryOfJobs(jobs: readonly Pick<TakenJob, 'record'>[]): number {
+  return jobs.reduce((sum, { record }) => sum + memoryOf(record), 0)
+}

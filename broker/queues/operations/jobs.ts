@@ -1,0 +1,236 @@
+/**
+ * Working on the jobs of a topic for clients that know no leaders: takes jobs from whichever partition has some, and settles them where they
+ * came from.
+ */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { authorize, NODE_ACCESS } from '../../access/access.ts'
+import type { Broker } from '../../broker.ts'
+import type { JobAnswer, TakenJob } from '../partition-queue.ts'
+import type { Settlement } from '../work.ts'
+import { ReadLease } from '../../limits/read-memory.ts'
+import { type Caller, LONG_POLL_GRACE_MS } from '../../records/router.ts'
+import { ResponseShare } from '../../limits/response-memory.ts'
+import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job-search.ts'
+import { work, workPermissions, type WorkRequest } from './queues.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+
+export type { ReceivedJob }
+
+/**
+ * How long one long poll on another node lasts. It is not cancelled when jobs are found elsewhere: a job in its response would be lost until
+ * the lease expires. Whatever it still finds is released.
+ */
+const REMOTE_WAIT_MS = 2000
+
+/** Who works in which group on which topic. */
+export interface Worker {
+  readonly topic: string
+  readonly group: string
+  /** An id of its own. */
+  readonly worker: string
+}
+
+export interface JobsWanted {
+  readonly max: number
+  readonly leaseMs: number
+  readonly attemptsMax: number
+  readonly isOrdered: boolean
+  readonly fromEnd: boolean
+  /** Jobs that wait to be tried again can be taken at once. */
+  readonly retryNow?: boolean
+  /** Undefined: all. */
+  readonly partitions?: readonly number[]
+}
+
+export interface Settled {
+  /** Settlements whose lease the worker no longer holds. */
+  readonly lost: readonly Settlement[]
+  /** An earlier attempt, whose response was lost, may have applied them: that ends a lease too. */
+  readonly isIndeterminate: boolean
+}
+
+const NOTHING: JobsWanted = { max: 0, leaseMs: 0, attemptsMax: 0, isOrdered: false, fromEnd: false }
+
+/** At most `wanted.max` jobs. Waits up to `maxWaitMs` while there are none. Nothing if the caller's signal aborts. */
+export async function receiveJobs(
+  context: RequestContext,
+  broker: Broker,
+  worker: Worker,
+  wanted: JobsWanted,
+  maxWaitMs: number,
+): Promise<readonly ReceivedJob[]> {
+  const { signal } = context
+  const { runtime, view } = broker
+  const isWanted = (partition: number): boolean => wanted.partitions?.includes(partition) ?? true
+  const all = await partitionsOf(context, broker, worker)
+  const untilMs = runtime.clock.monotonic() + maxWaitMs
+  const source = jobSource(context, broker, worker, wanted)
+  const search = new JobSearch(runtime, source, wanted.max)
+  const end = (): void => search.end()
+  signal.addEventListener('abort', end)
+  if (signal.aborted) end()
+  let unsubscribe: (() => void) | undefined
+  try {
+    const failed = await search.sweep(all.filter(isWanted))
+    const polled = runtime.clock.monotonic() < untilMs ? all.filter(isWanted) : failed
+    if (polled.length === 0) end()
+    let knownCount = all.length
+    const pollNewPartitions = (): void => {
+      const count = view.image.topics.get(worker.topic)?.partitions.length ?? 0
+      for (; knownCount < count && !search.isOver; knownCount++) if (isWanted(knownCount)) void search.poll(knownCount, untilMs)
+    }
+    if (!search.isOver) for (const partition of polled) void search.poll(partition, untilMs)
+    pollNewPartitions()
+    unsubscribe = view.subscribe(pollNewPartitions)
+    const jobs = await search.result()
+    if (!signal.aborted) return jobs
+    await Promise.all([...Map.groupBy(jobs, ({ partition }) => partition)].map(([partition, own]) => source.release(partition, own)))
+    return []
+  } finally {
+    signal.removeEventListener('abort', end)
+    unsubscribe?.()
+  }
+}
+
+/**
+ * Counts received jobs in the read memory while they are sent to the worker. Another node may have decoded them, so the budget of this one
+ * may be exhausted. Then it releases the jobs and throws `BUSY`.
+ */
+export function reserveJobs(broker: Broker, worker: Worker, jobs: readonly ReceivedJob[]): ReadLease {
+  const { readMemory } = broker
+  const lease = new ReadLease(readMemory)
+  const bytes = memoryOfJobs(jobs)
+  const isOverdrawn = !readMemory.makeRoom(0)
+  lease.resize(bytes)
+  if (!isOverdrawn || !lease.isCharged) return lease
+  lease.resize(0)
+  for (const [partition, own] of Map.groupBy(jobs, (job) => job.partition)) releaseJobs(broker, worker, partition, own).catch(() => {})
+  throw readMemory.budget.refuse(bytes)
+}
+
+function jobSource({ access, clientId }: Caller, broker: Broker, worker: Worker, wanted: JobsWanted): JobSource {
+  const { clock } = broker.runtime
+  return {
+    lease: async (partition, { max, untilMs, retry, signal }) => {
+      let sentMs = 0
+      const request = (): WorkRequest => {
+        sentMs = clock.monotonic()
+        return requestOf(worker, partition, { ...wanted, max }, Math.max(0, Math.ceil(untilMs - sentMs)))
+      }
+      const retryMs = retry ? Math.max(untilMs - clock.monotonic(), broker.router.failoverMs) : 0
+      const answer = await route({ access, clientId, signal }, broker, { ...worker, partition }, request, { retryMs })
+      return { answer, sentMs }
+    },
+    release: (partition, jobs) => releaseJobs(broker, worker, partition, jobs).catch(() => {}),
+  }
+}
+
+export async function settleJobs(
+  context: RequestContext,
+  broker: Broker,
+  worker: Worker,
+  partition: number,
+  settlements: readonly Settlement[],
+): Promise<Settled> {
+  await partitionsOf(context, broker, worker)
+  let isIndeterminate = false
+  const request = { ...requestOf(worker, partition, NOTHING, 0), settlements }
+  const onIndeterminate = (): void => {
+    isIndeterminate = true
+  }
+  const { lost } = await route(context, broker, request, () => request, { retryMs: broker.router.failoverMs, onIndeterminate })
+  return { lost, isIndeterminate }
+}
+
+/** Jobs of all partitions that wait to be tried again can be taken at once. */
+export async function retryNow(context: RequestContext, broker: Broker, worker: Worker): Promise<void> {
+  const partitions = await partitionsOf(context, broker, worker)
+  await Promise.all(
+    partitions.map((partition) => routeWork(context, broker, requestOf(worker, partition, { ...NOTHING, retryNow: true }, 0))),
+  )
+}
+
+/** A group that has not worked on the topic yet begins here, and leaves out what was written before. */
+export async function beginAtEnd(context: RequestContext, broker: Broker, worker: Worker): Promise<void> {
+  const wanted = { ...NOTHING, max: 1, isOrdered: true, fromEnd: true }
+  const begun = (await partitionsOf(context, broker, worker)).map(async (partition) => {
+    // As the node: a caller that is over its quota would not get as far as the queue.
+    const { jobs } = await routeWork({ access: NODE_ACCESS, signal: context.signal }, broker, requestOf(worker, partition, wanted, 0))
+    await releaseJobs(broker, worker, partition, jobs)
+  })
+  await Promise.all(begun)
+}
+
+/** Another one is asked first each time. */
+async function partitionsOf({ access }: RequestContext, broker: Broker, worker: Worker): Promise<readonly number[]> {
+  const { topic } = worker
+  broker.checkServing()
+  authorize(access, workPermissions(worker))
+  await broker.catchUp.knowing([topic])
+  const found = broker.view.image.topics.get(topic)
+  if (found === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
+  const count = found.partitions.length
+  const first = Math.floor(broker.runtime.random.float() * count)
+  return Array.from({ length: count }, (_, place) => (first + place) % count)
+}
+
+function requestOf(worker: Worker, partition: number, wanted: JobsWanted, maxWaitMs: number): WorkRequest {
+  const { max, leaseMs, attemptsMax, isOrdered, fromEnd, retryNow = false } = wanted
+  const order = { isOrdered, fromEnd, retryNow }
+  return { ...worker, partition, leaseMs, attemptsMax, ...order, maxJobs: max, maxBytes: 0, maxWaitMs, settlements: [] }
+}
+
+/** Returns jobs that no worker has seen, without counting an attempt. The node does it: the caller may have lost its permission. */
+export async function releaseJobs(broker: Broker, worker: Worker, partition: number, jobs: readonly TakenJob[]): Promise<void> {
+  if (jobs.length === 0) return
+  const settlements = jobs.map(({ attempt, record }) => ({ offset: record.offset, attempt, outcome: { kind: 'return' as const } }))
+  await routeWork({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NOTHING, 0), settlements })
+}
+
+/** Sends one request to the leader of its partition, and retries it through a failover. */
+export function routeWork(caller: Caller, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
+  return route(caller, broker, request, () => request, { retryMs: broker.router.failoverMs })
+}
+
+/** `request` makes the request of each attempt. */
+function route(
+  caller: Caller,
+  broker: Broker,
+  target: Pick<WorkRequest, 'group' | 'topic' | 'partition'>,
+  request: () => WorkRequest,
+  retries: { readonly retryMs: number; readonly onIndeterminate?: () => void },
+): Promise<JobAnswer> {
+  return broker.router.toLeader(caller, target, {
+    kind: 'idempotent',
+    permissions: workPermissions(target),
+    timeoutMs: REMOTE_WAIT_MS + LONG_POLL_GRACE_MS,
+    ...retries,
+    local: () => workLocally(caller, broker, request()),
+    remote: (node) => {
+      const wanted = request()
+      return node.work({ ...wanted, maxWaitMs: Math.min(wanted.maxWaitMs, REMOTE_WAIT_MS) })
+    },
+  })
+}
+
+/** A request that only waits for jobs ends with the caller's signal. */
+function workLocally(caller: Caller, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
+  const signal = request.settlements.length === 0 ? caller.signal : undefined
+  return new Promise((resolve, reject) => {
+    const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
+    const pending = work(caller, broker, memory, request, (answer) => {
+      signal?.removeEventListener('abort', abort)
+      if (TidemarkError.is(answer)) reject(answer)
+      else {
+        memory.release(answer.bytes)
+        resolve(answer)
+      }
+    })
+    function abort(): void {
+      pending.cancel()
+      resolve({ jobs: [], bytes: 0, lost: [], waitedMs: 0 })
+    }
+    if (signal?.aborted) abort()
+    else signal?.addEventListener('abort', abort, { once: true })
+  })
+}

@@ -1,0 +1,222 @@
+/** Resets and deletes queues. Any node handles the request, and reaches the leaders of the partitions and their coordinators. */
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import { authorize, type Permission } from '../../access/access.ts'
+import type { Broker } from '../../broker.ts'
+import type { QueueSummary } from '../coordinator.ts'
+import { listQueues } from '../list-queues.ts'
+import type { QueuePlace } from '../queue-state.ts'
+import { THIS_NODE } from '../../records/router.ts'
+import { askPositions } from '../../records/log-positions.ts'
+import type { OffsetTarget } from '../../records/operations/logs.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+
+/** How long to wait for another node. */
+const TIMEOUT_MS = 5000
+
+/** Partitions that are changed at the same time. */
+const CONCURRENCY = 100
+
+/** An explicit offset needs only the bounds of the log, which come with every answer. */
+const LATEST: OffsetTarget = { kind: 'latest' }
+
+export interface QueueName {
+  readonly group: string
+  readonly topic: string
+}
+
+export interface ResetQueueRequest extends QueueName {
+  /** Empty: all. */
+  readonly partitions: readonly number[]
+  readonly target: OffsetTarget
+  readonly isDryRun: boolean
+}
+
+export interface QueuePosition {
+  readonly partition: number
+  readonly offset: number
+}
+
+/** A group's queue on one topic, which need not exist yet. */
+export interface FoundQueue extends QueueName {
+  readonly topicId: string
+  /** One for each partition that has state. */
+  readonly queues: readonly QueueSummary[]
+  /** Required of the caller for each change. */
+  readonly permissions: readonly Permission[]
+}
+
+/** Creates the queue if it does not exist. If some partitions fail, the outcome is indeterminate and the request can be repeated. */
+export async function resetQueue(context: RequestContext, broker: Broker, request: ResetQueueRequest): Promise<QueuePosition[]> {
+  const { topic, target } = request
+  const found = await findQueue(context, broker, request, permissionsOf(request))
+  const partitions = request.partitions.length === 0 ? [...Array(partitionCountOf(broker, topic)).keys()] : [...new Set(request.partitions)]
+  const targets = partitions.map((partition) => ({ partition, target }))
+  const positions = (await resolveTargets(context, broker, topic, targets)).map((position) => {
+    if (TidemarkError.is(position)) throw position
+    return position
+  })
+  if (!request.isDryRun) await resetPartitions(context, broker, found, positions)
+  return positions
+}
+
+export async function resetPartitions(
+  context: RequestContext,
+  broker: Broker,
+  found: FoundQueue,
+  positions: readonly QueuePosition[],
+): Promise<void> {
+  const wanted = new Set(positions.map(({ partition }) => partition))
+  checkIdle(
+    found,
+    found.queues.filter(({ partition }) => wanted.has(partition)),
+  )
+  await changeEach(positions, ({ partition, offset }) => change(context, broker, found, partition, offset))
+}
+
+export async function deleteQueue(context: RequestContext, broker: Broker, name: QueueName): Promise<void> {
+  const found = await findQueue(context, broker, name, permissionsOf(name))
+  if (found.queues.length === 0)
+    throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${name.group} has no queue on topic ${name.topic}`, { outcome: 'failed' })
+  await checkDeletable(broker, found)
+  await removeQueue(context, broker, found)
+}
+
+export async function checkDeletable(broker: Broker, found: FoundQueue): Promise<void> {
+  const { group, topic, topicId, queues } = found
+  checkAllNodesSupport(broker.view.image, 'queue-reset')
+  // A worker would create the queue again, and process the whole topic once more.
+  if (broker.view.image.pushes.get(group)?.topic === topic)
+    throw new TidemarkError('INVALID_REQUEST', `the queue belongs to the webhook ${group}; delete the webhook first`, { outcome: 'failed' })
+  checkIdle(found, queues)
+  await inBatches(queues, async ({ partition }) => {
+    if ((await refresh(broker, topic, { group, topicId, partition })) > 0) throw inUse(found, 'has workers that wait for jobs')
+  })
+}
+
+/** Call `checkDeletable` first. */
+export function removeQueue(context: RequestContext, broker: Broker, found: FoundQueue): Promise<void> {
+  return changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
+}
+
+function permissionsOf({ group, topic }: QueueName): readonly Permission[] {
+  return [
+    ['delete', 'group', group],
+    ['read', 'topic', topic],
+  ]
+}
+
+export async function findQueue(
+  { access }: RequestContext,
+  broker: Broker,
+  { group, topic }: QueueName,
+  permissions: readonly Permission[],
+): Promise<FoundQueue> {
+  broker.checkServing()
+  authorize(access, permissions)
+  validateGroupId(group)
+  if (isInternalTopic(topic))
+    throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal and has no queues`, { outcome: 'failed' })
+  // With stale metadata, the newest partitions of the topic would be skipped.
+  await broker.catchUp.requirePresent()
+  const topicId = broker.view.image.topics.get(topic)?.topicId
+  if (topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
+  checkAllNodesSupport(broker.view.image, 'queue-reset')
+  return { group, topic, topicId, permissions, queues: await listQueues(broker, { group, topicId }, broker.router.failoverMs) }
+}
+
+/** One result per target, in order: an error for an unknown partition or an offset out of range. Rejects if a leader does not respond. */
+export async function resolveTargets(
+  context: RequestContext,
+  broker: Broker,
+  topic: string,
+  targets: readonly { readonly partition: number; readonly target: OffsetTarget }[],
+): Promise<(QueuePosition | TidemarkError)[]> {
+  const partitionCount = partitionCountOf(broker, topic)
+  const known = targets.filter(({ partition }) => partition >= 0 && partition < partitionCount)
+  const positions = await broker.router.retry(context, broker.router.failoverMs, async () => {
+    const questions = known.map(({ partition, target }) => ({ topic, partition, target: target.kind === 'offset' ? LATEST : target }))
+    const answers = (await askPositions(broker, questions)).map((position, at) => {
+      if (TidemarkError.is(position)) throw position
+      return [known[at], position] as const
+    })
+    return new Map(answers)
+  })
+  return targets.map((wanted) => {
+    const { partition, target } = wanted
+    const position = positions.get(wanted)
+    if (position === undefined)
+      return new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}`, { outcome: 'failed' })
+    const { logStartOffset, highWatermark, found } = position
+    const offset = target.kind === 'offset' ? target.offset : (found?.offset ?? highWatermark)
+    if (offset >= logStartOffset && offset <= highWatermark) return { partition, offset }
+    const message = `cannot reset to offset ${offset}: ${topic}-${partition} starts at ${logStartOffset} and ends at ${highWatermark}`
+    return new TidemarkError('OFFSET_OUT_OF_RANGE', message, { outcome: 'failed' })
+  })
+}
+
+function partitionCountOf({ view }: Broker, topic: string): number {
+  return view.image.topics.get(topic)?.partitions.length ?? 0
+}
+
+/** Each coordinator checks again. Checking first keeps a refusal from leaving some partitions changed. */
+function checkIdle(name: QueueName, queues: readonly QueueSummary[]): void {
+  const count = queues.reduce((sum, { leased, dead }) => sum + leased + dead, 0)
+  if (count > 0) throw inUse(name, `has ${count} jobs in progress; stop its workers or pause the group, and let the jobs finish`)
+}
+
+function inUse({ group, topic }: QueueName, why: string): TidemarkError {
+  return new TidemarkError('NON_EMPTY_GROUP', `the queue of group ${group} on topic ${topic} ${why}`, { outcome: 'failed' })
+}
+
+/** `offset` undefined: deletes the queue. */
+async function change(
+  context: RequestContext,
+  broker: Broker,
+  { group, topic, topicId, permissions }: FoundQueue,
+  partition: number,
+  offset: number | undefined,
+): Promise<void> {
+  const place = { group, topicId, partition }
+  const { router, queues } = broker
+  await router.toLeader({ access: context.access }, await queues.coordinatorOf(place), {
+    kind: 'idempotent',
+    permissions,
+    timeoutMs: TIMEOUT_MS,
+    retryMs: router.failoverMs,
+    local: () => queues.coordinator.reset(topic, place, offset),
+    remote: (node) => node.resetQueue(topic, place, offset),
+  })
+  await refresh(broker, topic, place).catch((error: unknown) => {
+    throw withOutcome(TidemarkError.from(error), 'indeterminate')
+  })
+}
+
+/** Has the leader of the partition drop the position that it has cached. Resolves with the number of requests that wait there. */
+function refresh({ router, queues }: Broker, topic: string, place: QueuePlace): Promise<number> {
+  return router.toLeader(
+    THIS_NODE,
+    { topic, ...place },
+    {
+      kind: 'read',
+      timeoutMs: TIMEOUT_MS,
+      retryMs: router.failoverMs,
+      local: () => queues.refresh(topic, place),
+      remote: (node) => node.refreshQueue(topic, place),
+    },
+  )
+}
+
+async function changeEach<Item>(items: readonly Item[], apply: (item: Item) => Promise<void>): Promise<void> {
+  try {
+    await inBatches(items, apply)
+  } catch (error) {
+    throw items.length > 1 ? withOutcome(TidemarkError.from(error), 'indeterminate') : error
+  }
+}
+
+async function inBatches<Item>(items: readonly Item[], run: (item: Item) => Promise<void>): Promise<void> {
+  for (let at = 0; at < items.length; at += CONCURRENCY) await Promise.all(items.slice(at, at + CONCURRENCY).map(run))
+}

@@ -1,0 +1,195 @@
+/**
+ * Resets and deletes share groups for Kafka's admin clients, with the permissions that Kafka requires. The group's coordinator handles the
+ * request, because only it knows the members. The state of a share group is one queue per topic (`reset-queues.ts`).
+ */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import type { Permission } from '../../access/access.ts'
+import { audited } from '../../access/audit/audited.ts'
+import { GROUP_DELETION, QUEUE_DELETION, SHARE_OFFSET_RESET } from '../audit-changes.ts'
+import type { Broker } from '../../broker.ts'
+import type { GroupShard } from '../../groups/coordinator.ts'
+import type { QueueSummary } from '../coordinator.ts'
+import { listQueues } from '../list-queues.ts'
+import type { GroupResult } from '../../groups/operations/groups.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import {
+  checkDeletable,
+  deleteQueue,
+  type FoundQueue,
+  findQueue,
+  type QueueName,
+  type QueuePosition,
+  removeQueue,
+  resetPartitions,
+  resolveTargets,
+} from './reset-queues.ts'
+
+export interface TopicPositions {
+  readonly topic: string
+  readonly positions: readonly QueuePosition[]
+}
+
+export interface PartitionOutcome {
+  readonly partition: number
+  readonly error: TidemarkError | undefined
+}
+
+interface TopicOutcome {
+  readonly topic: string
+  /** Undefined if the topic does not exist, or the caller may not see it. */
+  readonly topicId: string | undefined
+}
+
+/** Sets start offsets, and creates the queues that do not exist. Retriable errors reject the whole request, which may be repeated. */
+export async function alterShareOffsets(
+  context: RequestContext,
+  broker: Broker,
+  { group, topics }: { readonly group: string; readonly topics: readonly TopicPositions[] },
+): Promise<(TopicOutcome & { readonly partitions: readonly PartitionOutcome[] })[]> {
+  checkNoMembers(broker, group, await coordinatorShard(context, broker, ['read', 'group', group]))
+  const results = []
+  for (const { topic, positions } of topics) {
+    const partitions = await resetTopic(context, broker, { group, topic, positions }).catch((caught: unknown) => {
+      const error = permanentError(caught)
+      return positions.map(({ partition }) => ({ partition, error }))
+    })
+    results.push({ ...topicOutcome(context, broker, topic), partitions })
+  }
+  return results
+}
+
+const resetTopic = audited(
+  async (context: RequestContext, broker: Broker, request: QueueName & TopicPositions): Promise<PartitionOutcome[]> => {
+    const { group, topic, positions } = request
+    const queue = await findQueue(context, broker, request, [
+      ['read', 'group', group],
+      ['read', 'topic', topic],
+    ])
+    if (new Set(positions.map(({ partition }) => partition)).size < positions.length)
+      throw new TidemarkError('INVALID_REQUEST', `a partition of topic ${topic} is named more than once`, { outcome: 'failed' })
+    const targets = positions.map(({ partition, offset }) => ({ partition, target: { kind: 'offset', offset } as const }))
+    const resolved = await resolveTargets(context, broker, topic, targets)
+    const valid = resolved.filter((one): one is QueuePosition => !TidemarkError.is(one))
+    await resetPartitions(context, broker, queue, valid)
+    return positions.map(({ partition }, at) => ({ partition, error: TidemarkError.is(resolved[at]) ? resolved[at] : undefined }))
+  },
+  SHARE_OFFSET_RESET,
+)
+
+/** Deletes the group's queue on each topic. Retriable errors reject the whole request. */
+export async function deleteShareOffsets(
+  context: RequestContext,
+  broker: Broker,
+  { group, topics }: { readonly group: string; readonly topics: readonly string[] },
+): Promise<(TopicOutcome & { readonly error: TidemarkError | undefined })[]> {
+  checkNoMembers(broker, group, await coordinatorShard(context, broker, ['delete', 'group', group]))
+  const results = []
+  for (const topic of new Set(topics)) {
+    const error = await deleteOneQueue(context, broker, { group, topic }).then(() => undefined, permanentError)
+    results.push({ ...topicOutcome(context, broker, topic), error })
+  }
+  const hasNoQueue = ({ error }: { readonly error: TidemarkError | undefined }): boolean => error?.code === 'GROUP_ID_NOT_FOUND'
+  if (results.some(hasNoQueue) && results.every(({ error }) => error !== undefined)) await checkExists(broker, group)
+  // Kafka reports a topic without offsets in an existing group as an unknown topic.
+  return results.map((one) => (hasNoQueue(one) ? { ...one, error: noOffsets(group, one.topic) } : one))
+}
+
+const deleteOneQueue = audited<RequestContext, Broker, QueueName, void>(deleteQueue, QUEUE_DELETION)
+
+/**
+ * Deletes those of `groups` that are share groups. The other names have no result, and are left to the deletion of consumer groups.
+ *
+ * A name that a consumer group has too is refused. `kafka-share-groups.sh` and `kafka-consumer-groups.sh` send the same request, so either
+ * choice could destroy offsets that the caller meant to keep.
+ */
+export async function deleteShareGroups(context: RequestContext, broker: Broker, groups: readonly string[]): Promise<GroupResult[]> {
+  let listing: Promise<Map<string, QueueSummary[]>> | undefined
+  const queuesOf = async (group: string): Promise<readonly QueueSummary[]> => {
+    listing ??= listByGroup(broker, groups.length === 1 ? group : undefined)
+    return (await listing).get(group) ?? []
+  }
+  const results = groups.map(async (group): Promise<GroupResult[]> => {
+    try {
+      const shard = await coordinatorShard(context, broker, ['delete', 'group', group])
+      const queues = byTopic(broker, group, await queuesOf(group))
+      if (queues.length === 0 && broker.shares.find(group, shard) === undefined) return []
+      checkNoConsumerGroup(broker, group, shard)
+      checkNoMembers(broker, group, shard)
+      await deleteQueues(context, broker, { group, queues })
+      return [{ group, error: undefined }]
+    } catch (error) {
+      return [{ group, error: TidemarkError.from(error) }]
+    }
+  })
+  return (await Promise.all(results)).flat()
+}
+
+async function listByGroup(broker: Broker, group: string | undefined): Promise<Map<string, QueueSummary[]>> {
+  const queues = await listQueues(broker, { group }, broker.router.failoverMs)
+  // With stale metadata, a queue on a new topic would be taken for that of a deleted topic.
+  if (queues.some(({ topicId }) => !broker.view.image.topicNamesById.has(topicId))) await broker.catchUp.requirePresent()
+  return Map.groupBy(queues, (queue) => queue.group)
+}
+
+/** Checks every queue before it deletes one, so that a refusal leaves the group whole. */
+const deleteQueues = audited(
+  async (context: RequestContext, broker: Broker, { queues }: { readonly group: string; readonly queues: readonly FoundQueue[] }) => {
+    for (const queue of queues) await checkDeletable(broker, queue)
+    for (const queue of queues) await removeQueue(context, broker, queue)
+  },
+  GROUP_DELETION,
+)
+
+/** Leaves out the queues of deleted topics, which their coordinators remove. */
+function byTopic({ view }: Broker, group: string, summaries: readonly QueueSummary[]): FoundQueue[] {
+  return [...Map.groupBy(summaries, ({ topicId }) => topicId)].flatMap(([topicId, queues]) => {
+    const topic = view.image.topicNamesById.get(topicId)
+    return topic === undefined ? [] : [{ group, topic, topicId, queues, permissions: [['delete', 'group', group]] }]
+  })
+}
+
+/** Authorizes the caller, and throws `NOT_COORDINATOR` unless this node coordinates the group. */
+async function coordinatorShard({ access }: RequestContext, broker: Broker, permission: Permission): Promise<GroupShard> {
+  const [, , group] = permission
+  broker.checkServing()
+  access.check(...permission)
+  validateGroupId(group)
+  const shard = await broker.groups.shardOf(group)
+  shard.checkActive()
+  return shard
+}
+
+function checkNoMembers({ shares }: Broker, group: string, shard: GroupShard): void {
+  const count = shares.find(group, shard)?.members.size ?? 0
+  if (count > 0)
+    throw new TidemarkError('NON_EMPTY_GROUP', `share group ${group} has ${count} members; stop them first`, { outcome: 'failed' })
+}
+
+function checkNoConsumerGroup({ runtime }: Broker, group: string, shard: GroupShard): void {
+  if (shard.entities.get(group)?.isGone !== false) return
+  const message = `a consumer group and a share group are both named ${group}; delete one with \`tidemark group delete\` or \`kafka-share-groups.sh --delete-offsets\``
+  // The response has no room for a message, and clients refer to the broker's log for this code.
+  runtime.log.warn('group.deletion-ambiguous', { group, message })
+  throw new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
+}
+
+async function checkExists(broker: Broker, group: string): Promise<void> {
+  if ((await listQueues(broker, { group }, broker.router.failoverMs)).length === 0)
+    throw new TidemarkError('GROUP_ID_NOT_FOUND', `no share group named ${JSON.stringify(group)}`, { outcome: 'failed' })
+}
+
+function noOffsets(group: string, topic: string): TidemarkError {
+  return new TidemarkError('UNKNOWN_TOPIC', `share group ${group} has no offsets for topic ${topic}`, { outcome: 'failed' })
+}
+
+function topicOutcome({ access }: RequestContext, { view }: Broker, topic: string): TopicOutcome {
+  return { topic, topicId: access.allows('describe', 'topic', topic) ? view.image.topics.get(topic)?.topicId : undefined }
+}
+
+/** Rethrows an error that a retry can fix: clients retry only on the error of the whole response. */
+function permanentError(caught: unknown): TidemarkError {
+  const error = TidemarkError.from(caught)
+  if (error.retriable) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', error.message, { cause: error })
+  return error
+}

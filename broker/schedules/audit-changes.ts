@@ -1,0 +1,25 @@
+/** The audit record for cancelling delayed records (see `audited.ts`). */
+import { isoOf } from '../../protocol/times.ts'
+import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from './delayed-requests.ts'
+import type { ChangeDescriber } from '../access/audit/audited.ts'
+
+/** The key of a filter is record data, and is never recorded. */
+export const DELAYED_CANCELLATION: ChangeDescriber<CancelDelayedRecordsRequest, CancelDelayedRecordsResponse> = {
+  requested: (request) =>
+    request.dryRun ? undefined : { action: 'cancel-delayed', type: 'topic', name: request.topic, details: selectionOf(request) },
+  applied: (requested, { cancelled, lowerBound }) => ({
+    ...requested,
+    details: `${lowerBound ? 'at least ' : ''}${cancelled} cancelled; ${requested.details}`,
+  }),
+}
+
+function selectionOf({ ids, filter = {}, all }: CancelDelayedRecordsRequest): string {
+  if (all) return 'all'
+  if (ids.length > 0) return 'by id'
+  const { key, dueFromMs, dueBeforeMs } = filter
+  return [
+    ...(key === undefined ? [] : ['by key']),
+    ...(dueFromMs === undefined ? [] : [`due from ${isoOf(dueFromMs)}`]),
+    ...(dueBeforeMs === undefined ? [] : [`due before ${isoOf(dueBeforeMs)}`]),
+  ].join(', ')
+}

@@ -1,0 +1,162 @@
+/**
+ * Counts, lists and cancels delayed records. Every shard of `__scheduled` is queried: new records of a topic go to one shard, but the runs
+ * of schedules and records accepted by older nodes may be in any. If a shard is unavailable, the request fails instead of omitting it.
+ */
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
+import { isoOf } from '../../../protocol/times.ts'
+import type { AclOperation, Permission } from '../../access/access.ts'
+import { visibleTo } from '../../access/topic-visibility.ts'
+import type { Broker } from '../../broker.ts'
+import { checkDelayedAdminSupported } from '../delay-feature.ts'
+import { formatId, parseId } from '../delayed-id.ts'
+import { mergePages } from '../delayed-pages.ts'
+import type {
+  CancelDelayedRecordsRequest,
+  CancelDelayedRecordsResponse,
+  CountDelayedRecordsRequest,
+  CountDelayedRecordsResponse,
+  DelayedRecordCount,
+  DelayedRecordFilter,
+  ListDelayedRecordsRequest,
+  ListDelayedRecordsResponse,
+} from '../delayed-requests.ts'
+import type { ScheduleShard } from '../schedule-shard.ts'
+import { cancelInShard, listInShard, type ShardCancellation } from '../shard-queries.ts'
+import { topicOf, wrong } from './delayed-records.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+
+const PAGE_RECORDS_DEFAULT = 100
+const PAGE_RECORDS_MAX = 1000
+const IDS_MAX = 1000
+
+export async function countDelayedRecords(
+  context: RequestContext,
+  broker: Broker,
+  { topic, shard: onlyShard }: CountDelayedRecordsRequest,
+): Promise<CountDelayedRecordsResponse> {
+  broker.checkServing()
+  const { permissions, topicId } =
+    topic === '' ? { permissions: [], topicId: undefined } : await authorized(context, broker, 'describe', topic)
+  const responses = await Promise.all(
+    (await shardsOf(broker, onlyShard)).map((shard) =>
+      broker.lazySchedules.loaded.atShard(context, shard, {
+        kind: 'read',
+        permissions,
+        local: (led) => ({ topics: countsIn(broker, led, topicId) }),
+        remote: (node) => node.countDelayedRecords({ topic, shard }),
+      }),
+    ),
+  )
+  const totals = new Map<string, DelayedRecordCount>(topic === '' ? [] : [[topic, { topic, waiting: 0, due: 0 }]])
+  const isVisible = visibleTo(context.access)
+  for (const count of responses.flatMap(({ topics }) => topics).filter((one) => isVisible(one.topic))) {
+    const { waiting = 0, due = 0 } = totals.get(count.topic) ?? {}
+    totals.set(count.topic, { topic: count.topic, waiting: waiting + count.waiting, due: due + count.due })
+  }
+  return { topics: [...totals.values()].sort((a, b) => (a.topic < b.topic ? -1 : 1)) }
+}
+
+export async function listDelayedRecords(
+  context: RequestContext,
+  broker: Broker,
+  request: ListDelayedRecordsRequest,
+): Promise<ListDelayedRecordsResponse> {
+  broker.checkServing()
+  const { permissions, topicId } = await authorized(context, broker, 'read', request.topic)
+  const limit = request.limit || PAGE_RECORDS_DEFAULT
+  if (limit > PAGE_RECORDS_MAX) throw wrong(`the page limit is ${limit}, at most ${PAGE_RECORDS_MAX} is allowed`, 'LIMIT_EXCEEDED')
+  const query = { topicId, filter: checkedFilter(request.filter), cursor: request.cursor === '' ? undefined : parseId(request.cursor) }
+  const pages = await Promise.all(
+    (await shardsOf(broker, request.shard)).map((shard) =>
+      broker.lazySchedules.loaded.atShard(context, shard, {
+        kind: 'read',
+        permissions,
+        local: (led) => listInShard(led, { ...query, shard }, limit),
+        remote: (node) => node.listDelayedRecords({ ...request, shard }),
+      }),
+    ),
+  )
+  return mergePages(pages, limit)
+}
+
+/** Works through the shards in order, and returns a cursor at the first one that has more matching records than one step cancels. */
+export async function cancelDelayedRecords(
+  context: RequestContext,
+  broker: Broker,
+  request: CancelDelayedRecordsRequest,
+): Promise<CancelDelayedRecordsResponse> {
+  broker.checkServing()
+  const { permissions, topicId } = await authorized(context, broker, 'delete', request.topic)
+  const filter = checkedFilter(request.filter)
+  checkSelection(request)
+  const ids = [...new Map(request.ids.map(parseId).map((id) => [formatId(id), id])).values()]
+  const cursor = request.cursor === '' ? undefined : parseId(request.cursor)
+  const total = { cancelled: 0, delivering: 0, nextCursor: '', lowerBound: false }
+  for (const shard of await shardsOf(broker, request.shard)) {
+    const shardIds = ids.filter((id) => id.shard === shard)
+    if (shard < (cursor?.shard ?? 0) || (ids.length > 0 && shardIds.length === 0)) continue
+    const query = { shard, topicId, filter, cursor: cursor?.shard === shard ? cursor : undefined }
+    const step = await broker.lazySchedules.loaded
+      .atShard<ShardCancellation>(context, shard, {
+        kind: request.dryRun ? 'read' : 'idempotent',
+        permissions,
+        local: (led) => cancelInShard(led, query, shardIds, request.dryRun),
+        remote: (node) => node.cancelDelayedRecords({ ...request, shard, cursor: query.cursor === undefined ? '' : request.cursor }),
+        onIndeterminate: () => {
+          total.lowerBound = !request.dryRun
+        },
+      })
+      .catch((error: unknown) => {
+        const isPartial = !request.dryRun && (total.cancelled > 0 || total.lowerBound)
+        throw isPartial ? withOutcome(TidemarkError.from(error), 'indeterminate') : error
+      })
+    total.cancelled += step.cancelled
+    total.delivering += step.delivering
+    if (step.nextCursor !== '') return { ...total, nextCursor: step.nextCursor }
+  }
+  return total
+}
+
+/** Checks the permission before it looks the topic up, so that the error does not reveal whether the topic exists. */
+async function authorized(
+  { access }: RequestContext,
+  broker: Broker,
+  operation: AclOperation,
+  topic: string,
+): Promise<{ readonly permissions: readonly Permission[]; readonly topicId: string }> {
+  access.check(operation, 'topic', topic)
+  const { topicId } = await topicOf(broker, { topic, topicId: undefined })
+  return { permissions: [[operation, 'topic', topic]], topicId }
+}
+
+async function shardsOf(broker: Broker, onlyShard: number | undefined): Promise<number[]> {
+  checkDelayedAdminSupported(broker.view.image)
+  const count = await broker.lazySchedules.loaded.shardCount()
+  if (onlyShard === undefined) return Array.from({ length: count }, (_, shard) => shard)
+  if (onlyShard >= count) throw wrong(`${SCHEDULED_TOPIC} has no partition ${onlyShard}`)
+  return [onlyShard]
+}
+
+/** Omits deleted topics, whose records stay in the shard until they are due. */
+function countsIn({ view }: Broker, shard: ScheduleShard, onlyTopicId: string | undefined): DelayedRecordCount[] {
+  return [...shard.checkActive().counts].flatMap(([topicId, { waiting, due }]) => {
+    const topic = view.image.topicNamesById.get(topicId)
+    return topic === undefined || (onlyTopicId ?? topicId) !== topicId ? [] : [{ topic, waiting, due }]
+  })
+}
+
+function checkedFilter(filter: DelayedRecordFilter = {}): DelayedRecordFilter {
+  const { dueFromMs, dueBeforeMs } = filter
+  if (dueFromMs !== undefined && dueBeforeMs !== undefined && dueFromMs >= dueBeforeMs)
+    throw wrong(`the due time range from ${isoOf(dueFromMs)} to before ${isoOf(dueBeforeMs)} is empty`)
+  return filter
+}
+
+/** An empty selection is an error, so that a missing argument cannot cancel every record. */
+function checkSelection({ ids, filter = {}, all }: CancelDelayedRecordsRequest): void {
+  const hasFilter = Object.values(filter).some((value) => value !== undefined)
+  if ([ids.length > 0, hasFilter, all].filter(Boolean).length !== 1)
+    throw wrong('select the delayed records to cancel in exactly one way: by ids, by a filter (key, due time), or with `all`')
+  if (ids.length > IDS_MAX) throw wrong(`${ids.length} ids in one request, at most ${IDS_MAX} are allowed`, 'LIMIT_EXCEEDED')
+}

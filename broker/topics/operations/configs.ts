@@ -1,0 +1,287 @@
+/** Settings of topics, groups, the cluster and this node. */
+import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import type { MetadataImage } from '../../../controller/metadata/image.ts'
+import { nodeIdOf, storedConfigs } from '../../../controller/metadata/node-configs.ts'
+import { builtInDefaults, configLayers } from '../../../controller/metadata/topic-defaults.ts'
+import type {
+  AlterConfig,
+  AlterConfigResult,
+  AlterConfigsRequest,
+  AlterConfigsResponse,
+  ConfigResource,
+} from '../../../controller/requests.ts'
+import { CLUSTER_SETTINGS, clusterKeyOf, clusterNumber } from '../../../protocol/cluster-config.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { GROUP_SETTINGS } from '../../../protocol/group-config.ts'
+import { splitList } from '../../../protocol/java-values.ts'
+import { keptSetting, NO_EFFECT } from '../../../protocol/kept-settings.ts'
+import { validateGroupId } from '../../../protocol/names.ts'
+import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/topic-config.ts'
+import { type Access, type AclOperation, CLUSTER_NAME } from '../../access/access.ts'
+import { onlyAllowed } from '../../access/only-allowed.ts'
+import type { Broker } from '../../broker.ts'
+import type { ConfigSourceEntry } from '../../config/config.ts'
+import { fromPresentImage } from '../../membership/current-image.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { defaultReplicas } from './topics.ts'
+
+type Texts = Readonly<Record<string, string>>
+
+export interface ConfigEntry {
+  readonly key: string
+  readonly value: string
+  /** The value after a reset. */
+  readonly defaultValue: string
+  /** `topic`, `group`, `node`, `cluster`, `default`, or where the node has it from. */
+  readonly source: string
+  readonly text: string
+  readonly type: string
+}
+
+export interface ConfigDescription {
+  readonly resource: ConfigResource
+  readonly error: TidemarkError | undefined
+  readonly entries: readonly ConfigEntry[]
+}
+
+/** One description per resource, in order. */
+export async function describeConfigs(
+  { access }: RequestContext,
+  broker: Broker,
+  resources: readonly ConfigResource[],
+): Promise<ConfigDescription[]> {
+  broker.checkServing()
+  await broker.catchUp.knowing(resources.flatMap(({ scope, name }) => (scope === 'topic' ? [name] : [])))
+  if (resources.some(({ scope }) => scope === 'cluster')) await broker.catchUp.present()
+  return resources.map((resource) => {
+    const error = refusalOf(access, 'describe-configs', resource)
+    return error === undefined ? describeResource(broker, resource) : { resource, error, entries: [] }
+  })
+}
+
+export async function alterConfigs(context: RequestContext, broker: Broker, request: AlterConfigsRequest): Promise<AlterConfigsResponse> {
+  broker.checkServing()
+  const resources = await onlyAllowed(
+    request.resources.map(withClusterKeys),
+    (wanted) => refusalOf(context.access, 'alter-configs', wanted.resource) ?? upgradeRefusal(broker.view.image, wanted),
+    async (allowed) => (await broker.controller.ask('alterConfigs', { ...request, resources: allowed }, context)).resources,
+    ({ resource }, error): AlterConfigResult => ({ resource, error }),
+  )
+  return { resources }
+}
+
+/** Cluster settings may be given by Kafka's broker names. */
+function withClusterKeys(wanted: AlterConfig): AlterConfig {
+  if (wanted.resource?.scope !== 'cluster') return wanted
+  // With two names for one setting, the controller rejects the one that is left untranslated.
+  const keyOf = (name: string): string => (Object.hasOwn(wanted.set, clusterKeyOf(name)) ? name : clusterKeyOf(name))
+  const set = Object.fromEntries(Object.entries(wanted.set).map(([name, value]) => [keyOf(name), value]))
+  return { ...wanted, set, reset: wanted.reset.map(clusterKeyOf) }
+}
+
+/** The controller checks this too, but an older controller does not know the scope and would not name the cause. */
+function upgradeRefusal(image: MetadataImage, { resource, set }: AlterConfig): TidemarkError | undefined {
+  try {
+    if (resource?.scope === 'cluster' && Object.keys(set).length > 0) checkAllNodesSupport(image, 'cluster-settings')
+    return undefined
+  } catch (error) {
+    return TidemarkError.from(error)
+  }
+}
+
+function refusalOf(access: Access, operation: AclOperation, resource: ConfigResource | undefined): TidemarkError | undefined {
+  return resource?.scope === 'topic' || resource?.scope === 'group'
+    ? access.refusal(operation, resource.scope, resource.name)
+    : access.refusal(operation, 'cluster', CLUSTER_NAME)
+}
+
+/** What shall become of one setting. Only those that are lists can be added to and taken from. */
+export type ConfigChange =
+  | { readonly key: string; readonly action: 'set' | 'add' | 'take'; readonly value: string }
+  | { readonly key: string; readonly action: 'reset' }
+
+export interface ConfigChanges {
+  readonly resource: ConfigResource
+  readonly changes: readonly ConfigChange[]
+  /** Settings that are not named go back to their default, except those that are fixed. */
+  readonly isComplete: boolean
+}
+
+/** Changes settings by what they are now. One result per resource, in order; of each all changes are made or none. */
+export async function changeConfigs(
+  context: RequestContext,
+  broker: Broker,
+  { resources, validateOnly }: { readonly resources: readonly ConfigChanges[]; readonly validateOnly: boolean },
+): Promise<AlterConfigResult[]> {
+  broker.checkServing()
+  return fromPresentImage(broker, resources, async (wanted, image) => {
+    const planned = wanted.map((one) => {
+      const error = refusalOf(context.access, 'alter-configs', one.resource)
+      return error === undefined ? planOf(image, one) : { resource: one.resource, error }
+    })
+    const asked = planned.flatMap((one) => ('error' in one ? [] : [one]))
+    const request = { resources: asked, validateOnly, asOfVersion: image.version }
+    const answers = (asked.length === 0 ? [] : (await broker.controller.ask('alterConfigs', request, context)).resources).values()
+    return planned.map((one) => ('error' in one ? one : (answers.next().value as AlterConfigResult)))
+  })
+}
+
+function planOf(image: MetadataImage, wanted: ConfigChanges): AlterConfig | AlterConfigResult {
+  const { resource, changes } = wanted
+  try {
+    const repeated = changes.find(({ key }, at) => changes.findIndex((other) => other.key === key) !== at)
+    if (repeated !== undefined) throw new TidemarkError('INVALID_REQUEST', `${repeated.key} stands more than once in the request`)
+    if (resource.scope === 'cluster') return clusterPlanOf(image, wanted)
+    if (resource.scope === 'group') return { resource, ...changesOf(image.groupConfigs.get(resource.name) ?? {}, {}, wanted) }
+    const topic = resource.scope === 'topic' ? image.topics.get(resource.name) : undefined
+    // The controller says what is wrong with the resource.
+    if (topic === undefined) return { resource, set: {}, reset: [] }
+    return { resource, ...changesOf(topic.configs, configLayers(image.clusterConfigs, topic).cluster, wanted) }
+  } catch (error) {
+    return { resource, error: TidemarkError.from(error) }
+  }
+}
+
+function clusterPlanOf(image: MetadataImage, wanted: ConfigChanges): AlterConfig | AlterConfigResult {
+  const { resource } = wanted
+  const nodeId = nodeIdOf(resource.name)
+  const plan = { resource, ...changesOf(storedConfigs(image, nodeId), nodeId === undefined ? {} : image.clusterConfigs, wanted) }
+  // Kafka's reassignment tool removes throttles that were never set. That must succeed with an older controller too.
+  if (Object.keys(plan.set).length + plan.reset.length === 0) return { resource, error: undefined }
+  const error = upgradeRefusal(image, plan)
+  return error === undefined ? plan : { resource, error }
+}
+
+function changesOf(configs: Texts, inherited: Texts, { resource, changes, isComplete }: ConfigChanges): Pick<AlterConfig, 'set' | 'reset'> {
+  const valueOf = (key: string): string | undefined => configs[key] ?? inherited[key] ?? settingOf(key)?.defaultText
+  const isFixed = (key: string): boolean => resource.scope === 'topic' && settingOf(key)?.fixed === true
+  const named = changes.map(({ key }) => key)
+  const dropped = isComplete ? Object.keys(configs).filter((key) => !named.includes(key) && !isFixed(key)) : []
+  const set = changes.flatMap((change): [string, string][] => {
+    const { key, action } = change
+    if (action === 'reset') return []
+    const value = action === 'set' ? change.value : changedList(key, valueOf(key) ?? '', action, change.value)
+    return isFixed(key) && value === valueOf(key) ? [] : [[key, value]]
+  })
+  const reset = changes.flatMap(({ key, action }) => (action === 'reset' && Object.hasOwn(configs, key) ? [key] : []))
+  return { set: Object.fromEntries(set), reset: [...dropped, ...reset] }
+}
+
+function changedList(key: string, before: string, action: 'add' | 'take', values: string): string {
+  if (!settingOf(key)?.list) throw new TidemarkError('INVALID_CONFIG', `${key} is no list, it has one value`)
+  const present = splitList(before).filter((value) => value !== '')
+  const named = splitList(values)
+  return (action === 'add' ? [...new Set([...present, ...named])] : present.filter((value) => !named.includes(value))).join(',')
+}
+
+interface AnySetting {
+  readonly defaultText: string | undefined
+  readonly fixed?: boolean | undefined
+  readonly list?: boolean | undefined
+}
+
+function settingOf(key: string): AnySetting | undefined {
+  const kept = keptSetting(key)
+  if (kept !== undefined) return { defaultText: kept.defaultText, list: kept.kind === 'list' }
+  if (Object.hasOwn(GROUP_SETTINGS, key)) return GROUP_SETTINGS[key]
+  return Object.hasOwn(TOPIC_SETTINGS, key) ? TOPIC_SETTINGS[key] : undefined
+}
+
+function describeResource(broker: Broker, resource: ConfigResource): ConfigDescription {
+  try {
+    return { resource, error: undefined, entries: entriesOf(broker, resource) }
+  } catch (error) {
+    return { resource, error: TidemarkError.from(error), entries: [] }
+  }
+}
+
+function entriesOf(broker: Broker, resource: ConfigResource): ConfigEntry[] {
+  switch (resource.scope) {
+    case 'topic':
+      return topicEntries(broker, resource.name)
+    case 'group':
+      return groupEntries(broker, resource.name)
+    case 'node':
+      return nodeEntries(broker, resource.name)
+    case 'cluster':
+      return clusterEntries(broker, resource.name)
+    case undefined:
+      throw new TidemarkError('INVALID_REQUEST', 'only topics, groups, nodes and the cluster have settings')
+  }
+}
+
+function topicEntries(broker: Broker, name: string): ConfigEntry[] {
+  const topic = broker.view.image.topics.get(name)
+  if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(name)}`)
+  const { own, cluster, builtIn } = configLayers(broker.view.image.clusterConfigs, topic)
+  return entriesFrom(TOPIC_SETTINGS, [
+    ['topic', own],
+    ['cluster', cluster],
+    ['default', builtIn],
+  ])
+}
+
+/** A group need not exist to have settings. */
+function groupEntries(broker: Broker, name: string): ConfigEntry[] {
+  validateGroupId(name)
+  return entriesFrom(GROUP_SETTINGS, [['group', broker.view.image.groupConfigs.get(name) ?? {}]])
+}
+
+function clusterEntries(broker: Broker, name: string): ConfigEntry[] {
+  const { image } = broker.view
+  const nodeId = nodeIdOf(name)
+  if (nodeId !== undefined) {
+    if (!image.nodes.has(nodeId)) throw new TidemarkError('INVALID_REQUEST', `node ${nodeId} is not registered`)
+    const settings = Object.fromEntries(Object.entries(CLUSTER_SETTINGS).filter(([, { perNode }]) => perNode))
+    const inherited = Object.fromEntries(Object.entries(image.clusterConfigs).filter(([key]) => Object.hasOwn(settings, key)))
+    return entriesFrom(settings, [
+      ['node', storedConfigs(image, nodeId)],
+      ['cluster', inherited],
+    ])
+  }
+  const replicas = clusterNumber(image.clusterConfigs, 'default.replication.factor') ?? defaultReplicas(broker)
+  const configured = {
+    ...builtInDefaults(replicas),
+    'num.partitions': String(broker.config.defaultPartitions),
+    'default.replication.factor': String(defaultReplicas(broker)),
+  }
+  return entriesFrom({ ...TOPIC_SETTINGS, ...CLUSTER_SETTINGS }, [
+    ['cluster', image.clusterConfigs],
+    ['default', configured],
+  ])
+}
+
+/** An entry for each of `settings`, and for each other key that has a value. `layers` are in order of precedence, the resource's own first. */
+function entriesFrom(
+  settings: Readonly<Record<string, Pick<TopicSetting, 'defaultText' | 'text' | 'type'>>>,
+  layers: readonly (readonly [source: string, texts: Texts])[],
+): ConfigEntry[] {
+  const keys = new Set([...Object.keys(settings), ...layers.flatMap(([source, texts]) => (source === 'default' ? [] : Object.keys(texts)))])
+  return [...keys].map((key) => {
+    const [setting, kept] = [settings[key], keptSetting(key)]
+    const defaultText = settingOf(key)?.defaultText ?? setting?.defaultText ?? ''
+    const find = (from: number): (typeof layers)[number] | undefined => layers.slice(from).find(([, texts]) => Object.hasOwn(texts, key))
+    return {
+      key,
+      value: find(0)?.[1][key] ?? defaultText,
+      defaultValue: find(1)?.[1][key] ?? defaultText,
+      source: find(0)?.[0] ?? 'default',
+      text: setting?.text ?? kept?.note ?? NO_EFFECT,
+      type: setting?.type.kind ?? 'string',
+    }
+  })
+}
+
+function nodeEntries(broker: Broker, name: string): ConfigEntry[] {
+  if (name !== '' && name !== String(broker.config.nodeId)) {
+    throw new TidemarkError('INVALID_REQUEST', `this is node ${broker.config.nodeId}; ask node ${name} for its own settings`)
+  }
+  return broker.configEntries.map((entry: ConfigSourceEntry) => ({
+    key: entry.key,
+    value: entry.value,
+    defaultValue: entry.defaultText,
+    source: entry.source,
+    text: entry.text,
+    type: entry.type,
+  }))
+}

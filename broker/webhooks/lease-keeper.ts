@@ -1,0 +1,103 @@
+/**
+ * Extends the leases of the records that a webhook delivery holds. Leases are short and independent of the request timeout, so the next
+ * partition leader gets the records soon after a failover. A lease that cannot be extended is declared lost before it expires at the
+ * coordinator, which leaves time to abort its request before another node sends the record.
+ */
+import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
+import type { ReceivedJob } from '../queues/operations/jobs.ts'
+import type { Settlement } from '../queues/work.ts'
+
+const LEASE_MIN_MS = 5000
+const LEASE_MAX_MS = 30_000
+
+/** Fractions of the lease duration: how often leases are checked, the age at which one is extended, and how early one counts as lost. */
+const CHECK_SHARE = 1 / 20
+const EXTEND_SHARE = 1 / 6
+const MARGIN_SHARE = 1 / 10
+
+/** Long enough for a request in flight to survive a failover of the queue coordinator, which takes about one session timeout. */
+export function leaseDurationMs(sessionTimeoutMs: number): number {
+  return Math.min(LEASE_MAX_MS, Math.max(LEASE_MIN_MS, 2 * sessionTimeoutMs))
+}
+
+export interface LeaseKeeperParts {
+  readonly clock: Clock
+  readonly timers: Timers
+  readonly leaseMs: number
+  /** Resolves with the extensions that the queue refused. Rejects if the result is unknown. */
+  readonly extend: (partition: number, extensions: readonly Settlement[]) => Promise<readonly Settlement[]>
+}
+
+interface Lease {
+  /** The earliest time (monotonic) at which it can expire. */
+  expiresMs: number
+  isExtending: boolean
+  lost?: AbortController
+}
+
+export class LeaseKeeper {
+  readonly #parts: LeaseKeeperParts
+  readonly #leases = new Map<ReceivedJob, Lease>()
+  /** Runs only while there are leases. */
+  #timer: Timer | undefined
+
+  constructor(parts: LeaseKeeperParts) {
+    this.#parts = parts
+  }
+
+  /** Extends the leases of jobs that have just been received, until `release`. */
+  keep(jobs: readonly ReceivedJob[]): void {
+    const { clock, timers, leaseMs } = this.#parts
+    const nowMs = clock.monotonic()
+    for (const job of jobs) this.#leases.set(job, { expiresMs: nowMs + job.leaseMs, isExtending: false })
+    if (jobs.length > 0) this.#timer ??= timers.every(leaseMs * CHECK_SHARE, () => this.#check())
+  }
+
+  /** A signal that aborts when the lease is lost. Undefined if it is lost already. */
+  watch(job: ReceivedJob): AbortSignal | undefined {
+    const lease = this.#leases.get(job)
+    if (lease === undefined || this.#isExpiring(lease)) return undefined
+    lease.lost ??= new AbortController()
+    return lease.lost.signal
+  }
+
+  release(job: ReceivedJob): void {
+    this.#leases.delete(job)
+    if (this.#leases.size > 0) return
+    this.#timer?.cancel()
+    this.#timer = undefined
+  }
+
+  #isExpiring({ expiresMs }: Lease): boolean {
+    return expiresMs - this.#parts.clock.monotonic() <= this.#parts.leaseMs * MARGIN_SHARE
+  }
+
+  #check(): void {
+    const { clock, leaseMs } = this.#parts
+    const extendBeforeMs = clock.monotonic() + leaseMs * (1 - EXTEND_SHARE)
+    for (const [job, lease] of this.#leases) if (this.#isExpiring(lease)) this.#lose(job)
+    const due = [...this.#leases].filter(([, { expiresMs, isExtending }]) => !isExtending && expiresMs <= extendBeforeMs)
+    for (const [partition, leases] of Map.groupBy(due, ([job]) => job.partition)) void this.#extend(partition, leases)
+  }
+
+  async #extend(partition: number, leases: readonly (readonly [ReceivedJob, Lease])[]): Promise<void> {
+    const { clock, leaseMs, extend } = this.#parts
+    const sentMs = clock.monotonic()
+    for (const [, lease] of leases) lease.isExtending = true
+    const outcome = { kind: 'extend', leaseMs } as const
+    const extensions = leases.map(([{ record, attempt }]) => ({ offset: record.offset, attempt, outcome }))
+    // After an error, the next check tries again.
+    const refused = await extend(partition, extensions).catch(() => undefined)
+    const refusedOffsets = new Set(refused?.map(({ offset }) => offset))
+    for (const [job, lease] of leases) {
+      lease.isExtending = false
+      if (refusedOffsets.has(job.record.offset)) this.#lose(job)
+      else if (refused !== undefined) lease.expiresMs = sentMs + leaseMs
+    }
+  }
+
+  #lose(job: ReceivedJob): void {
+    this.#leases.get(job)?.lost?.abort(new Error('aborted, because the lease on the record could not be extended'))
+    this.release(job)
+  }
+}

@@ -1,0 +1,30 @@
+/** `--throttle`, for the commands that move replicas. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { formatSize } from '../../protocol/units.ts'
+import { sizeOf } from '../terminal/arguments.ts'
+
+export interface ThrottleFlags {
+  readonly throttle?: string
+}
+
+export const THROTTLE_OPTION = [
+  '--throttle <rate>',
+  'copy replicas at no more than this many bytes per second and node, such as 10MiB; `off` removes the limit',
+] as const
+
+/** Bytes per second, written as a size with or without `/s`. Throws `USAGE`. */
+export function throttleOf({ throttle }: ThrottleFlags): number | 'off' | undefined {
+  if (throttle === undefined || throttle === 'off') return throttle
+  const rate = sizeOf(throttle.replace(/\/s$/, ''), '--throttle')
+  if (rate < 1) throw new TidemarkError('USAGE', '--throttle must be at least 1 byte per second; `--throttle off` removes it')
+  return rate
+}
+
+export function formatRate(bytesPerSecond: number | undefined): string {
+  return bytesPerSecond === undefined ? '' : `${formatSize(bytesPerSecond)}/s`
+}
+
+/** The end of a sentence that confirms a move. */
+export function throttleNote(throttle: number | 'off' | undefined): string {
+  return typeof throttle === 'number' ? `, throttled to ${formatRate(throttle)}` : ''
+}

@@ -1,0 +1,81 @@
+/**
+ * The file in which a user keeps the names and addresses of clusters: `tidemark/contexts.json` in $XDG_CONFIG_HOME, ~/.config or %APPDATA%.
+ */
+import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { homedir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { decodeText } from '../../protocol/text-files.ts'
+import type { TlsFiles } from './tls-options.ts'
+import type { LoginFlags } from './auth-options.ts'
+
+export interface KnownCluster {
+  readonly addresses: string
+  /** Undefined: it is reached without TLS. */
+  readonly tls?: TlsFiles | undefined
+  /** Who logs in, and the file with the secret. Undefined: nobody. */
+  readonly login?: LoginFlags | undefined
+}
+
+export interface Contexts {
+  /** The name of the cluster that commands use by default. */
+  readonly current: string | undefined
+  /** By name. */
+  readonly clusters: ReadonlyMap<string, KnownCluster>
+}
+
+/** Throws `INVALID_CONFIG` when the file cannot be read. */
+export function readContexts(): Contexts {
+  const path = contextsFile()
+  try {
+    const { current, clusters, tls, logins } = JSON.parse(decodeText(readFileSync(path), path)) as Readonly<Record<string, unknown>>
+    const files = new Map(Object.entries((tls ?? {}) as object))
+    const users = new Map(Object.entries((logins ?? {}) as object))
+    const entries = Object.entries((clusters ?? {}) as object)
+      .filter((entry): entry is [string, string] => typeof entry[1] === 'string')
+      .map(([name, addresses]) => [name, { addresses, tls: tlsOf(files.get(name)), login: loginOf(users.get(name)) }] as const)
+    return { current: typeof current === 'string' ? current : undefined, clusters: new Map(entries) }
+  } catch (error) {
+    if (TidemarkError.is(error)) throw error
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return { current: undefined, clusters: new Map() }
+    throw new TidemarkError('INVALID_CONFIG', `${path} cannot be read: ${(error as Error).message}; mend it or remove it`, { cause: error })
+  }
+}
+
+function tlsOf(found: unknown): TlsFiles | undefined {
+  return textsIn(found, ['ca', 'cert', 'key'])
+}
+
+function loginOf(found: unknown): LoginFlags | undefined {
+  return textsIn(found, ['user', 'passwordFile', 'tokenFile'])
+}
+
+function textsIn(found: unknown, names: readonly string[]): Readonly<Record<string, string>> | undefined {
+  if (typeof found !== 'object' || found === null) return undefined
+  const texts = Object.entries(found).filter((entry): entry is [string, string] => typeof entry[1] === 'string')
+  return Object.fromEntries(texts.filter(([name]) => names.includes(name)))
+}
+
+/** Replaces the file as a whole, so that a crash never leaves half of it. */
+export function writeContexts({ current, clusters }: Contexts): void {
+  const path = contextsFile()
+  const fresh = `${path}.${process.pid}`
+  mkdirSync(dirname(path), { recursive: true })
+  const addresses = [...clusters].map(([name, cluster]) => [name, cluster.addresses])
+  const tls = [...clusters].flatMap(([name, cluster]) => (cluster.tls === undefined ? [] : [[name, cluster.tls]]))
+  const logins = [...clusters].flatMap(([name, { login }]) => (login === undefined ? [] : [[name, login]]))
+  // Beside the addresses, where versions that know neither pass them over.
+  const content = {
+    current,
+    clusters: Object.fromEntries(addresses),
+    ...(tls.length > 0 && { tls: Object.fromEntries(tls) }),
+    ...(logins.length > 0 && { logins: Object.fromEntries(logins) }),
+  }
+  writeFileSync(fresh, `${JSON.stringify(content, undefined, 2)}\n`, { mode: 0o600 })
+  renameSync(fresh, path)
+}
+
+function contextsFile(): string {
+  const config = process.platform === 'win32' ? process.env.APPDATA : process.env.XDG_CONFIG_HOME
+  return join(config || join(homedir(), '.config'), 'tidemark', 'contexts.json')
+}

@@ -1,0 +1,76 @@
+/**
+ * Forces a garbage collection when a large process accumulates dead buffers.
+ *
+ * The byte budgets of a node count live buffers only. V8 collects concurrently, and on an overloaded machine it can fall hundreds of MiB
+ * behind a burst of large records.
+ */
+import { createRequire } from 'node:module'
+import type { Timer, Timers } from '../../runtime/runtime.ts'
+
+const MIB = 1024 * 1024
+
+/** A smaller process is left to V8, so ordinary load causes no forced collection. */
+const RESIDENT_BYTES_MIN = 448 * MIB
+
+/** Buffers may grow by this much beyond their lowest level since the last forced collection. */
+const GROWTH_BYTES_MIN = 96 * MIB
+const GROWTH_SHARE = 0.25
+
+const SLOW_CHECK_MS = 1000
+const FAST_CHECK_MS = 50
+
+export interface ProcessMemory {
+  residentBytes(): number
+  /** Live and dead buffers. */
+  bufferBytes(): number
+  collect(): void
+}
+
+type Collect = (options: { readonly type: 'major'; readonly flavor: 'regular' | 'last-resort' }) => void
+
+let collector: Collect | undefined
+
+/** `last-resort` also returns unused heap pages to the operating system. */
+export function collectGarbage(flavor: 'regular' | 'last-resort'): void {
+  if (collector === undefined) {
+    const require = createRequire(import.meta.url)
+    const v8 = require('node:v8') as typeof import('node:v8')
+    const vm = require('node:vm') as typeof import('node:vm')
+    // V8 exposes `gc` only in contexts that are created while the flag is set.
+    v8.setFlagsFromString('--expose-gc')
+    collector = vm.runInNewContext('gc') as Collect
+    v8.setFlagsFromString('--no-expose-gc')
+  }
+  collector({ type: 'major', flavor })
+}
+
+const THIS_PROCESS: ProcessMemory = {
+  residentBytes: () => process.memoryUsage.rss(),
+  bufferBytes: () => process.memoryUsage().arrayBuffers,
+  collect: () => collectGarbage('regular'),
+}
+
+export function limitGarbage(timers: Pick<Timers, 'after'>, memory: ProcessMemory = THIS_PROCESS): Timer {
+  let lowestBytes = 0
+  /** Returns whether the process is large. */
+  const collectIfDue = (): boolean => {
+    if (memory.residentBytes() <= RESIDENT_BYTES_MIN) return false
+    const bytes = memory.bufferBytes()
+    const isDue = bytes - lowestBytes > Math.max(GROWTH_BYTES_MIN, lowestBytes * GROWTH_SHARE)
+    // Buffers are freed shortly after a collection, and the next check sees the lower level.
+    lowestBytes = isDue ? bytes : Math.min(lowestBytes, bytes)
+    if (isDue) memory.collect()
+    return true
+  }
+  const check = (): void => {
+    let isLarge = false
+    try {
+      isLarge = collectIfDue()
+    } catch {
+      // Reading the resident size opens a file, which fails without a free descriptor or without /proc.
+    }
+    timer = timers.after(isLarge ? FAST_CHECK_MS : SLOW_CHECK_MS, check)
+  }
+  let timer = timers.after(SLOW_CHECK_MS, check)
+  return { cancel: () => timer.cancel() }
+}

@@ -1,0 +1,88 @@
+/** Loads the settings of a node from flags, the environment and a file. */
+import { existsSync, readFileSync } from 'node:fs'
+import type { Command } from 'commander'
+import type { LoadedConfig } from '../../broker/config/config.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { decodeText } from '../../protocol/text-files.ts'
+import { collect, pairOf } from '../terminal/arguments.ts'
+import { type TlsFlags, typedTlsFlags } from '../connection/tls-options.ts'
+
+const FILE_DEFAULT = 'tidemark.yaml'
+
+export interface NodeFlags extends Omit<TlsFlags, 'tls'> {
+  readonly config?: string
+  readonly listen?: string
+  readonly advertise?: string
+  readonly dataDir?: string
+  readonly nodeId?: string
+  readonly insecure?: boolean
+  readonly logLevel?: string
+  readonly logFormat?: string
+  readonly set?: readonly string[]
+}
+
+export function addNodeOptions(command: Command): Command {
+  return command
+    .option('--config <file>', `settings, as YAML (default: ./${FILE_DEFAULT} when there is one)`)
+    .option('--listen <address>', 'address and port to listen on')
+    .option('--advertise <address>', 'address clients are told to dial')
+    .option('--data-dir <directory>', 'where everything is stored')
+    .option('--node-id <number>', 'the number of this node')
+    .option('--insecure', 'allow listening beyond this machine without authentication')
+    .option('--log-level <level>', 'debug, info, warn, error or silent')
+    .option('--log-format <format>', 'auto, json or pretty')
+    .option('--set <key=value>', 'any other setting, see `tidemark config describe`; may be repeated', collect)
+}
+
+/**
+ * The flags of a command about a node. All commands take `--tls-cert` and the like, for their own connections; here they are settings of
+ * the node.
+ */
+export function nodeFlagsOf(command: Command): NodeFlags {
+  let program = command
+  while (program.parent !== null) program = program.parent
+  return { ...command.opts<NodeFlags>(), ...typedTlsFlags(program) }
+}
+
+/** Loads and validates the settings. `defaults` are those of the command. Flags, environment and file override them. */
+export async function loadFromFlags(flags: NodeFlags, defaults: Readonly<Record<string, string>> = {}): Promise<LoadedConfig> {
+  const { loadNodeConfig } = await import('../../broker/config/config.ts')
+  const filePath = flags.config ?? (existsSync(FILE_DEFAULT) ? FILE_DEFAULT : undefined)
+  const file = filePath === undefined ? undefined : await readYaml(filePath)
+  return loadNodeConfig({
+    flags: settingsOf(flags),
+    defaults,
+    environment: process.env,
+    file,
+    ...(filePath !== undefined && { filePath }),
+  })
+}
+
+function settingsOf(flags: NodeFlags): Record<string, string> {
+  const named = {
+    listen: flags.listen,
+    advertise: flags.advertise,
+    data_dir: flags.dataDir,
+    node_id: flags.nodeId,
+    insecure: flags.insecure === undefined ? undefined : String(flags.insecure),
+    'tls.cert': flags.tlsCert,
+    'tls.key': flags.tlsKey,
+    'tls.ca': flags.tlsCa,
+    log_level: flags.logLevel,
+    log_format: flags.logFormat,
+  }
+  const given = Object.entries(named).filter((entry): entry is [string, string] => entry[1] !== undefined)
+  return { ...Object.fromEntries((flags.set ?? []).map(pairOf)), ...Object.fromEntries(given) }
+}
+
+async function readYaml(path: string): Promise<unknown> {
+  const { parse } = await import('yaml')
+  try {
+    return parse(decodeText(readFileSync(path), path))
+  } catch (error) {
+    if (TidemarkError.is(error)) throw error
+    // The parser shows the place in further lines. The first line says what is wrong.
+    const [why = ''] = (error instanceof Error ? error.message : String(error)).split('\n')
+    throw new TidemarkError('INVALID_CONFIG', `${path} cannot be read: ${why.replace(/:$/, '')}`, { cause: error })
+  }
+}

@@ -1,0 +1,96 @@
+/**
+ * The child processes of `tidemark queue work`. Each command runs in a process group of its own: a terminal's Ctrl-C does not reach it, and
+ * terminating it also terminates its children.
+ */
+import { type ChildProcess, spawn } from 'node:child_process'
+import { constants } from 'node:os'
+import type { Job } from '../../client/index.ts'
+import { Reject } from '../../client/queue/reject.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+
+/** The exit status that dead-letters a job. */
+const EX_DATAERR = 65
+
+/** Time between SIGTERM and SIGKILL. */
+const KILL_AFTER_MS = 1000
+
+const HAS_PROCESS_GROUPS = process.platform !== 'win32'
+
+export class JobCommands {
+  readonly #program: readonly string[]
+  readonly #running = new Set<ChildProcess>()
+
+  /** From now on, commands that are still running when this process exits are terminated. */
+  constructor(program: readonly string[]) {
+    this.#program = program
+    process.once('exit', () => this.#terminateAll())
+    // The default action of these signals would skip the `exit` event.
+    for (const name of ['SIGHUP', 'SIGQUIT'] as const) process.once(name, () => process.exit(128 + constants.signals[name]))
+  }
+
+  get runningCount(): number {
+    return this.#running.size
+  }
+
+  /** Resolves if the command exits with status 0. Throws `USAGE` if it cannot be started. `signal` terminates it. */
+  async run(job: Job<Buffer, Buffer>, signal: AbortSignal): Promise<void> {
+    const [name = '', ...args] = this.#program
+    const child = spawn(name, args, { env: environmentOf(job), stdio: ['pipe', 'inherit', 'inherit'], detached: HAS_PROCESS_GROUPS })
+    const exited = new Promise<number | string | null>((resolve, reject) => {
+      child.once('error', (cause) => reject(new TidemarkError('USAGE', `${name} cannot be run: ${cause.message}`, { cause })))
+      child.once('close', (code, signalName) => resolve(code ?? signalName))
+    })
+    // Not every command reads its input to the end.
+    child.stdin.on('error', () => {})
+    child.stdin.end(job.raw ?? Buffer.alloc(0))
+    let terminated: Promise<void> | undefined
+    const abort = (): void => {
+      terminated = terminate(child)
+    }
+    signal.addEventListener('abort', abort, { once: true })
+    this.#running.add(child)
+    try {
+      const status = await exited
+      if (status === EX_DATAERR) throw new Reject(`${name} ended with ${status}`)
+      if (status !== 0) throw new Error(`${name} ended ${typeof status === 'number' ? 'with' : 'by'} ${status}`)
+    } finally {
+      signal.removeEventListener('abort', abort)
+      await terminated
+      this.#running.delete(child)
+    }
+  }
+
+  /** Synchronous, because the event loop no longer runs when the process exits. */
+  #terminateAll(): void {
+    if (this.#running.size === 0) return
+    for (const child of this.#running) signalGroup(child, 'SIGTERM')
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, KILL_AFTER_MS)
+    for (const child of this.#running) signalGroup(child, 'SIGKILL')
+  }
+}
+
+async function terminate(child: ChildProcess): Promise<void> {
+  signalGroup(child, 'SIGTERM')
+  await new Promise((resolve) => setTimeout(resolve, KILL_AFTER_MS))
+  signalGroup(child, 'SIGKILL')
+}
+
+function signalGroup(child: ChildProcess, signal: NodeJS.Signals): void {
+  try {
+    if (HAS_PROCESS_GROUPS && child.pid !== undefined) process.kill(-child.pid, signal)
+    else child.kill(signal)
+  } catch {
+    // All processes of the group have exited.
+  }
+}
+
+function environmentOf({ topic, partition, offset, attempt, rawKey }: Job<Buffer, Buffer>): NodeJS.ProcessEnv {
+  return {
+    ...process.env,
+    TIDEMARK_JOB_TOPIC: topic,
+    TIDEMARK_JOB_PARTITION: String(partition),
+    TIDEMARK_JOB_OFFSET: String(offset),
+    TIDEMARK_JOB_ATTEMPT: String(attempt),
+    ...(rawKey !== null && !rawKey.includes(0) && { TIDEMARK_JOB_KEY: rawKey.toString() }),
+  }
+}

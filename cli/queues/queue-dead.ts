@@ -1,0 +1,158 @@
+/** `tidemark queue dead …`: lists, redrives and drops the dead letters of a group. */
+import type { Command } from 'commander'
+import type { DeadLetter, DeadLetterOptions, DeadLetterResult, DeadLetterSkipReason, SkippedDeadLetter } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { recordJson } from '../../protocol/record-json.ts'
+import { parseTime } from '../../protocol/times.ts'
+import { asUsage, plural, wholeNumber } from '../terminal/arguments.ts'
+import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
+import { note, type OutputFormat, printRows, type Row } from '../terminal/output.ts'
+import { confirm } from '../terminal/prompt.ts'
+
+interface DeadFlags {
+  readonly group: string
+  readonly reason?: string
+  readonly key?: string
+  readonly since?: string
+  readonly num?: string
+  readonly rate?: string
+  readonly dryRun?: boolean
+}
+
+type Change = 'redrive' | 'drop'
+
+const DONE: Readonly<Record<Change, string>> = { redrive: 'redriven', drop: 'dropped' }
+
+const SKIPPED: Readonly<Record<DeadLetterSkipReason, string>> = {
+  exhausted: 'already redriven three times',
+  superseded: 'the key has a newer value or was deleted',
+  unverifiable: 'the topic is compacted and the original record is no longer in it',
+  'no-key': 'the topic is compacted and the record has no key',
+  'too-large': 'larger than max.message.bytes, even compressed',
+  'no-partition': 'the original partition does not exist',
+  leased: 'leased by a worker or an older client',
+}
+
+/** Skipped letters whose origin is printed, per reason. */
+const EXAMPLES_MAX = 5
+
+/** Time between progress reports: on a terminal, where each replaces the last, and elsewhere. */
+const PROGRESS_TERMINAL_MS = 200
+const PROGRESS_LOG_MS = 10_000
+
+export function addQueueDead(queue: Command): void {
+  const dead = queue.command('dead').description('list, redrive or drop dead letters')
+  selecting(dead.command('list <topic>').description('list dead letters and their failure reasons')).action(
+    (topic: string, flags: DeadFlags, command: Command) => list(topic, flags, command.optsWithGlobals()),
+  )
+  changing(dead.command('redrive <topic>').description('write dead letters back to their original partitions')).action(
+    (topic: string, flags: DeadFlags, command: Command) => change('redrive', topic, flags, command.optsWithGlobals()),
+  )
+  changing(dead.command('drop <topic>').description('discard dead letters permanently')).action(
+    (topic: string, flags: DeadFlags, command: Command) => change('drop', topic, flags, command.optsWithGlobals()),
+  )
+}
+
+function selecting(command: Command): Command {
+  return command
+    .requiredOption('-g, --group <group>', 'the group or webhook that dead-lettered the records')
+    .option('--reason <text>', 'only letters whose failure reason contains this text')
+    .option('--key <key>', 'only letters with this key')
+    .option('--since <time>', 'only records dead-lettered since this time, such as -2h or 2026-01-31')
+    .option('-n, --num <count>', 'maximum number of letters')
+}
+
+function changing(command: Command): Command {
+  return selecting(command)
+    .option('--rate <count>', 'maximum number of letters per second')
+    .option('--dry-run', 'count the letters and change nothing')
+}
+
+function list(topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {
+  return withClient(options, async ({ admin }) => {
+    const letters: DeadLetter[] = []
+    const onLetter = (letter: DeadLetter): void => void letters.push(letter)
+    const selection = { ...optionsOf(flags), max: wholeNumber(flags.num ?? '100', '--num') }
+    await admin.queues.deadLetters.list({ topic, group: flags.group }, { ...selection, onLetter, signal: interruptSignal() })
+    const rows = letters.map((letter) => rowOf(letter, options.output))
+    await printRows(rows, options.output)
+    if (letters.length === 0 && options.output === 'table')
+      note(`no unresolved dead letters of group ${flags.group} on topic ${topic} match`)
+    if (letters.length === selection.max) note(`showing the first ${plural(letters.length, 'letter')}; there may be more: raise --num`)
+  })
+}
+
+function rowOf({ origin, timestamp, attempts, redriven, reason, key, value }: DeadLetter, format: OutputFormat): Row {
+  const about = { partition: origin.partition, offset: origin.offset, since: new Date(timestamp).toISOString(), attempts, redriven, reason }
+  if (format === 'table') return { ...about, key: key?.toString(), value: value?.toString() }
+  const { headers: _, ...content } = recordJson({ key, value, headers: [] })
+  return { ...about, ...content }
+}
+
+async function change(what: Change, topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {
+  const selection = optionsOf(flags)
+  if (what === 'drop' && !flags.dryRun) await confirm(`Drop dead letters of the topic ${topic} and the group ${flags.group}`, options)
+  await withClient(options, async ({ admin }) => {
+    const report = new Report(flags.dryRun ? `would be ${DONE[what]} (--dry-run)` : DONE[what])
+    const callbacks = { onProgress: report.progress.bind(report), onSkip: report.skipped.bind(report), signal: interruptSignal() }
+    try {
+      report.finish(await admin.queues.deadLetters[what]({ topic, group: flags.group }, { ...selection, ...callbacks }))
+    } catch (error) {
+      report.interrupt()
+      throw error
+    }
+  })
+}
+
+/** Prints the progress and the result of a redrive or drop on standard error. */
+class Report {
+  readonly #verb: string
+  readonly #examples = new Map<DeadLetterSkipReason, string[]>()
+  #latest: DeadLetterResult | undefined
+  #printedMs = performance.now()
+
+  constructor(verb: string) {
+    this.#verb = verb
+  }
+
+  skipped({ reason, origin }: SkippedDeadLetter): void {
+    const examples = this.#examples.get(reason) ?? []
+    if (examples.length < EXAMPLES_MAX) this.#examples.set(reason, [...examples, `${origin.partition}:${origin.offset}`])
+  }
+
+  progress(result: DeadLetterResult): void {
+    this.#latest = result
+    const { isTTY } = process.stderr
+    if (performance.now() - this.#printedMs < (isTTY ? PROGRESS_TERMINAL_MS : PROGRESS_LOG_MS)) return
+    this.#printedMs = performance.now()
+    process.stderr.write(`${plural(result.count, 'record')} ${this.#verb} so far${isTTY ? '\r' : '\n'}`)
+  }
+
+  finish({ count, skipped }: DeadLetterResult, prefix = '', suffix = ''): void {
+    if (process.stderr.isTTY) process.stderr.clearLine(0)
+    note(`${prefix}${plural(count, 'record')} ${this.#verb}${suffix}`)
+    for (const [reason, examples] of this.#examples) {
+      const origins = [...examples, ...(skipped[reason] > examples.length ? ['…'] : [])].join(', ')
+      note(`${plural(skipped[reason], 'record')} skipped: ${SKIPPED[reason] ?? reason} (partition:offset ${origins})`)
+    }
+  }
+
+  /** The page in flight may have taken effect too. */
+  interrupt(): void {
+    if (this.#latest !== undefined) this.finish(this.#latest, 'stopped early: at least ', '; run the command again for the rest')
+  }
+}
+
+function optionsOf({ reason, key, since, num, rate, dryRun }: DeadFlags): DeadLetterOptions {
+  const perSecond = Number(rate)
+  if (rate !== undefined && !(perSecond > 0))
+    throw new TidemarkError('USAGE', `--rate is ${JSON.stringify(rate)}, expected a number above 0`)
+  return {
+    ...(reason !== undefined && { reason }),
+    ...(key !== undefined && { key }),
+    ...(since !== undefined && { since: asUsage(() => parseTime(since, Date.now()), '--since: ') }),
+    ...(num !== undefined && { max: wholeNumber(num, '--num') }),
+    ...(rate !== undefined && { rate: perSecond }),
+    ...(dryRun !== undefined && { dryRun }),
+  }
+}

@@ -1,0 +1,65 @@
+/** `tidemark queue reset` and `tidemark queue delete`. */
+import type { Command } from 'commander'
+import type { QueueName, QueueResetTarget } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { collect, plural, wholeNumber } from '../terminal/arguments.ts'
+import { parseOffsetRange } from '../records/consume-offset.ts'
+import { type GlobalOptions, withClient } from '../connection/connect.ts'
+import { note, printRows } from '../terminal/output.ts'
+import { confirm } from '../terminal/prompt.ts'
+
+interface ResetFlags {
+  readonly group: string
+  readonly to: string
+  readonly partition: readonly string[]
+  readonly dryRun?: boolean
+}
+
+export function addQueueReset(queue: Command): void {
+  queue
+    .command('reset <topic>')
+    .description('restart a queue at another position: every record from there on is a new job')
+    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .requiredOption('--to <target>', 'earliest, latest, @time or an offset')
+    .option('-p, --partition <number>', 'only this partition; may be repeated', collect, [] as readonly string[])
+    .option('--dry-run', 'show the new offsets and change nothing')
+    .action((topic: string, flags: ResetFlags, command: Command) => reset(topic, flags, command.optsWithGlobals()))
+  queue
+    .command('delete <topic>')
+    .description('delete the state of a queue; its records and dead letters stay')
+    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .action((topic: string, { group }: { group: string }, command: Command) => remove({ topic, group }, command.optsWithGlobals()))
+}
+
+async function reset(topic: string, { group, to, partition, dryRun = false }: ResetFlags, options: GlobalOptions): Promise<void> {
+  const target = parseTarget(to, Date.now())
+  const partitions = partition.length === 0 ? {} : { partitions: partition.map((one) => wholeNumber(one, '--partition')) }
+  if (typeof target === 'object' && 'at' in target) note(`the time is ${new Date(target.at).toISOString()}`)
+  await withClient(options, async ({ admin }) => {
+    const name = { topic, group }
+    const isNew = (await admin.queues.describe(name)).length === 0
+    let positions = await admin.queues.reset(name, target, { ...partitions, dryRun: true })
+    // The name may be mistyped.
+    if (isNew) note(`group ${group} has no queue on ${topic} yet; the reset creates one`)
+    if (!dryRun) {
+      await confirm(`Reset ${plural(positions.length, 'partition')} of ${topic} for the group ${group} to ${to}`, options)
+      positions = await admin.queues.reset(name, target, partitions)
+    }
+    await printRows(positions, options.output)
+    if (dryRun) note('nothing was changed (--dry-run)')
+  })
+}
+
+function parseTarget(text: string, nowMs: number): QueueResetTarget {
+  if (text === 'earliest' || text === 'latest') return text
+  if (/^\d+$/.test(text)) return { offset: BigInt(text) }
+  const range = text.startsWith('@') ? parseOffsetRange(text, nowMs) : undefined
+  if (range?.from.kind === 'time' && range.to === undefined) return { at: range.from.timestampMs }
+  throw new TidemarkError('USAGE', `--to is ${JSON.stringify(text)}, expected earliest, latest, @time or an offset`)
+}
+
+async function remove(name: QueueName, options: GlobalOptions): Promise<void> {
+  await confirm(`Delete the queue of the group ${name.group} on ${name.topic}`, options)
+  await withClient(options, ({ admin }) => admin.queues.delete(name))
+  note('queue deleted')
+}

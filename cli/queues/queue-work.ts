@@ -1,0 +1,124 @@
+/**
+ * `tidemark queue work`: runs a command for each job, with the value on its standard input. Exit status 0 acknowledges the job, 65
+ * dead-letters it, and any other status retries it.
+ */
+import type { Command } from 'commander'
+import type { JobHandler, Queue, WorkOptions } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { durationOf, plural, wholeNumber } from '../terminal/arguments.ts'
+import { type GlobalOptions, withClient } from '../connection/connect.ts'
+import { onInterrupt } from '../terminal/interrupts.ts'
+import { JobCommands } from './job-commands.ts'
+import { note } from '../terminal/output.ts'
+
+/** The longest timer that Node.js supports. In practice, only a second signal terminates running commands. */
+const CLOSE_TIMEOUT = '24d'
+
+interface WorkFlags {
+  readonly group: string
+  readonly concurrency: string
+  readonly attempts: string
+  readonly backoff: string
+  readonly lease: string
+  readonly byKey?: boolean
+  readonly num?: string
+}
+
+export function addQueueWork(queue: Command): void {
+  queue
+    .command('work <topic> <command...>')
+    .description(
+      'run a command for each job: `work emails -g mailers -- ./send.sh`; exit status 0 acknowledges, 65 dead-letters, others retry',
+    )
+    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .option('-c, --concurrency <count>', 'how many commands run at once', '1')
+    .option('--attempts <count>', 'how often a job is tried', '5')
+    .option('--backoff <duration>', 'the first pause before a job is tried again; each one is twice as long', '10s')
+    .option('--lease <duration>', 'when others get a job whose worker is not heard of', '30s')
+    .option('--by-key', 'of each key only the oldest unfinished record')
+    .option('-n, --num <count>', 'run the command this many times, then exit; retries count too')
+    .action((topic: string, program: readonly string[], flags: WorkFlags, command: Command) =>
+      work(topic, program, flags, command.optsWithGlobals()),
+    )
+}
+
+async function work(topic: string, program: readonly string[], flags: WorkFlags, options: GlobalOptions): Promise<void> {
+  const working = {
+    concurrency: wholeNumber(flags.concurrency, '--concurrency'),
+    retry: { attempts: wholeNumber(flags.attempts, '--attempts'), backoff: durationOf(flags.backoff, '--backoff') },
+    lease: durationOf(flags.lease, '--lease'),
+    ordering: flags.byKey ? ('key' as const) : ('none' as const),
+  }
+  const limit = flags.num === undefined ? undefined : wholeNumber(flags.num, '--num')
+  if (working.concurrency === 0) throw new TidemarkError('USAGE', '--concurrency must be at least 1')
+  if (limit === 0) return
+  await withClient(options, async (tm) => {
+    const stop = new AbortController()
+    const commands = new JobCommands(program)
+    onInterrupt(() => {
+      stop.abort()
+      const count = commands.runningCount
+      if (count > 0) note(`waiting for ${plural(count, 'running command')} to finish; press Ctrl-C again to terminate`)
+    })
+    let startError: TidemarkError | undefined
+    const handler: JobHandler<Buffer, Buffer> = async (job, { signal }) => {
+      try {
+        await commands.run(job, signal)
+      } catch (error) {
+        // If the command cannot be started, every job would fail.
+        if (TidemarkError.is(error)) {
+          startError = error
+          stop.abort()
+        }
+        throw error
+      }
+    }
+    const settings: Settings = {
+      ...working,
+      closeTimeout: CLOSE_TIMEOUT,
+      signal: stop.signal,
+      onError: (error, { partition, offset, attempt }) => note(sentenceOf(error, partition, offset, attempt)),
+    }
+    const queue = tm.queue(topic, { group: flags.group })
+    await (limit === undefined ? queue.work(handler, settings) : workLimited(queue, handler, settings, limit))
+    if (startError !== undefined) throw startError
+  })
+}
+
+type Settings = WorkOptions<Buffer, Buffer> & { readonly concurrency: number; readonly signal: AbortSignal }
+
+/**
+ * Calls `handler` exactly `limit` times. A worker with several slots may start several jobs at once, and a job that has started cannot be
+ * returned without using up an attempt. So each slot is a worker of its own, which reserves its next job or stops.
+ */
+async function workLimited(
+  queue: Queue<Buffer, Buffer>,
+  handler: JobHandler<Buffer, Buffer>,
+  settings: Settings,
+  limit: number,
+): Promise<void> {
+  const slots = Array.from({ length: Math.min(settings.concurrency, limit) }, () => new AbortController())
+  let unreserved = limit - slots.length
+  const errors: unknown[] = []
+  const workers = slots.map(async (slot) => {
+    const counted: typeof handler = async (job, context) => {
+      try {
+        await handler(job, context)
+      } finally {
+        if (unreserved-- <= 0) slot.abort()
+      }
+    }
+    try {
+      await queue.work(counted, { ...settings, concurrency: 1, signal: AbortSignal.any([settings.signal, slot.signal]) })
+    } catch (error) {
+      errors.push(error)
+      for (const other of slots) other.abort()
+    }
+  })
+  await Promise.all(workers)
+  if (errors.length > 0) throw errors[0]
+}
+
+function sentenceOf(error: unknown, partition: number, offset: bigint, attempt: number): string {
+  return `partition ${partition}, offset ${offset}, attempt ${attempt}: ${error instanceof Error ? error.message : String(error)}`
+}

@@ -1,0 +1,171 @@
+/** `tidemark queue …`: shows topics that are read as queues, works on their jobs, and looks after those that were given up. */
+import type { Command } from 'commander'
+import type { QueueDescription } from '../../client/index.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { plural, wholeNumber } from '../terminal/arguments.ts'
+import { parseConsumeFormat } from '../records/consume-format.ts'
+import { type GlobalOptions, withClient } from '../connection/connect.ts'
+import { roughly } from '../groups/group.ts'
+import { note, printRows, type Row, write } from '../terminal/output.ts'
+import { confirm } from '../terminal/prompt.ts'
+import { addQueueDead } from './queue-dead.ts'
+import { addQueueReset } from './queue-reset.ts'
+import { addQueueWork } from './queue-work.ts'
+
+interface PeekFlags {
+  readonly group: string
+  readonly num: string
+  readonly partition: string
+}
+
+export function addQueue(program: Command): void {
+  const queue = program.command('queue').description('topics as queues: look at them, work on their jobs, see what was given up')
+  queue
+    .command('list')
+    .description('all queues')
+    .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
+  queue
+    .command('stats <topic>')
+    .description('job counts, totals and warnings of each partition')
+    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .action((topic: string, { group }: { group: string }, command: Command) => stats(topic, group, command.optsWithGlobals()))
+  queue
+    .command('peek <topic>')
+    .description('show the oldest unfinished jobs, and change nothing')
+    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .option('-p, --partition <number>', 'of this partition', '0')
+    .option('-n, --num <count>', 'so many jobs', '10')
+    .action((topic: string, flags: PeekFlags, command: Command) => peek(topic, flags, command.optsWithGlobals()))
+  queue
+    .command('retry <topic>')
+    .description('try jobs again at once that wait for that: what kept them from being done is mended')
+    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .action((topic: string, { group }: { group: string }, command: Command) => retry(topic, group, command.optsWithGlobals()))
+  queue
+    .command('purge <topic>')
+    .description('make an end of all jobs that wait: nobody gets them any more')
+    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
+  addQueueReset(queue)
+  addQueueWork(queue)
+  addQueueDead(queue)
+}
+
+function list(options: GlobalOptions): Promise<void> {
+  return withClient(options, async ({ admin }) => {
+    const all = await admin.queues.describe()
+    const byQueue = Map.groupBy(all, ({ topic, group }) => JSON.stringify([topic, group]))
+    await printRows(
+      [...byQueue.values()].map((partitions) => ({
+        topic: partitions[0]?.topic,
+        group: partitions[0]?.group,
+        partitions: partitions.length,
+        ...countsOf(partitions, options),
+      })),
+      options.output,
+    )
+    noteWarnings(all, options)
+  })
+}
+
+function stats(topic: string, group: string, options: GlobalOptions): Promise<void> {
+  return withClient(options, async ({ admin }) => {
+    const partitions = await admin.queues.describe({ topic, group })
+    if (partitions.length === 0) note(nobodyYet(topic, group))
+    await printRows(
+      partitions.map((one) => ({
+        partition: one.partition,
+        ...countsOf([one], options),
+        ...(partitions.some(({ error }) => error !== undefined) && { error: one.error?.code }),
+      })),
+      options.output,
+    )
+    noteWarnings(partitions, options)
+    const failed = partitions.find(({ error }) => error !== undefined)
+    if (failed?.error !== undefined) throw failed.error
+  })
+}
+
+/** Other formats have the warnings in their rows. */
+function noteWarnings(partitions: readonly QueueDescription[], { output }: GlobalOptions): void {
+  if (output === 'table') for (const { message } of partitions.flatMap(({ warnings }) => warnings)) note(`warning: ${message}`)
+}
+
+function nobodyYet(topic: string, group: string): string {
+  return `no worker of the group ${group} has taken a job of ${topic} yet`
+}
+
+/** In the form for people, or as numbers. */
+function countsOf(partitions: readonly QueueDescription[], { output }: GlobalOptions): Row {
+  const sum = (of: (one: QueueDescription) => number): number => partitions.reduce((total, one) => total + of(one), 0)
+  const oldestMs = Math.max(0, ...partitions.map((one) => one.oldestMs))
+  const isPaused = partitions.some(({ paused }) => paused)
+  return {
+    ready: sum(({ ready }) => ready),
+    delayed: sum(({ delayed }) => delayed),
+    leased: sum(({ leased }) => leased),
+    dead: sum(({ dead }) => dead),
+    ...(output === 'table' ? { oldest: roughly(oldestMs), ...(isPaused && { paused: 'yes' }) } : { oldestMs, paused: isPaused }),
+    completed: sum(({ completed }) => completed),
+    failed: sum(({ failed }) => failed),
+    [output === 'table' ? 'dead-lettered' : 'deadLettered']: sum(({ deadLettered }) => deadLettered),
+    expired: sum(({ expired }) => expired),
+    ...(output !== 'table' && {
+      compacted: sum(({ compacted }) => compacted),
+      purged: sum(({ purged }) => purged),
+      warnings: partitions.flatMap(({ warnings }) => warnings),
+    }),
+  }
+}
+
+function peek(topic: string, { group, num, partition }: PeekFlags, options: GlobalOptions): Promise<void> {
+  const max = wholeNumber(num, '--num')
+  const place = wholeNumber(partition, '--partition')
+  return withClient(options, async ({ admin }) => {
+    const jobs = await admin.queues.peek({ topic, group }, place, { max })
+    const others = (await admin.queues.describe({ topic, group })).filter((one) => one.partition !== place && one.oldestMs > 0)
+    if (others.length > 0)
+      note(`this is partition ${place}; for unfinished jobs in ${plural(others.length, 'other partition')}, use --partition`)
+    if (options.output === 'jsonl') {
+      const render = parseConsumeFormat('json')
+      await write(Buffer.concat(jobs.map(render)))
+      return
+    }
+    await printRows(
+      jobs.map(({ offset, state, attempts, worker, key, value }) => ({
+        offset,
+        state,
+        attempts,
+        worker: worker || undefined,
+        key: key?.toString(),
+        value: value?.toString(),
+      })),
+      options.output,
+    )
+  })
+}
+
+function retry(topic: string, group: string, options: GlobalOptions): Promise<void> {
+  return withClient(options, async ({ admin }) => {
+    const partitions = await admin.queues.describe({ topic, group })
+    // A name with a typo would be a queue of its own.
+    if (partitions.length === 0) throw new TidemarkError('GROUP_ID_NOT_FOUND', nobodyYet(topic, group), { outcome: 'failed' })
+    await admin.queues.retryNow({ topic, group })
+    note(
+      `${plural(
+        partitions.reduce((sum, { delayed }) => sum + delayed, 0),
+        'job',
+      )} need not wait any more`,
+    )
+  })
+}
+
+async function purge(topic: string, group: string, options: GlobalOptions): Promise<void> {
+  await confirm(`Make an end of all jobs of ${topic} that wait for the group ${group}`, options)
+  await withClient(options, async ({ admin }) => {
+    // A name with a typo would be a queue of its own.
+    if ((await admin.queues.describe({ topic, group })).length === 0)
+      throw new TidemarkError('GROUP_ID_NOT_FOUND', nobodyYet(topic, group), { outcome: 'failed' })
+    note(`${plural(await admin.queues.purge({ topic, group }), 'job')} purged`)
+  })
+}

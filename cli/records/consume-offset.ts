@@ -1,0 +1,85 @@
+/**
+ * `--offset`: where `consume` starts and ends. The grammar is rpk's:
+ *
+ * ```
+ * start            the earliest record        :end        up to the end as it is now
+ * end              only new records           5           from offset 5
+ * +5               5 after the start          -5          the last 5 of each partition
+ * 5:10             offsets 5 to 9             @time       the first at or after a time
+ * @time:time       between two times          @-1h:end    from one hour ago to now
+ * ```
+ * `protocol/times.ts` says what a time is.
+ */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { dateLength, parseTime } from '../../protocol/times.ts'
+import { asUsage } from '../terminal/arguments.ts'
+
+export type OffsetBound =
+  | { readonly kind: 'start' }
+  | { readonly kind: 'end' }
+  | { readonly kind: 'absolute'; readonly offset: bigint }
+  | { readonly kind: 'afterStart'; readonly count: number }
+  | { readonly kind: 'beforeEnd'; readonly count: number }
+  | { readonly kind: 'time'; readonly timestampMs: number }
+
+export interface OffsetRange {
+  readonly from: OffsetBound
+  /** The end is not included. Undefined: reading never ends. */
+  readonly to: OffsetBound | undefined
+}
+
+/** Throws `USAGE`. */
+export function parseOffsetRange(text: string, nowMs: number): OffsetRange {
+  const isTime = text.startsWith('@')
+  const body = isTime ? text.slice(1) : text
+  const at = splitAt(body, isTime)
+  const [from, to] = at < 0 ? [body, undefined] : [body.slice(0, at), body.slice(at + 1)]
+  const bound = (part: string): OffsetBound => (isTime ? timeBound(part, nowMs, text) : offsetBound(part, text))
+  const range = {
+    from: from === '' ? ({ kind: 'start' } as const) : bound(from),
+    to: to === undefined ? undefined : to === '' ? ({ kind: 'end' } as const) : bound(to),
+  }
+  if (isBackwards(range)) throw new TidemarkError('USAGE', `${JSON.stringify(text)} ends before it begins`)
+  return range
+}
+
+/** Whether the range ends before it begins, if that can be told without asking where the partitions begin and end. */
+function isBackwards({ from, to }: OffsetRange): boolean {
+  if (from.kind === 'absolute' && to?.kind === 'absolute') return to.offset < from.offset
+  if (from.kind === 'time' && to?.kind === 'time') return to.timestampMs < from.timestampMs
+  if (from.kind === 'afterStart' && to?.kind === 'afterStart') return to.count < from.count
+  return from.kind === 'beforeEnd' && to?.kind === 'beforeEnd' && to.count > from.count
+}
+
+/** Finds the colon between two bounds. Dates have colons of their own. */
+function splitAt(body: string, isTime: boolean): number {
+  return body.indexOf(':', isTime ? dateLength(body) : 0)
+}
+
+function offsetBound(part: string, whole: string): OffsetBound {
+  if (part === 'start') return { kind: 'start' }
+  if (part === 'end') return { kind: 'end' }
+  const match = /^([+-]?)(\d+)$/.exec(part)
+  if (match === null) {
+    const advice = dateLength(whole) > 0 ? `a time begins with @, as in @${whole}` : 'use start, end, 5, +5, -5, 5:10 or @time'
+    throw new TidemarkError('USAGE', `${JSON.stringify(whole)} is not an offset: ${advice}`)
+  }
+  const [, sign, digits = ''] = match
+  if (sign === '+') return { kind: 'afterStart', count: Number(digits) }
+  if (sign === '-') return { kind: 'beforeEnd', count: Number(digits) }
+  return { kind: 'absolute', offset: BigInt(digits) }
+}
+
+function timeBound(part: string, nowMs: number, whole: string): OffsetBound {
+  if (part === 'start') return { kind: 'start' }
+  if (part === 'end') return { kind: 'end' }
+  return { kind: 'time', timestampMs: asUsage(() => parseTime(part, nowMs), `${JSON.stringify(whole)}: `) }
+}
+
+/** The times of a range as this program understood them, for people. Undefined: the range has no times. */
+export function understood({ from, to }: OffsetRange): string | undefined {
+  const times = Object.entries({ from, to }).flatMap(([word, bound]) =>
+    bound?.kind === 'time' ? [`${word} ${new Date(bound.timestampMs).toISOString()}`] : [],
+  )
+  return times.length === 0 ? undefined : times.join(' ')
+}

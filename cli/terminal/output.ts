@@ -1,0 +1,144 @@
+/**
+ * Prints the results of commands: as a table on a terminal, as plain text elsewhere, or as data for programs.
+ *
+ * Control characters in texts from others are made visible, so that they cannot command the terminal.
+ */
+import { printable } from '../../protocol/printable.ts'
+
+export type OutputFormat = 'table' | 'json' | 'jsonl' | 'yaml'
+
+export const OUTPUT_FORMATS: readonly OutputFormat[] = ['table', 'json', 'jsonl', 'yaml']
+
+/** Names of fields are in camelCase. A table shows them as words. */
+export type Row = Readonly<Record<string, unknown>>
+
+/** Prints rows in the chosen format. The columns are all fields that any row has. */
+export async function printRows(rows: readonly Row[], format: OutputFormat): Promise<void> {
+  switch (format) {
+    case 'table':
+      await write(process.stdout.isTTY ? await prettyTable(rows) : plainTable(rows))
+      return
+    case 'json':
+      await write(`${jsonText(rows, 2)}\n`)
+      return
+    case 'jsonl':
+      await write(rows.map((row) => `${jsonText(row)}\n`).join(''))
+      return
+    case 'yaml':
+      await write(await yamlOf(rows))
+      return
+  }
+}
+
+/** Prints one object. In a table each of its fields is a row. */
+export async function printOne(one: Row, format: OutputFormat): Promise<void> {
+  switch (format) {
+    case 'table':
+      await write(aligned(Object.entries(one).map(([name, value]) => [words(name), cell(value)])))
+      return
+    case 'json':
+      await write(`${jsonText(one, 2)}\n`)
+      return
+    case 'jsonl':
+      await printRows([one], format)
+      return
+    case 'yaml':
+      await write(await yamlOf(one))
+      return
+  }
+}
+
+/** Standard output takes nothing any more. The cause is `EPIPE` when nobody reads it, and `ENOSPC` when the disk behind it is full. */
+export class OutputError extends Error {
+  readonly code: string | undefined
+
+  constructor(cause: NodeJS.ErrnoException) {
+    super(`standard output cannot be written: ${cause.message.replace(/^[A-Z]+: (.*), write$/, '$1')}`, { cause })
+    this.code = cause.code
+  }
+}
+
+/** Writes to standard output. Rejects with an `OutputError`. */
+export async function write(text: string | Buffer): Promise<void> {
+  if (text.length === 0) return
+  await new Promise<void>((resolve, reject) => {
+    process.stdout.write(text, (error) => {
+      if (error) reject(new OutputError(error))
+      else resolve()
+    })
+  })
+}
+
+/** Prints a line for people on standard error, so that standard output has only data. */
+export function note(text: string): void {
+  process.stderr.write(`${printable(text)}\n`)
+}
+
+/** JSON escapes most control characters itself. The others are escaped here. */
+export function jsonText(value: unknown, indent?: number): string {
+  return printable(JSON.stringify(value, jsonValue, indent), '\n')
+}
+
+function jsonValue(_key: string, value: unknown): unknown {
+  // No precision is lost, because offsets are below 2^53.
+  return typeof value === 'bigint' ? Number(value) : value
+}
+
+async function yamlOf(value: unknown): Promise<string> {
+  const { stringify } = await import('yaml')
+  const plain: unknown = JSON.parse(JSON.stringify(value, jsonValue))
+  const text = stringify(plain)
+  // YAML allows escapes only between double quotes.
+  return printable(text, '\n') === text ? text : printable(stringify(plain, { defaultStringType: 'QUOTE_DOUBLE' }), '\n')
+}
+
+/** A table with borders, unless the terminal is too narrow for them. */
+async function prettyTable(rows: readonly Row[]): Promise<string> {
+  if (rows.length === 0) return 'none\n'
+  const [head = [], ...lines] = cellsOf(rows)
+  const width = widthsOf([head, ...lines]).reduce((sum, most) => sum + most + 3, 1)
+  if (width > process.stdout.columns) return plainTable(rows)
+  const { default: Table } = await import('cli-table3')
+  const table = new Table({ head: [...head], style: { head: ['cyan'], compact: true } })
+  for (const line of lines) table.push([...line])
+  return `${table.toString()}\n`
+}
+
+/** Columns that are aligned by spaces, with a header. */
+export function plainTable(rows: readonly Row[]): string {
+  return rows.length === 0 ? '' : aligned(cellsOf(rows))
+}
+
+function aligned(lines: readonly (readonly string[])[]): string {
+  const widths = widthsOf(lines)
+  return lines
+    .map(
+      (line) =>
+        `${line
+          .map((text, at) => text.padEnd(widths[at] ?? 0))
+          .join('  ')
+          .trimEnd()}\n`,
+    )
+    .join('')
+}
+
+/** The names of all fields that any row has, and then the cells of each row. */
+function cellsOf(rows: readonly Row[]): readonly (readonly string[])[] {
+  const columns = [...new Set(rows.flatMap((row) => Object.keys(row)))]
+  return [columns.map(words), ...rows.map((row) => columns.map((column) => cell(row[column])))]
+}
+
+function widthsOf(lines: readonly (readonly string[])[]): readonly number[] {
+  return (lines[0] ?? []).map((_, at) => lines.reduce((most, line) => Math.max(most, (line[at] ?? '').length), 0))
+}
+
+/** Turns `highWatermark` into `high watermark`. */
+function words(name: string): string {
+  return name.replaceAll(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
+}
+
+function cell(value: unknown): string {
+  if (value === undefined || value === null) return '-'
+  if (typeof value === 'boolean') return value ? 'yes' : 'no'
+  return typeof value === 'string' ? printable(value) : jsonText(value)
+}

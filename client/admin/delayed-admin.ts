@@ -1,0 +1,198 @@
+/** Counts, lists and cancels delayed records that have not been delivered yet. */
+import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
+import type { CancelDelayedRecordsRequest, DelayedRecordFilter, PendingRecord } from '../../protocol/gen/tidemark/v1/schedules.ts'
+import { type RecordJson, recordJson } from '../../protocol/record-json.ts'
+import { fromRecordMessage } from '../../protocol/record-message.ts'
+import { parseTime, type Time } from '../../protocol/times.ts'
+import type { AdminCall } from './admin.ts'
+import { Attempts } from './changes.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { checkKnown } from '../known-options.ts'
+import { encodeField } from '../serialization.ts'
+import { nameOf, refOf, type TopicName, type WrittenTopic } from '../topic.ts'
+
+/** The most records in a page, and the most ids in a request, that a node accepts. */
+const REQUEST_RECORDS_MAX = 1000
+
+/** The undelivered delayed records of a topic. */
+export interface DelayedCount {
+  readonly topic: string
+  /** Records that are not due yet. */
+  readonly waiting: number
+  /** Records that are due but have not been written to the topic yet. */
+  readonly due: number
+}
+
+/** Selects delayed records. A record must match every field that is set. */
+export interface DelayedFilter<K = string | Buffer> {
+  /** Matches records with exactly this key. It is encoded with the topic's key codec. */
+  readonly key?: K | undefined
+  /** Matches records that are due at or after this time. */
+  readonly dueFrom?: Time | undefined
+  /** Matches records that are due before this time. */
+  readonly dueBefore?: Time | undefined
+}
+
+/** A delayed record that has not been delivered yet. Times are milliseconds since 1970. */
+export interface DelayedRecord {
+  /** Identifies the record for `cancel`, and for the `after` option of `list`. */
+  readonly id: string
+  /** When the record is due. */
+  readonly deliverAt: number
+  /** The timestamp that the record was sent with. */
+  readonly timestamp: number
+  /** Undefined: the key selects the partition when the record is due. */
+  readonly partition: number | undefined
+  /** The bytes of the key. */
+  readonly rawKey: Buffer | null
+  /** The bytes of the value. */
+  readonly raw: Buffer | null
+  /** Headers by name. Of headers with the same name, this has the last. */
+  readonly headers: ReadonlyMap<string, Buffer | null>
+  /** The record as `tidemark delayed list -o jsonl` prints it. `JSON.stringify` calls this. */
+  toJSON(): RecordJson & Pick<DelayedRecord, 'id' | 'deliverAt' | 'timestamp' | 'partition'>
+}
+
+/** The options of `DelayedAdmin.list`. */
+export interface DelayedListOptions<K = string | Buffer> extends DelayedFilter<K>, AdminCall {
+  /** The maximum number of records. Default: no limit. */
+  readonly limit?: number | undefined
+  /** Continues after the record with this id, even if that record is gone. */
+  readonly after?: string | undefined
+}
+
+/** The options of `DelayedAdmin.cancel`. Select the records with exactly one of `ids`, a filter, and `all`. */
+export interface DelayedCancelOptions<K = string | Buffer> extends DelayedFilter<K>, AdminCall {
+  /** Ids from `list`. Those of records that were already delivered or cancelled are not counted. */
+  readonly ids?: readonly string[] | undefined
+  /** Selects all delayed records of the topic. */
+  readonly all?: boolean | undefined
+  /** Counts the records without cancelling them. */
+  readonly dryRun?: boolean | undefined
+}
+
+/** The result of `DelayedAdmin.cancel`. */
+export interface DelayedCancelResult {
+  /** Records that were cancelled, or would be in a dry run. */
+  readonly cancelled: number
+  /** Selected records that could not be cancelled because their delivery had begun. */
+  readonly delivering: number
+  /** True if `cancelled` may be too low, because a request was retried after its response was lost. The cancellation itself is complete. */
+  readonly lowerBound: boolean
+}
+
+const FILTER_OPTIONS = { key: true, dueFrom: true, dueBefore: true, signal: true } as const
+
+/** Administration of delayed records: `tidemark.admin.delayed`. */
+export class DelayedAdmin {
+  readonly #client: ClusterClient
+
+  constructor(client: ClusterClient) {
+    this.#client = client
+  }
+
+  /** Counts the delayed records of a topic. Requires `describe` on it. */
+  count(topic: TopicName, options?: AdminCall): Promise<DelayedCount>
+  /** Counts the delayed records of every topic that has any and that the caller may describe. Sorted by topic name. */
+  count(topic?: undefined, options?: AdminCall): Promise<DelayedCount[]>
+  async count(topic?: TopicName, options: AdminCall = {}): Promise<DelayedCount | DelayedCount[]> {
+    const name = topic === undefined ? '' : nameOf(topic)
+    if (topic !== undefined && name === '') throw usage('the topic name is empty: omit it to count the records of all topics')
+    const { topics } = await this.#client.call('countDelayedRecords', { topic: name }, options)
+    return topic === undefined ? topics : (topics[0] as DelayedCount)
+  }
+
+  /** Iterates over the delayed records of a topic in due order, fetching one page at a time. Requires `read` on the topic. */
+  async *list<K = string | Buffer>(
+    topic: WrittenTopic<K, never>,
+    options: DelayedListOptions<NoInfer<K>> = {},
+  ): AsyncGenerator<DelayedRecord, void, undefined> {
+    checkKnown(options, { ...FILTER_OPTIONS, limit: true, after: true }, 'delayed.list()')
+    const { limit, after, signal } = options
+    if (limit !== undefined && !(Number.isSafeInteger(limit) && limit > 0))
+      throw usage(`limit is ${limit}, expected a whole number above 0`)
+    const filter = await this.#encodeFilter(topic, options)
+    let left = limit ?? Number.POSITIVE_INFINITY
+    let cursor = after ?? ''
+    do {
+      const request = { topic: nameOf(topic), filter, cursor, limit: Math.min(left, REQUEST_RECORDS_MAX) }
+      const { records, nextCursor } = await this.#client.call('listDelayedRecords', request, { signal })
+      yield* records.map(recordOf)
+      left -= records.length
+      cursor = nextCursor
+    } while (cursor !== '' && left > 0)
+  }
+
+  /**
+   * Cancels delayed records, and resolves when that is durable. A cancelled record is never delivered. Requires `delete` on the topic.
+   *
+   * Many records are cancelled in several steps. After an error with the outcome `indeterminate`, some may be cancelled: repeat the call.
+   */
+  async cancel<K = string | Buffer>(
+    topic: WrittenTopic<K, never>,
+    options: DelayedCancelOptions<NoInfer<K>>,
+  ): Promise<DelayedCancelResult> {
+    checkKnown(options, { ...FILTER_OPTIONS, ids: true, all: true, dryRun: true }, 'delayed.cancel()')
+    const { ids, all = false, dryRun = false, signal } = options
+    const filter = await this.#encodeFilter(topic, options)
+    const hasFilter = Object.values(filter).some((value) => value !== undefined)
+    if ([ids !== undefined, hasFilter, all].filter(Boolean).length !== 1)
+      throw usage('select the delayed records to cancel with exactly one of `ids`, a filter (`key`, `dueFrom`, `dueBefore`), and `all`')
+    const total = { cancelled: 0, delivering: 0, lowerBound: false }
+    try {
+      for (const batch of ids === undefined ? [[]] : batchesOf([...new Set(ids)])) {
+        let cursor = ''
+        do {
+          const step = await this.#cancelStep({ topic: nameOf(topic), ids: batch, filter, all, dryRun, cursor }, signal)
+          total.cancelled += step.cancelled
+          total.delivering += step.delivering
+          total.lowerBound ||= step.lowerBound
+          cursor = step.nextCursor
+        } while (cursor !== '')
+      }
+    } catch (error) {
+      throw !dryRun && (total.cancelled > 0 || total.lowerBound) ? withOutcome(TidemarkError.from(error), 'indeterminate') : error
+    }
+    return total
+  }
+
+  async #cancelStep(
+    request: CancelDelayedRecordsRequest,
+    signal: AbortSignal | undefined,
+  ): Promise<DelayedCancelResult & { nextCursor: string }> {
+    const attempts = new Attempts({ signal })
+    const wasRetried = (): boolean => !request.dryRun && attempts.count > 1
+    try {
+      const response = await this.#client.call('cancelDelayedRecords', request, attempts)
+      return { ...response, lowerBound: response.lowerBound || wasRetried() }
+    } catch (caught) {
+      const error = TidemarkError.from(caught)
+      if (request.dryRun) throw error
+      throw wasRetried() ? withOutcome(error, 'indeterminate') : attempts.lost(error)
+    }
+  }
+
+  async #encodeFilter<K>(topic: WrittenTopic<K, never>, { key, dueFrom, dueBefore }: DelayedFilter<K>): Promise<DelayedRecordFilter> {
+    if (key === null) throw usage('the key of a filter is null: omit it to match every key')
+    const ref = refOf(topic)
+    const nowMs = this.#client.runtime.clock.now()
+    const msOf = (time: Time | undefined): number | undefined => (time === undefined ? undefined : parseTime(time, nowMs))
+    return { key: (await encodeField(ref.key, key, ref.name, 'key')) ?? undefined, dueFromMs: msOf(dueFrom), dueBeforeMs: msOf(dueBefore) }
+  }
+}
+
+function batchesOf(ids: readonly string[]): string[][] {
+  const count = Math.ceil(ids.length / REQUEST_RECORDS_MAX)
+  return Array.from({ length: count }, (_, at) => ids.slice(at * REQUEST_RECORDS_MAX, (at + 1) * REQUEST_RECORDS_MAX))
+}
+
+function recordOf({ id, dueMs, partition, record }: PendingRecord): DelayedRecord {
+  const content = fromRecordMessage(record)
+  const fields = { id, deliverAt: dueMs, timestamp: content.timestampMs, partition }
+  const toJSON = (): ReturnType<DelayedRecord['toJSON']> => ({ ...fields, ...recordJson(content) })
+  return { ...fields, rawKey: content.key, raw: content.value, headers: new Map(content.headers), toJSON }
+}
+
+function usage(message: string): TidemarkError {
+  return new TidemarkError('USAGE', message, { outcome: 'failed' })
+}

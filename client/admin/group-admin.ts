@@ -1,0 +1,336 @@
+/** Administration of consumer groups: lists and describes them, pauses them, and sets or deletes their offsets. */
+import { formatAddress } from '../../protocol/addresses.ts'
+import { fromErrorDetail } from '../../protocol/error-wire.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { type AlterConfig, ConfigScope } from '../../protocol/gen/tidemark/v1/cluster.ts'
+import {
+  type DeleteGroupsRequest,
+  type DeleteOffsetsRequest,
+  type GroupDescription as WireDescription,
+  type GroupPartition as WirePartition,
+  type MemberDescription as WireMember,
+  GroupState as WireState,
+  type ResetOffsetsRequest,
+  type ResetPartitionResult,
+} from '../../protocol/gen/tidemark/v1/groups.ts'
+import { OffsetPosition } from '../../protocol/gen/tidemark/v1/log.ts'
+import type { TopicPartition } from '../../protocol/ids.ts'
+import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
+import { parseTime } from '../../protocol/times.ts'
+import { Attempts, change } from './changes.ts'
+import type { ClusterClient } from '../cluster-client.ts'
+import { toOffset } from '../consumer/positions.ts'
+import type {
+  CommittedOffset,
+  GroupDescription,
+  GroupPartition,
+  GroupState,
+  GroupSummary,
+  MemberDescription,
+  ResetOptions,
+  ResetResult,
+  ResetTarget,
+} from './group-descriptions.ts'
+import { GroupCalls } from '../group-calls.ts'
+import { withRetries } from '../../protocol/retry.ts'
+import { inRequests, type UnaryCalls } from '../transport/transport.ts'
+import { withAnySignal } from '../../runtime/abort.ts'
+
+export interface GroupCall {
+  readonly signal?: AbortSignal
+}
+
+/** How long to wait for one node: another one may coordinate the group by now. */
+const ATTEMPT_TIMEOUT_MS = 5000
+
+/** Administration of consumer groups: `tidemark.admin.groups`. */
+export class GroupAdmin {
+  readonly #client: ClusterClient
+
+  constructor(client: ClusterClient) {
+    this.#client = client
+  }
+
+  /** Lists all groups of the cluster, sorted by id. */
+  async list({ signal }: GroupCall = {}): Promise<GroupSummary[]> {
+    const client = this.#client
+    const deadlineMs = client.runtime.clock.monotonic() + client.requestTimeoutMs
+    const found = await withRetries(client.runtime, deadlineMs, signal, async () => {
+      const addresses = await this.#coordinators()
+      const answers = await Promise.all(
+        addresses.map((address) =>
+          client.connection(address).call('listGroups', { states: [] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal }),
+        ),
+      )
+      if (answers.some(({ loadingPartitions }) => loadingPartitions.length > 0)) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')
+      return answers.flatMap(({ groups }) => groups)
+    })
+    return found
+      .map(({ group, state, memberCount, idleMemberCount, offsetCount, topics, paused }) => ({
+        group,
+        state: stateOf(state),
+        memberCount,
+        idleMemberCount,
+        offsetCount,
+        topics,
+        paused,
+      }))
+      .sort((a, b) => (a.group < b.group ? -1 : 1))
+  }
+
+  /** Describes a group: its members, their partitions, the committed offsets and the lag. Throws `GROUP_ID_NOT_FOUND`. */
+  async describe(group: string, { signal }: GroupCall = {}): Promise<GroupDescription> {
+    const request = { groups: [group], withoutLag: false }
+    const { groups } = await this.#calls(group).call('describeGroups', request, { signal }, (answer) => throwIf(answer.groups[0]?.error))
+    const [found] = groups
+    if (found === undefined) throw new TidemarkError('GROUP_ID_NOT_FOUND', `the node says nothing of group ${group}`)
+    return descriptionOf(found)
+  }
+
+  /** Lists the offsets that a group has committed. A group that does not exist has none. */
+  async offsets(group: string, { signal }: GroupCall = {}): Promise<CommittedOffset[]> {
+    const { partitions } = await this.#calls(group).call('fetchOffsets', { group, memberId: '', partitions: [] }, { signal })
+    return partitions.flatMap(({ topic, partition, offset, metadata, commitTimeMs }) =>
+      offset === undefined ? [] : [{ topic, partition, offset: BigInt(offset), metadata, commitTimeMs }],
+    )
+  }
+
+  /**
+   * Sets the committed offsets of a group, by default of all its partitions. The group may be at work: its members start again at the new
+   * offsets, and later commits of what they read before are refused. With `dryRun`, returns what would change and changes nothing.
+   */
+  async resetOffsets(group: string, target: ResetTarget, options: ResetOptions = {}): Promise<ResetResult[]> {
+    const { dryRun = false, topics = [], signal } = options
+    if (typeof target === 'object' && 'shift' in target && !dryRun) return this.#shift(group, target, options)
+    const request = {
+      group,
+      dryRun,
+      topics: topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] })),
+      target: targetOf(target, this.#client.runtime.clock.now()),
+    }
+    const { partitions } = dryRun
+      ? await this.#calls(group).call('resetOffsets', request, { signal })
+      : await this.#change(group, 'resetOffsets', (asOfVersion) => ({ ...request, asOfVersion }), new Attempts(options))
+    return partitions.map(resetOf)
+  }
+
+  /**
+   * Pauses a group, of consumers or of workers: its members get no more records until `resume`. What they have they may finish. The group
+   * need not exist yet. Kafka consumers cannot be paused (`isKafka` of a member), but share groups can.
+   */
+  pause(group: string, options: GroupCall = {}): Promise<void> {
+    return this.#setPaused(group, { set: { paused: 'true' }, reset: [] }, options)
+  }
+
+  /** Lets a group that was paused go on where it was. */
+  resume(group: string, options: GroupCall = {}): Promise<void> {
+    return this.#setPaused(group, { set: {}, reset: ['paused'] }, options)
+  }
+
+  /** Deletes a group with all its offsets. Throws `NON_EMPTY_GROUP` while it has members, and `GROUP_ID_NOT_FOUND`. */
+  async delete(group: string, { signal }: GroupCall = {}): Promise<void> {
+    const attempts = new Attempts({ signal })
+    const requestAt = (version: number | undefined): DeleteGroupsRequest => ({
+      groups: [group],
+      asOfVersions: version === undefined ? [] : [version],
+    })
+    await this.#change(group, 'deleteGroups', requestAt, attempts, ({ groups }) => {
+      // An earlier attempt, whose answer was lost, has deleted the group.
+      if (!attempts.mayExplain(groups[0]?.error, 'GROUP_ID_NOT_FOUND')) attempts.throwIf(groups[0]?.error)
+    })
+  }
+
+  /**
+   * Deletes the committed offsets of whole topics, or of some of their partitions. Returns the partitions whose offset was deleted. Throws
+   * `GROUP_SUBSCRIBED_TO_TOPIC` while a member reads the topic.
+   */
+  async deleteOffsets(
+    group: string,
+    topics: readonly { readonly topic: string; readonly partitions?: readonly number[] }[],
+    { signal }: GroupCall = {},
+  ): Promise<TopicPartition[]> {
+    const wanted = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
+    const requestAt = (asOfVersion: number | undefined): DeleteOffsetsRequest => ({ group, topics: wanted, asOfVersion })
+    const answer = await this.#change(group, 'deleteOffsets', requestAt, new Attempts({ signal }))
+    for (const { error } of answer.partitions) throwIf(error)
+    return answer.partitions.map(({ topic, partition }) => ({ topic, partition }))
+  }
+
+  async #setPaused(name: string, wanted: Pick<AlterConfig, 'set' | 'reset'>, options: GroupCall): Promise<void> {
+    const attempts = new Attempts(options)
+    const resource = { scope: ConfigScope.GROUP, name }
+    const request = { resources: [{ resource, ...wanted }], validateOnly: false, asOfVersion: 0 }
+    const { resources } = await change(this.#client, attempts, () => this.#client.call('alterConfigs', request, attempts))
+    attempts.throwIf(resources[0]?.error)
+  }
+
+  /**
+   * Works out the offsets first. If each attempt shifted by itself, an attempt whose answer was lost would be followed by a second shift.
+   */
+  async #shift(group: string, target: ResetTarget, options: ResetOptions): Promise<ResetResult[]> {
+    const planned = await this.resetOffsets(group, target, { ...options, dryRun: true })
+    const done = new Map<string, ResetResult>()
+    for (const offsets of inRequests(planned.filter(({ error }) => error === undefined)))
+      for (const result of await this.resetOffsets(group, { offsets }, options)) done.set(`${result.partition} ${result.topic}`, result)
+    return planned.map((plan) => {
+      const result = done.get(`${plan.partition} ${plan.topic}`)
+      if (result === undefined) return plan
+      // When the answer to the first attempt was lost, the second one finds the offset that the first has set.
+      const previous = result.previous === result.offset ? plan.previous : result.previous
+      return { ...result, previous, isClamped: plan.isClamped || result.isClamped }
+    })
+  }
+
+  /** Each attempt names the version of the group that it was made for. An attempt that arrives late, after other changes, does nothing. */
+  #change<Name extends 'resetOffsets' | 'deleteGroups' | 'deleteOffsets'>(
+    group: string,
+    name: Name,
+    requestAt: (version: number | undefined) => UnaryCalls[Name][0],
+    attempts: Attempts,
+    check?: (response: UnaryCalls[Name][1]) => void,
+  ): Promise<UnaryCalls[Name][1]> {
+    const { runtime, requestTimeoutMs, closed } = this.#client
+    const calls = this.#calls(group)
+    const deadlineMs = runtime.clock.monotonic() + requestTimeoutMs
+    return withAnySignal([attempts.signal, closed], (signal) =>
+      withRetries(runtime, deadlineMs, signal, async () => {
+        const timeoutMs = Math.max(1, Math.min(ATTEMPT_TIMEOUT_MS, deadlineMs - runtime.clock.monotonic()))
+        const { version } = await calls.once('fetchOffsets', { group, memberId: '', partitions: [] }, { signal, timeoutMs })
+        attempts.onAttempt()
+        return calls.once(name, requestAt(version), { signal, timeoutMs }, check)
+      }),
+    )
+  }
+
+  #calls(group: string): GroupCalls {
+    return new GroupCalls(this.#client, group)
+  }
+
+  /** The nodes that coordinate groups: they lead the partitions of the internal topic, which exists once there are groups. */
+  async #coordinators(): Promise<string[]> {
+    try {
+      const { partitions } = await this.#client.refresh(CONSUMER_OFFSETS_TOPIC)
+      const missing = partitions.findIndex(({ address }) => address === undefined)
+      if (missing >= 0)
+        throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', `partition ${missing} of ${CONSUMER_OFFSETS_TOPIC} has no leader`)
+      return [...new Set(partitions.flatMap(({ address }) => address ?? []))]
+    } catch (error) {
+      if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return []
+      if (!TidemarkError.is(error) || error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error
+      // The caller may not see which brokers these are, so all are asked.
+      const { nodes } = await this.#client.describeCluster({})
+      return nodes.filter(({ alive, roles }) => alive && roles.includes('broker')).map(({ host, port }) => formatAddress(host, port))
+    }
+  }
+}
+
+function throwIf(error: Parameters<typeof fromErrorDetail>[0] | undefined): void {
+  if (error !== undefined) throw fromErrorDetail(error)
+}
+
+function stateOf(state: WireState): GroupState {
+  switch (state) {
+    case WireState.EMPTY:
+      return 'empty'
+    case WireState.STABLE:
+      return 'stable'
+    case WireState.RECONCILING:
+      return 'reconciling'
+    default:
+      return 'unknown'
+  }
+}
+
+function targetOf(target: ResetTarget, nowMs: number): NonNullable<ResetOffsetsRequest['target']> {
+  if (target === 'earliest') return { $case: 'position', value: OffsetPosition.EARLIEST }
+  if (target === 'latest') return { $case: 'position', value: OffsetPosition.LATEST }
+  if ('at' in target) return { $case: 'timestampMs', value: parseTime(target.at, nowMs) }
+  if ('shift' in target && !Number.isSafeInteger(target.shift))
+    throw new TidemarkError('USAGE', `\`shift\` is ${target.shift}, expected a number of records`)
+  if ('shift' in target) return { $case: 'shift', value: target.shift }
+  if ('group' in target) return { $case: 'fromGroup', value: target.group }
+  const partitions = target.offsets.map(({ topic, partition, offset }) => ({ topic, partition, offset: toOffset(offset) }))
+  return { $case: 'offsets', value: { partitions } }
+}
+
+function resetOf({ topic, partition, error, previousOffset, offset, clamped, memberId }: ResetPartitionResult): ResetResult {
+  return {
+    topic,
+    partition,
+    error: fromErrorDetail(error),
+    previous: previousOffset === undefined ? undefined : BigInt(previousOffset),
+    offset: BigInt(offset),
+    isClamped: clamped,
+    memberId,
+  }
+}
+
+function descriptionOf({
+  group,
+  state,
+  assignor,
+  groupEpoch,
+  members,
+  partitions,
+  emptySinceMs,
+  coordinatorId,
+  paused,
+}: WireDescription): GroupDescription {
+  return {
+    group,
+    state: stateOf(state),
+    assignor,
+    epoch: groupEpoch,
+    coordinatorId,
+    emptySinceMs,
+    members: members.map(memberOf),
+    partitions: partitions.map(partitionOf),
+    paused,
+  }
+}
+
+function memberOf(member: WireMember): MemberDescription {
+  const { memberId, instanceId, clientId, peer, memberEpoch, topics, topicPattern, pendingPartitions, silentMs } = member
+  const placesOf = (bundles: WireMember['assignment']): TopicPartition[] =>
+    bundles.flatMap(({ topic, partitions }) => partitions.map((partition) => ({ topic, partition })))
+  return {
+    memberId,
+    instanceId,
+    clientId,
+    peer,
+    epoch: memberEpoch,
+    topics,
+    topicPattern,
+    assigned: placesOf(member.assignment),
+    revoking: placesOf(member.revoking),
+    pendingPartitions,
+    isIdle: member.idle,
+    isAway: member.away,
+    silentMs,
+    sessionTimeoutMs: member.sessionTimeoutMs,
+    rebalanceTimeoutMs: member.rebalanceTimeoutMs,
+    isKafka: member.kafka,
+  }
+}
+
+function partitionOf(partition: WirePartition): GroupPartition {
+  const { topic, memberId, metadata, commitTimeMs, lagMs, noProgressMs, error } = partition
+  return {
+    topic,
+    partition: partition.partition,
+    memberId,
+    metadata,
+    commitTimeMs,
+    lagMs,
+    noProgressMs,
+    committed: bigOrNone(partition.committedOffset),
+    logStart: bigOrNone(partition.logStartOffset),
+    highWatermark: bigOrNone(partition.highWatermark),
+    lag: bigOrNone(partition.lagRecords),
+    error: fromErrorDetail(error),
+  }
+}
+
+function bigOrNone(offset: number | undefined): bigint | undefined {
+  return offset === undefined ? undefined : BigInt(offset)
+}

@@ -1,0 +1,122 @@
+/**
+ * The line between the logic of the client and the wire. `grpc-transport.ts` is the real transport; simulations and tests bring their own.
+ */
+import type { TidemarkError } from '../../protocol/errors.ts'
+import type * as access from '../../protocol/gen/tidemark/v1/access.ts'
+import type * as cluster from '../../protocol/gen/tidemark/v1/cluster.ts'
+import type * as letters from '../../protocol/gen/tidemark/v1/dead_letters.ts'
+import type * as groups from '../../protocol/gen/tidemark/v1/groups.ts'
+import type * as log from '../../protocol/gen/tidemark/v1/log.ts'
+import type * as quotas from '../../protocol/gen/tidemark/v1/quotas.ts'
+import type * as push from '../../protocol/gen/tidemark/v1/push.ts'
+import type * as queues from '../../protocol/gen/tidemark/v1/queues.ts'
+import type * as schedules from '../../protocol/gen/tidemark/v1/schedules.ts'
+import type { FetchRequestMessage, FetchResponseMessage, ProduceRequestMessage, ProduceResponseMessage } from '../../protocol/log-codec.ts'
+
+/** All unary calls: request and response. */
+export interface UnaryCalls {
+  describeCluster: [cluster.DescribeClusterRequest, cluster.DescribeClusterResponse]
+  describeTopics: [cluster.DescribeTopicsRequest, cluster.DescribeTopicsResponse]
+  createTopics: [cluster.CreateTopicsRequest, cluster.CreateTopicsResponse]
+  deleteTopics: [cluster.DeleteTopicsRequest, cluster.DeleteTopicsResponse]
+  growTopics: [cluster.GrowTopicsRequest, cluster.GrowTopicsResponse]
+  describeConfigs: [cluster.DescribeConfigsRequest, cluster.DescribeConfigsResponse]
+  alterConfigs: [cluster.AlterConfigsRequest, cluster.AlterConfigsResponse]
+  electLeaders: [cluster.ElectLeadersRequest, cluster.ElectLeadersResponse]
+  reassign: [cluster.ReassignRequest, cluster.ReassignResponse]
+  listReassignments: [cluster.ListReassignmentsRequest, cluster.ListReassignmentsResponse]
+  alterNodes: [cluster.AlterNodesRequest, cluster.AlterNodesResponse]
+  describeQuorum: [cluster.DescribeQuorumRequest, cluster.DescribeQuorumResponse]
+  alterQuorum: [cluster.AlterQuorumRequest, cluster.AlterQuorumResponse]
+  initProducer: [cluster.InitProducerRequest, cluster.InitProducerResponse]
+  findCoordinators: [groups.FindCoordinatorsRequest, groups.FindCoordinatorsResponse]
+  heartbeat: [groups.HeartbeatRequest, groups.HeartbeatResponse]
+  commitOffsets: [groups.CommitOffsetsRequest, groups.CommitOffsetsResponse]
+  fetchOffsets: [groups.FetchOffsetsRequest, groups.FetchOffsetsResponse]
+  listGroups: [groups.ListGroupsRequest, groups.ListGroupsResponse]
+  describeGroups: [groups.DescribeGroupsRequest, groups.DescribeGroupsResponse]
+  resetOffsets: [groups.ResetOffsetsRequest, groups.ResetOffsetsResponse]
+  deleteGroups: [groups.DeleteGroupsRequest, groups.DeleteGroupsResponse]
+  deleteOffsets: [groups.DeleteOffsetsRequest, groups.DeleteOffsetsResponse]
+  describeQuotas: [quotas.DescribeQuotasRequest, quotas.DescribeQuotasResponse]
+  alterQuotas: [quotas.AlterQuotasRequest, quotas.AlterQuotasResponse]
+  listOffsets: [log.ListOffsetsRequest, log.ListOffsetsResponse]
+  deleteRecords: [log.DeleteRecordsRequest, log.DeleteRecordsResponse]
+  describeLogs: [log.DescribeLogsRequest, log.DescribeLogsResponse]
+  authenticate: [access.AuthenticateRequest, access.AuthenticateResponse]
+  describeUsers: [access.DescribeUsersRequest, access.DescribeUsersResponse]
+  alterPasswords: [access.AlterPasswordsRequest, access.AlterPasswordsResponse]
+  removeUsers: [access.RemoveUsersRequest, access.RemoveUsersResponse]
+  createToken: [access.CreateTokenRequest, access.CreateTokenResponse]
+  removeToken: [access.RemoveTokenRequest, access.RemoveTokenResponse]
+  listRules: [access.ListRulesRequest, access.ListRulesResponse]
+  addRules: [access.AddRulesRequest, access.AddRulesResponse]
+  removeRules: [access.RemoveRulesRequest, access.RemoveRulesResponse]
+  checkAccess: [access.CheckAccessRequest, access.CheckAccessResponse]
+  work: [queues.WorkRequest, queues.WorkResponse]
+  describeQueues: [queues.DescribeQueuesRequest, queues.DescribeQueuesResponse]
+  resetQueue: [queues.ResetQueueRequest, queues.ResetQueueResponse]
+  deleteQueue: [queues.DeleteQueueRequest, queues.DeleteQueueResponse]
+  peekJobs: [queues.PeekJobsRequest, queues.PeekJobsResponse]
+  purgeQueues: [queues.PurgeQueuesRequest, queues.PurgeQueuesResponse]
+  listDeadLetters: [letters.ListDeadLettersRequest, letters.ListDeadLettersResponse]
+  redriveDeadLetters: [letters.RedriveDeadLettersRequest, letters.RedriveDeadLettersResponse]
+  dropDeadLetters: [letters.DropDeadLettersRequest, letters.DropDeadLettersResponse]
+  createSubscription: [push.CreateSubscriptionRequest, push.CreateSubscriptionResponse]
+  updateSubscription: [push.UpdateSubscriptionRequest, push.UpdateSubscriptionResponse]
+  listSubscriptions: [push.ListSubscriptionsRequest, push.ListSubscriptionsResponse]
+  pauseSubscription: [push.PauseSubscriptionRequest, push.PauseSubscriptionResponse]
+  resumeSubscription: [push.ResumeSubscriptionRequest, push.ResumeSubscriptionResponse]
+  testSubscription: [push.TestSubscriptionRequest, push.TestSubscriptionResponse]
+  deleteSubscription: [push.DeleteSubscriptionRequest, push.DeleteSubscriptionResponse]
+  delayRecords: [schedules.DelayRecordsRequest, schedules.DelayRecordsResponse]
+  createSchedule: [schedules.CreateScheduleRequest, schedules.CreateScheduleResponse]
+  listSchedules: [schedules.ListSchedulesRequest, schedules.ListSchedulesResponse]
+  changeSchedule: [schedules.ChangeScheduleRequest, schedules.ChangeScheduleResponse]
+  listDelayedRecords: [schedules.ListDelayedRecordsRequest, schedules.ListDelayedRecordsResponse]
+  countDelayedRecords: [schedules.CountDelayedRecordsRequest, schedules.CountDelayedRecordsResponse]
+  cancelDelayedRecords: [schedules.CancelDelayedRecordsRequest, schedules.CancelDelayedRecordsResponse]
+}
+
+/** The most partitions that a node takes in one request. */
+export const PARTITIONS_PER_REQUEST_MAX = 10_000
+
+/** Splits a list into parts that fit into one request each. */
+export function inRequests<T>(items: readonly T[], max: number = PARTITIONS_PER_REQUEST_MAX): readonly T[][] {
+  return Array.from({ length: Math.ceil(items.length / max) }, (_, at) => items.slice(at * max, (at + 1) * max))
+}
+
+export interface CallOptions {
+  readonly timeoutMs: number
+  readonly signal?: AbortSignal | undefined
+  /** What the call shows of its caller, as HTTP has it: `Bearer` and a token. */
+  readonly authorization?: string | undefined
+}
+
+/** One direction of a stream. The other comes through `StreamEvents`. */
+export interface MessageStream<Out> {
+  /** Sends a message. Does nothing after `closed` was called. */
+  send(message: Out): void
+  /** Ends the stream. `closed` is not called for that. */
+  close(): void
+}
+
+export interface StreamEvents<In> {
+  message(message: In): void
+  /** The node or the network ended the stream. Called once. */
+  closed(error: TidemarkError): void
+}
+
+/** The connection to one node. It is dialled when it is first used, and again whenever that is necessary. */
+export interface Connection {
+  call<Name extends keyof UnaryCalls>(name: Name, request: UnaryCalls[Name][0], options: CallOptions): Promise<UnaryCalls[Name][1]>
+  openProduce(events: StreamEvents<ProduceResponseMessage>, authorization?: string): MessageStream<ProduceRequestMessage>
+  openFetch(events: StreamEvents<FetchResponseMessage>, authorization?: string): MessageStream<FetchRequestMessage>
+  openWork(events: StreamEvents<queues.WorkResponse>, authorization?: string): MessageStream<queues.WorkRequest>
+}
+
+export interface Transport {
+  /** The connection to `host:port`, always the same for one address. Throws `CLOSED` after `close`. */
+  connection(address: string): Connection
+  close(): void
+}

@@ -1,0 +1,32 @@
+import { expect, it } from 'vitest'
+import { AddressLimits } from '../../../broker/limits/address-limits.ts'
+import { ManualTime } from '../../log/support.ts'
+
+function limitsOf(openMax: number, perSecondMax: number): { readonly limits: AddressLimits; readonly time: ManualTime } {
+  const time = new ManualTime()
+  const now = (): number => time.nowMs
+  return { limits: new AddressLimits({ openMax, perSecondMax }, { now, monotonic: now }), time }
+}
+
+it('an address has so many connections open, and others come in all the same', () => {
+  const { limits } = limitsOf(2, 100)
+  expect([limits.enter('a'), limits.enter('a')]).toEqual([undefined, undefined])
+  expect(limits.enter('a')).toMatch(/^2 connections from one address are open/)
+  expect(limits.enter('b')).toBeUndefined()
+  limits.leave('a')
+  expect(limits.enter('a')).toBeUndefined()
+})
+
+it('an address opens so many connections in a second, also if it closes them at once', () => {
+  const { limits, time } = limitsOf(100, 3)
+  const open = (): string | undefined => {
+    const refusal = limits.enter('a')
+    if (refusal === undefined) limits.leave('a')
+    return refusal
+  }
+  expect([open(), open(), open()]).toEqual([undefined, undefined, undefined])
+  expect(open()).toMatch(/^more than 3 new connections a second/)
+  time.advance(1000)
+  expect([open(), open(), open()]).toEqual([undefined, undefined, undefined])
+  expect(open()).toBeDefined()
+})

@@ -1,0 +1,128 @@
+/** What one follower asks of one leader, with partitions and a network that are only as much as it looks at. */
+import { expect, it } from 'vitest'
+import type { Partition } from '../../../../broker/partitions/partition.ts'
+import { GrpcReplicaChannel } from '../../../../broker/partitions/replication/grpc-channel.ts'
+import {
+  type FollowerNode,
+  ReplicaFetcher,
+  ReplicaFetchers,
+  type ReplicaStreamEvents,
+} from '../../../../broker/partitions/replication/replica-fetcher.ts'
+import { PeerChannels } from '../../../../controller/peer-channels.ts'
+import type { ReplicaFetchRequest } from '../../../../protocol/gen/tidemark/v1/replica.ts'
+import type { ReplicaFetchResultMessage } from '../../../../protocol/replica-codec.ts'
+import { nodeRuntime, silentLog } from '../../../../runtime/node.ts'
+import { chanceOf } from '../../../support/random.ts'
+import { VirtualTime } from '../../../sim/virtual-time.ts'
+
+function followed(partition: number): { readonly partition: Partition; readonly log: { writtenOffset: number; logEndOffset: number } } {
+  const log = { logStartOffset: 0, logEndOffset: 0, writtenOffset: 0, flushedOffset: 0, leaderEpochs: { latest: -1 } }
+  const stand = {
+    topic: 'orders',
+    topicId: 'AAAAAAAAAAAAAAAAAAAAAA',
+    partition,
+    leaderEpoch: 0,
+    metadata: { leader: 2, isr: [2, 1] },
+    isChanging: false,
+    log,
+    toldHighWatermark() {},
+  }
+  return { partition: stand as unknown as Partition, log }
+}
+
+function follower(time: VirtualTime, open: FollowerNode['channel']['open']): FollowerNode {
+  return {
+    nodeId: 1,
+    clusterId: () => 'c',
+    nodeEpoch: () => 1,
+    runtime: { clock: time, timers: time, random: { float: chanceOf(1), bytes: Buffer.alloc }, log: silentLog },
+    channel: { open },
+    throttle: { grant: () => undefined },
+    truncate: () => Promise.resolve(),
+    reset: () => Promise.resolve(),
+  }
+}
+
+it('goes on with the others when a partition that still had something to write is led by somebody else', async () => {
+  const time = new VirtualTime()
+  const sent: ReplicaFetchRequest[] = []
+  let events: ReplicaStreamEvents | undefined
+  const fetcher = new ReplicaFetcher(
+    2,
+    follower(time, (_nodeId, told) => {
+      events = told
+      return { send: (request) => void sent.push(request), close() {} }
+    }),
+  )
+  const [stays, goes] = [followed(0), followed(1)]
+  fetcher.follow(stays.partition)
+  fetcher.follow(goes.partition)
+  await time.advance(1)
+  expect(sent.map(({ partitions }) => partitions.map(({ partition }) => partition))).toEqual([[0, 1]])
+  // The answer has come, and what it brought for the one is on its way to the disk.
+  goes.log.logEndOffset = 1
+  events?.answered({ correlationId: sent[0]?.correlationId ?? 0, error: undefined, partitions: [] })
+  await time.advance(1)
+  expect(sent).toHaveLength(1)
+  fetcher.unfollow(goes.partition)
+  await time.advance(1)
+  expect(sent.slice(1).map(({ partitions }) => partitions.map(({ partition }) => partition))).toEqual([[0]])
+  fetcher.close()
+})
+
+it('a leader behind a slow link gets longer for a large batch each time, and is asked for less at once', async () => {
+  const time = new VirtualTime()
+  const asked: { readonly request: ReplicaFetchRequest; readonly atMs: number }[] = []
+  let events: ReplicaStreamEvents | undefined
+  const fetcher = new ReplicaFetcher(
+    2,
+    follower(time, (_nodeId, told) => {
+      events = told
+      return { send: (request) => void asked.push({ request, atMs: time.monotonic() }), close() {} }
+    }),
+  )
+  fetcher.follow(followed(0).partition)
+  for (const waitMs of [5000, 10_000, 20_000]) await time.advance(waitMs + 3000)
+  const waits = asked.slice(1).map(({ atMs }, index) => Math.floor((atMs - (asked[index]?.atMs ?? 0)) / 5000) * 5000)
+  expect(waits).toEqual([5000, 10_000, 20_000])
+  // The batch takes thirty seconds, and is not of this partition any more: only how long it took counts.
+  await time.advance(30_000)
+  const last = asked.at(-1)?.request
+  const batches = [Buffer.alloc(1_000_000)]
+  const result = { topicId: '', partition: 9, highWatermark: 0, logStartOffset: 0, batches } as unknown as ReplicaFetchResultMessage
+  events?.answered({ correlationId: last?.correlationId ?? 0, error: undefined, partitions: [result] })
+  await time.advance(1)
+  const next = asked.at(-1)?.request
+  expect(next?.correlationId).not.toBe(last?.correlationId)
+  expect(next?.maxBytes).toBeLessThan(40_000)
+  fetcher.close()
+})
+
+it('a partition that is open only when its node has stopped to follow is not followed', async () => {
+  const time = new VirtualTime()
+  const asked: number[] = []
+  const fetchers = new ReplicaFetchers(
+    follower(time, (nodeId) => {
+      asked.push(nodeId)
+      return { send() {}, close() {} }
+    }),
+  )
+  fetchers.review(followed(0).partition)
+  await time.advance(1)
+  expect(asked).toEqual([2])
+  fetchers.close()
+  fetchers.review(followed(1).partition)
+  await time.advance(1)
+  expect(asked).toEqual([2])
+})
+
+it('a stream that is opened when the node has closed its connections breaks, and nothing else does', async () => {
+  const channels = new PeerChannels(nodeRuntime().clock)
+  channels.close()
+  const channel = new GrpcReplicaChannel(
+    () => ({ host: '127.0.0.1', port: 1 }),
+    async () => channels,
+  )
+  const broken = new Promise((resolve) => channel.open(2, { answered() {}, broken: resolve }))
+  expect(await broken).toMatchObject({ code: 'SHUTTING_DOWN' })
+})

@@ -1,0 +1,21 @@
+/** Pauses of push subscriptions. */
+import { expect, it } from 'vitest'
+import { pauseAfter, retryAfterMs } from '../../../broker/webhooks/pace.ts'
+
+it('pauses grow, up to eight hours, and are as long as the receiver asks for at least', () => {
+  expect([1, 2, 3, 9, 50].map((attempt) => pauseAfter(attempt, 5000, undefined, 0.5))).toEqual([
+    5000, 15_000, 45_000, 28_800_000, 28_800_000,
+  ])
+  expect(pauseAfter(1, 5000, undefined, 0)).toBe(4500)
+  expect(pauseAfter(1, 5000, 60_000, 0.5)).toBe(60_000)
+  expect(pauseAfter(1, 5000, 1e12, 0.5)).toBe(86_400_000)
+})
+
+it('reads what a receiver asks for, as seconds or as a date', () => {
+  const nowMs = Date.parse('2026-01-01T00:00:00Z')
+  expect(retryAfterMs('120', nowMs)).toBe(120_000)
+  expect(retryAfterMs('Thu, 01 Jan 2026 00:01:00 GMT', nowMs)).toBe(60_000)
+  expect(retryAfterMs('Wed, 31 Dec 2025 00:00:00 GMT', nowMs)).toBeUndefined()
+  expect(retryAfterMs('soon', nowMs)).toBeUndefined()
+  expect(retryAfterMs(undefined, nowMs)).toBeUndefined()
+})

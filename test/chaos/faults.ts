@@ -1,0 +1,140 @@
+/**
+ * The faults of a run, each with how it begins and how it ends. Everything here is something that three nodes with durability `fsync` have to survive without
+ * losing an acknowledged record. `alone`: not together with others, because two of them could take away what nobody else has.
+ */
+import { damage, fillDisk, moveClock, replaceNode } from './disk-faults.ts'
+import { between, type Chance } from '../support/random.ts'
+import type { ChaosClient } from './chaos-client.ts'
+import type { Begun, Fault, Scene } from './fault.ts'
+import { NETWORK_FAULTS } from './network-faults.ts'
+import { HTTP_TOPIC, TOPIC } from './topics.ts'
+import { nameOfNode, SESSION_MS, until, type World } from './world.ts'
+
+const kill = ({ world, victim }: Scene): Promise<Begun | undefined> => killNodes(world, [victim])
+const pause = ({ world, victim }: Scene): Begun | undefined => pauseNodes(world, [victim])
+
+export const FAULTS: readonly Fault[] = [
+  { kind: 'kill', weight: 3, begin: kill },
+  { kind: 'kill-controller', weight: 2, hitsController: true, begin: kill },
+  { kind: 'kill-all', weight: 1, begin: ({ world }) => killNodes(world, world.nodeIds) },
+  {
+    kind: 'kill-majority',
+    weight: 1,
+    begin: ({ world, victim }) =>
+      killNodes(
+        world,
+        world.nodeIds.filter((nodeId) => nodeId !== victim),
+      ),
+  },
+  { kind: 'pause', weight: 2, begin: pause },
+  { kind: 'pause-controller', weight: 1, hitsController: true, begin: pause },
+  { kind: 'pause-all', weight: 1, begin: ({ world }) => pauseNodes(world, world.nodeIds) },
+  { kind: 'stop', weight: 1, begin: stop },
+  { kind: 'rolling-restart', weight: 1, alone: true, begin: restartAll },
+  ...NETWORK_FAULTS,
+  { kind: 'clock', weight: 1, begin: moveClock },
+  { kind: 'reassign', weight: 1, begin: reassign },
+  { kind: 'replace', weight: 1, alone: true, begin: replaceNode },
+  { kind: 'damage', weight: 2, alone: true, begin: damage },
+  { kind: 'disk-full', weight: 1, begin: fillDisk },
+  { kind: 'client-kill', weight: 2, begin: killClients },
+  { kind: 'client-pause', weight: 1, begin: pauseClients },
+]
+
+/** Nothing is done to anybody any more. */
+export function heal(world: World): void {
+  world.network.heal()
+  for (const one of [...world.clients, ...world.cluster.nodes]) one.signal('SIGCONT')
+  restart(world)
+}
+
+/** What has ended runs again, as under a supervisor. */
+export function restart(world: World): void {
+  for (const node of world.cluster.nodes) if (!node.isRunning) node.launch()
+  for (const client of world.clients) if (!client.isRunning) client.start()
+}
+
+async function killNodes(world: World, nodeIds: readonly number[]): Promise<Begun | undefined> {
+  const victims = nodeIds.filter((nodeId) => world.node(nodeId).isRunning)
+  await Promise.all(victims.map((nodeId) => world.node(nodeId).stop('SIGKILL')))
+  return hit(victims.map(nameOfNode))
+}
+
+function pauseNodes(world: World, nodeIds: readonly number[]): Begun | undefined {
+  const victims = nodeIds.filter((nodeId) => world.node(nodeId).isAwake)
+  for (const nodeId of victims) world.node(nodeId).signal('SIGSTOP')
+  return hit(victims.map(nameOfNode))
+}
+
+function hit(names: readonly string[]): Begun | undefined {
+  return names.length === 0 ? undefined : { target: names.join(' ') }
+}
+
+async function stop({ world, victim }: Scene): Promise<Begun | undefined> {
+  if (!world.node(victim).isRunning) return undefined
+  // One that is paused as well would never hear of it.
+  world.node(victim).signal('SIGCONT')
+  await world.node(victim).stop('SIGTERM')
+  return { target: nameOfNode(victim) }
+}
+
+async function restartAll({ world }: Scene): Promise<Begun> {
+  for (const nodeId of world.nodeIds) {
+    await world.node(nodeId).stop('SIGTERM')
+    world.node(nodeId).launch()
+    await until(async () => (await world.trouble()) === undefined, 60_000)
+  }
+  return { target: 'all nodes, one after the other' }
+}
+
+/** The replicas of some partitions change places, or one goes. */
+async function reassign({ world, chance }: Scene): Promise<Begun | undefined> {
+  const { cluster } = world.admin.admin
+  const partitions = (await world.partitions()).filter(({ topic }) => (topic === TOPIC || topic === HTTP_TOPIC) && chance() < 0.5)
+  const shuffled = (): number[] =>
+    world.brokerIds
+      .map((nodeId) => ({ nodeId, rank: chance() }))
+      .sort((a, b) => a.rank - b.rank)
+      .map(({ nodeId }) => nodeId)
+  // At once: where no controller answers, each waits until its time is up.
+  const changes = await Promise.allSettled(
+    partitions.map(({ topic, partition }) => cluster.reassign(topic, partition, shuffled().slice(0, chance() < 0.5 ? 2 : 3))),
+  )
+  const count = changes.filter(({ status }) => status === 'fulfilled').length
+  return count === 0 ? undefined : { target: `${count} partitions` }
+}
+
+/** Partitions that have lost a replica by that get it back, also those of which nobody heard that they had been changed. */
+export async function restoreReplicas(world: World): Promise<void> {
+  const { brokerIds: ids, admin } = world
+  const short = (await world.partitions()).filter(({ replicas }) => replicas.length < ids.length)
+  for (const { topic, partition } of short) {
+    const first = partition % ids.length
+    await admin.admin.cluster.reassign(topic, partition, [...ids.slice(first), ...ids.slice(0, first)])
+  }
+}
+
+/** Without a commit, and in the middle of sends. They come back at the end of the period. */
+async function killClients({ world, chance }: Scene): Promise<Begun | undefined> {
+  const victims = someClients(world, chance).filter(({ isRunning }) => isRunning)
+  await Promise.all(victims.map((client) => client.stop('SIGKILL')))
+  return hit(victims.map(({ name }) => name))
+}
+
+function pauseClients({ world, chance }: Scene): Begun | undefined {
+  const victims = someClients(world, chance).filter(({ isAwake }) => isAwake)
+  for (const client of victims) client.signal('SIGSTOP')
+  return hit(victims.map(({ name }) => name))
+}
+
+/** Not the HTTP readers, which have to keep their cursors for the whole run, or the webhook receiver, which has to keep its port. */
+function someClients(world: World, chance: Chance): readonly ChaosClient[] {
+  return world
+    .clientsOf('producer', 'worker', 'reader', 'member', 'keeper', 'registrar', 'http-writer', 'http-worker')
+    .filter(() => chance() < 0.3)
+}
+
+/** How long faults last until all is healed, or the next ones come. Longer than a session more often than not. */
+export function holdMs(chance: Chance): number {
+  return between(chance, SESSION_MS * 0.3, SESSION_MS * 1.8)
+}

@@ -1,0 +1,253 @@
+/**
+ * Chaos: three nodes as processes, clients as processes, faults from a seed; the history of it all is checked.
+ *
+ *   npm run chaos -- [--minutes 5] [--faults 0] [--seed 1] [--kinds kill,isolate] [--out directory]
+ *     [--network namespaces] [--roles split] [--auth] [--producers 5] [--readers 3] [--members 3] [--workers 3] [--kafka 2] [--libraries kafkajs] [--http 2] [--rate 40]
+ *
+ * `--network proxy`, the default, needs no rights; `namespaces` has real packets, and needs root.
+ * `--roles split`: three controllers that are no brokers, beside three brokers that are no controllers.
+ * `--auth`: the nodes enforce ACLs, and the HTTP clients authenticate with a token.
+ * Ends when so many minutes and so many faults are over. Prints a table, writes `result.json` beside the histories, and ends with 1 if there is an anomaly.
+ */
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join, resolve } from 'node:path'
+import { connect, type Tidemark } from '../../client/index.ts'
+import { type Authentication, prepareAuthentication } from './authentication.ts'
+import { sleep } from './client-process.ts'
+import { clockFile, mountSmallDisk, movableClock, unmountSmallDisk } from './disk-faults.ts'
+import { FAULTS, heal } from './faults.ts'
+import { noteFigures } from '../support/figures.ts'
+import { countOf, flagsOf, knownOf } from '../../scripts/flags.ts'
+import { HistoryFile, KAFKA_LIBRARIES, type Latest, type Seen } from './history.ts'
+import { drainHttpTopic, growHttpTopic } from './http-topic.ts'
+import { NamespaceNetwork } from './namespaces.ts'
+import { Nemesis } from './nemesis.ts'
+import { ProxyNetwork } from './proxy-network.ts'
+import { faultsOf, judge, print } from './report.ts'
+import { CREW, HTTP_TOPIC, LATEST_TOPIC, PASSING_PREFIX, PASSING_SETTING, TOPIC } from './topics.ts'
+import { nameOfNode, until, World } from './world.ts'
+
+const { values: flags } = flagsOf({
+  options: {
+    minutes: { type: 'string', default: '0' },
+    faults: { type: 'string', default: '0' },
+    seed: { type: 'string', default: '1' },
+    kinds: { type: 'string', default: FAULTS.map(({ kind }) => kind).join() },
+    out: { type: 'string' },
+    network: { type: 'string', default: 'proxy' },
+    roles: { type: 'string', default: 'combined' },
+    auth: { type: 'boolean', default: false },
+    producers: { type: 'string', default: '5' },
+    readers: { type: 'string', default: '3' },
+    members: { type: 'string', default: '3' },
+    workers: { type: 'string', default: '3' },
+    kafka: { type: 'string', default: '2' },
+    libraries: { type: 'string', default: KAFKA_LIBRARIES.join() },
+    http: { type: 'string', default: '2' },
+    rate: { type: 'string', default: '40' },
+  },
+})
+
+/** How long everything may take to be whole again, or read to the end. Loaded machines need more than a cluster does: there a node takes half a minute to start. */
+const PATIENCE_MS = 120_000
+const CONTROLLERS = 3
+const FINAL_RETRY_MS = 10_000
+const FINAL_TRIES = 6
+
+/** The end offset of each partition. */
+type Ends = ReadonlyMap<number, number>
+
+const seed = countOf('seed', flags.seed)
+const faultCount = countOf('faults', flags.faults)
+const httpClients = countOf('http', flags.http)
+const minutes = countOf('minutes', flags.minutes) || (faultCount > 0 ? 0 : 5)
+knownOf('network', [flags.network], ['proxy', 'namespaces'])
+knownOf('roles', [flags.roles], ['combined', 'split'])
+const libraries = knownOf('library', flags.libraries.split(','), KAFKA_LIBRARIES)
+/** `chaos`, and one for each other kind of run: `chaos-namespaces`, `chaos-split`. */
+const suite = ['chaos', flags.network, flags.roles].filter((word) => word !== 'proxy' && word !== 'combined').join('-')
+const directory = resolve(flags.out ?? mkdtempSync(join(tmpdir(), `tidemark-chaos-${seed}-`)))
+const skipped = new Map<string, string>()
+let kinds = knownOf(
+  'fault',
+  flags.kinds.split(','),
+  FAULTS.map(({ kind }) => kind),
+)
+
+function skip(kind: string, why: string): void {
+  skipped.set(kind, why)
+  kinds = kinds.filter((one) => one !== kind)
+}
+
+async function run(): Promise<void> {
+  const network = flags.network === 'namespaces' ? NamespaceNetwork.open() : new ProxyNetwork()
+  if (typeof network === 'string') return console.log(`skipped: ${network}`)
+  // Whatever ends us removes the network; the nodes end with us too, and clients notice by themselves.
+  process.on('exit', () => void network.close())
+  for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
+  for (const [kind, why] of network.skips) if (kinds.includes(kind)) skip(kind, why)
+  mkdirSync(directory, { recursive: true })
+  console.log(`seed ${seed}, histories in ${directory}`)
+  const startedMs = performance.now()
+  let isMounted = false
+  if (kinds.includes('disk-full')) {
+    const why = mountSmallDisk(directory)
+    isMounted = why === undefined
+    if (why !== undefined) skip('disk-full', why)
+    else process.on('exit', () => unmountSmallDisk(directory))
+  }
+  if (kinds.includes('clock') && movableClock(join(directory, 'clock')) === undefined) skip('clock', 'needs libfaketime')
+  const environment = (nodeId: number): Record<string, string> =>
+    kinds.includes('clock') ? (movableClock(clockFile(directory, nodeId)) ?? {}) : {}
+  const crowd = {
+    producers: countOf('producers', flags.producers),
+    readers: countOf('readers', flags.readers),
+    members: countOf('members', flags.members),
+    workers: countOf('workers', flags.workers),
+    kafka: countOf('kafka', flags.kafka),
+    libraries: KAFKA_LIBRARIES.filter((library) => libraries.includes(library)),
+    http: httpClients,
+    recordsPerSecond: countOf('rate', flags.rate),
+    controllers: flags.roles === 'split' ? CONTROLLERS : 0,
+  }
+  const auth = flags.auth ? prepareAuthentication(directory) : undefined
+  const world = await World.begin(directory, network, crowd, environment, auth)
+  try {
+    const log = (text: string): void => console.log(`${Math.round((performance.now() - startedMs) / 1000)} s, ${text}`)
+    await injectFaults(world, log)
+    await finish(world, auth)
+    log('all clients have finished')
+  } finally {
+    await world.end()
+    if (isMounted) unmountSmallDisk(directory)
+  }
+  const result = judge(directory, {
+    seed,
+    network: flags.network,
+    roles: flags.roles,
+    minutes: Math.round((performance.now() - startedMs) / 6000) / 10,
+    finishedAt: new Date().toISOString(),
+  })
+  print(result, skipped)
+  const { acknowledged, checked, anomalies } = result.checked
+  noteFigures(suite, {
+    faults: faultsOf(result.kinds),
+    acknowledged,
+    checked,
+    anomalies: anomalies.length,
+    seconds: Math.round((performance.now() - startedMs) / 1000),
+  })
+  if (anomalies.length > 0) {
+    console.log(`to look again: npm run chaos:check ${directory}`)
+    process.exitCode = 1
+  } else if (!isMounted) rmSync(join(directory, 'nodes'), { recursive: true, force: true })
+}
+
+async function injectFaults(world: World, log: (text: string) => void): Promise<void> {
+  const nemesis = new Nemesis(world, { seed, kinds, minutes, faults: faultCount, patienceMs: PATIENCE_MS })
+  const trouble = await nemesis.whole()
+  if (trouble !== undefined) throw new Error(`it does not even begin: ${trouble}`)
+  await checkNetwork(world)
+  const done = new AbortController()
+  const growth = httpClients > 0 ? growHttpTopic(world, () => nemesis.count, done.signal) : undefined
+  await nemesis.run(log).finally(() => done.abort())
+  await growth
+}
+
+/** A run in which nothing went through the network would prove nothing. */
+async function checkNetwork(world: World): Promise<void> {
+  const names = [...world.nodeIds.map(nameOfNode), ...world.clients.map(({ name }) => name)]
+  if (!(await until(async () => world.network.silent(names).length === 0, PATIENCE_MS)))
+    throw new Error(`these do not go through the network: ${world.network.silent(names).join()}`)
+}
+
+/** All is well; producers stop, groups and readers come to the end, and everything is read again. */
+async function finish(world: World, auth: Authentication | undefined): Promise<void> {
+  heal(world)
+  const httpDrained = httpClients > 0 ? finishHttp(world) : undefined
+  await Promise.all(world.clientsOf('producer', 'keeper', 'registrar').map((client) => client.stop('SIGTERM')))
+  const ends = await untilKnown(() => world.highWatermarks())
+  await until(async () => {
+    const committed = await Promise.all(world.groups.map((group) => world.admin.admin.groups.offsets(group)))
+    return committed.every((offsets) =>
+      [...ends].every(([partition, end]) => end === 0 || offsets.some((one) => one.partition === partition && Number(one.offset) >= end)),
+    )
+  }, PATIENCE_MS)
+  if (countOf('workers', flags.workers) > 0) await until(() => world.isWorkedOff(TOPIC, CREW), PATIENCE_MS)
+  const httpEnds = await httpDrained
+  world.nemesis.write({ op: 'drained' })
+  await Promise.all(world.clients.map((client) => client.stop('SIGTERM')))
+  let why: unknown
+  for (let attempt = 1; attempt <= FINAL_TRIES; attempt++) {
+    try {
+      return await readAll(world, auth, attempt, ends, httpEnds)
+    } catch (error) {
+      why = error
+      await sleep(FINAL_RETRY_MS)
+    }
+  }
+  world.nemesis.write({ op: 'not whole', what: `in the end not everything could be read: ${String(why)}` })
+}
+
+/** Resolves with the end offsets of the HTTP topic. */
+async function finishHttp(world: World): Promise<Ends> {
+  await Promise.all(world.clientsOf('http-writer').map((client) => client.stop('SIGTERM')))
+  const ends = await untilKnown(() => world.highWatermarks(HTTP_TOPIC))
+  await drainHttpTopic(world, ends, PATIENCE_MS)
+  return ends
+}
+
+async function untilKnown<T>(ask: () => Promise<T>): Promise<T> {
+  const giveUpAtMs = performance.now() + PATIENCE_MS
+  for (;;) {
+    try {
+      return await ask()
+    } catch (error) {
+      if (performance.now() > giveUpAtMs) throw error
+      await sleep(200)
+    }
+  }
+}
+
+/** By a client that knows nothing yet. Rejects also when it does not get as far as everybody knew. */
+async function readAll(
+  world: World,
+  auth: Authentication | undefined,
+  attempt: number,
+  ends: Ends,
+  httpEnds: Ends | undefined,
+): Promise<void> {
+  const history = new HistoryFile(world.histories, `final.${attempt}`)
+  const httpHistory = new HistoryFile(world.histories, `http-final.${attempt}`)
+  const tm = await connect(world.cluster.addresses, auth && { auth: auth.admin })
+  try {
+    await readTopic(tm, TOPIC, ends, history)
+    if (httpEnds !== undefined) await readTopic(tm, HTTP_TOPIC, httpEnds, httpHistory)
+    for await (const { partition, messages } of tm.consumer(LATEST_TOPIC, { start: 'earliest', end: 'now' }).batches()) {
+      const records = messages.map(({ offset, key, value }): Latest => [Number(offset), String(key), String(value).trimEnd()])
+      history.write({ op: 'latest', partition, records })
+    }
+    const passing = (await tm.admin.listTopics()).filter(({ name }) => name.startsWith(PASSING_PREFIX))
+    history.write({ op: 'topics', found: Object.fromEntries(passing.map(({ name, configs }) => [name, configs[PASSING_SETTING] ?? ''])) })
+  } finally {
+    await tm.close()
+    history.close()
+    httpHistory.close()
+  }
+}
+
+async function readTopic(tm: Tidemark, topic: string, ends: Ends, history: HistoryFile): Promise<void> {
+  const reached = new Map<number, number>()
+  for await (const { partition, messages } of tm.consumer(topic, { start: 'earliest', end: 'now' }).batches()) {
+    const records = messages.map(({ offset, value }): Seen => [Number(offset), String(value)])
+    history.write({ op: 'final', partition, records })
+    reached.set(partition, (records.at(-1)?.[0] ?? -1) + 1)
+  }
+  const short = [...ends].filter(([partition, end]) => (reached.get(partition) ?? 0) < end)
+  if (short.length > 0) throw new Error(`partitions ${short.map(([partition]) => partition).join()} of ${topic} end too early`)
+}
+
+await run()
+// Everything is closed. Left to itself, Node went round in circles once while it put its handles away (after connections had been reset and left half open).
+process.exit()

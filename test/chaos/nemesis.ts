@@ -1,0 +1,170 @@
+/**
+ * What goes wrong and when, from a seed: periods with one fault or with a storm of them, a quarter of them quiet, over a set of kinds that shifts now and then.
+ * After each period everything is healed, and has to become whole again; in a quiet one everybody gets to read everything.
+ */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { between, type Chance, pick, pickWeighted, streamOf } from '../support/random.ts'
+import { STALL_MS } from './checker.ts'
+import { sleep } from './client-process.ts'
+import { replaceIfLost } from './disk-faults.ts'
+import type { Begun, Fault } from './fault.ts'
+import { FAULTS, heal, holdMs, restart, restoreReplicas } from './faults.ts'
+import { LiveFollowers } from './followers.ts'
+import { until, type World } from './world.ts'
+
+export interface Plan {
+  readonly seed: number
+  /** Of these. */
+  readonly kinds: readonly string[]
+  /** Ends when both are reached. */
+  readonly minutes: number
+  readonly faults: number
+  /** How long healing may take. */
+  readonly patienceMs: number
+}
+
+const QUIET = 0.25
+/** Kinds in play at a time, and for how many periods; a run that is over after some faults has others in each period, or most would never come. */
+const SUBSET = 6
+const SUBSET_PERIODS = 8
+/** Periods with one fault alone, which show what it leads to. */
+const SINGLE = 0.25
+/** A storm has so many waves, each with so many faults at once: the next one hits while all is still recovering from the last. */
+const WAVES = [3, 4, 5] as const
+const AT_ONCE = [1, 2, 2, 3] as const
+
+export class Nemesis {
+  readonly #world: World
+  readonly #plan: Plan
+  readonly #chance: Chance
+  readonly #faults: readonly Fault[]
+  readonly #followers: LiveFollowers
+  #tried = 0
+  /** Faults that hit somebody. */
+  count = 0
+
+  constructor(world: World, plan: Plan) {
+    this.#world = world
+    this.#plan = plan
+    this.#chance = streamOf(plan.seed, 'nemesis')
+    this.#faults = FAULTS.filter(({ kind }) => plan.kinds.includes(kind))
+    this.#followers = new LiveFollowers(world.histories)
+  }
+
+  /** All is well when it begins. */
+  async run(say: (text: string) => void): Promise<void> {
+    this.#world.nemesis.write({ op: 'whole' })
+    const endMs = performance.now() + this.#plan.minutes * 60_000
+    const subsetPeriods = this.#plan.minutes > 0 ? SUBSET_PERIODS : 1
+    let subset: readonly Fault[] = []
+    for (let period = 0; performance.now() < endMs || this.count < this.#plan.faults; period++) {
+      if (period % subsetPeriods === 0) subset = this.#subset()
+      const took = this.#chance() < QUIET ? await this.#quiet() : await this.#period(subset)
+      say(`${this.count} faults: ${took}`)
+    }
+  }
+
+  /** Every subset has the kinds that were in none for longest. */
+  readonly #uses = new Map<Fault, number>()
+  #subset(): readonly Fault[] {
+    const rank = (fault: Fault): number => (this.#uses.get(fault) ?? 0) + this.#chance() * 0.9
+    const subset = this.#faults
+      .map((fault) => ({ fault, rank: rank(fault) }))
+      .sort((a, b) => a.rank - b.rank)
+      .slice(0, SUBSET)
+      .map(({ fault }) => fault)
+    for (const fault of subset) this.#uses.set(fault, (this.#uses.get(fault) ?? 0) + 1)
+    return subset
+  }
+
+  /** Lasts until everybody has been given what is there, or so long that the histories show that somebody was not. */
+  async #quiet(): Promise<string> {
+    const startedMs = performance.now()
+    await sleep(between(this.#chance, 500, 2000))
+    const ends = await this.#world.highWatermarks().catch(() => new Map<number, number>())
+    await until(async () => this.#followers.behind(ends).length === 0, STALL_MS + 5000)
+    const behind = this.#followers.behind(ends).map(({ name }) => name)
+    const tookMs = Math.round(performance.now() - startedMs)
+    return behind.length === 0 ? `quiet, all is read after ${tookMs} ms` : `quiet, not all is read after ${tookMs} ms by ${behind.join()}`
+  }
+
+  async #period(subset: readonly Fault[]): Promise<string> {
+    const { nemesis } = this.#world
+    nemesis.write({ op: 'period' })
+    const first = pickWeighted(this.#chance, subset)
+    const isSingle = this.#chance() < SINGLE || first.alone === true
+    const waves = isSingle ? 1 : pick(this.#chance, WAVES)
+    const begun: (Begun & { readonly kind: string })[] = []
+    for (let wave = 0; wave < waves; wave++) {
+      if (wave > 0) heal(this.#world)
+      for (const fault of isSingle ? [first] : this.#several(subset)) {
+        const one = await this.#begin(fault)
+        if (one !== undefined) begun.push({ kind: fault.kind, ...one })
+      }
+      await sleep(holdMs(this.#chance))
+    }
+    heal(this.#world)
+    await Promise.all(begun.map(async ({ end }) => end?.()))
+    const healedMs = performance.now()
+    nemesis.write({ op: 'heal' })
+    const trouble = await this.whole()
+    nemesis.write(trouble === undefined ? { op: 'whole' } : { op: 'not whole', what: trouble })
+    const what = begun.map(({ kind, target }) => `${kind} (${target})`).join(', ') || 'nobody was hit'
+    return `${what}; ${trouble ?? `whole after ${Math.round(performance.now() - healedMs)} ms`}`
+  }
+
+  /** Different ones, of those that go together. */
+  #several(subset: readonly Fault[]): readonly Fault[] {
+    const chosen = new Set<Fault>()
+    for (let left = pick(this.#chance, AT_ONCE); left > 0; left--) {
+      const others = subset.filter((fault) => !fault.alone && !chosen.has(fault))
+      if (others.length > 0) chosen.add(pickWeighted(this.#chance, others))
+    }
+    return [...chosen].sort((a, b) => Number(b.healsNetwork ?? false) - Number(a.healsNetwork ?? false))
+  }
+
+  /** Undefined: it hit nobody. */
+  async #begin(fault: Fault): Promise<Begun | undefined> {
+    const world = this.#world
+    const anybody = pick(this.#chance, world.nodeIds)
+    const victim = fault.hitsController ? ((await world.controller().catch(() => undefined)) ?? anybody) : anybody
+    // Chance of its own: how much of it a fault takes depends on what it finds, and what comes later must not.
+    const chance = streamOf(this.#plan.seed, `fault ${++this.#tried}`)
+    let begun: Begun | undefined
+    try {
+      begun = await fault.begin({ world, chance, victim })
+    } catch (error) {
+      // Some need an answer of the cluster, which has other troubles perhaps.
+      if (!TidemarkError.is(error)) throw error
+    }
+    if (begun === undefined) world.nemesis.write({ op: 'miss', kind: fault.kind })
+    else {
+      this.count++
+      world.nemesis.write({ op: 'fault', kind: fault.kind, target: begun.target })
+    }
+    return begun
+  }
+
+  /** Resolves when every replica is in sync and every partition is written to; with what is wrong when that takes too long. */
+  async whole(): Promise<string | undefined> {
+    const world = this.#world
+    let before: ReadonlyMap<number, number> | undefined
+    let trouble: string | undefined = 'nobody answers'
+    const isWhole = async (): Promise<boolean> => {
+      await replaceIfLost(world)
+      // A full disk may end a node a little later.
+      restart(world)
+      trouble = await world.trouble()
+      if (trouble !== undefined) {
+        await restoreReplicas(world)
+        return false
+      }
+      const now = await world.highWatermarks()
+      before ??= now
+      const idle = [...now].find(([partition, end]) => end <= (before?.get(partition) ?? 0))
+      trouble = idle === undefined ? undefined : `nothing is written to partition ${idle[0]}`
+      return trouble === undefined
+    }
+    return (await until(isWhole, this.#plan.patienceMs)) ? undefined : trouble
+  }
+}

@@ -1,0 +1,281 @@
+/** Everything that takes part in a run: three nodes, the network between them and their clients, the clients, and whoever watches over it from outside. */
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { connect, type PartitionDescription, type Tidemark } from '../../client/index.ts'
+import { ClusterProcess } from '../support/cluster-process.ts'
+import { freePort, type NodeProcess } from '../support/node-process.ts'
+import type { StartedProcess } from '../support/started-process.ts'
+import { type Authentication, grantAccess } from './authentication.ts'
+import { ChaosClient } from './chaos-client.ts'
+import { type ClientSettings, sleep } from './client-process.ts'
+import { HistoryFile, isHttpProcess, type KafkaLibrary } from './history.ts'
+import type { Network, Place } from './network.ts'
+import {
+  HTTP_PARTITIONS,
+  HTTP_TOPIC,
+  LATEST_CONFIGS,
+  LATEST_TOPIC,
+  PARTITIONS,
+  PASSING_PREFIX,
+  RECENT_CONFIGS,
+  RECENT_TOPIC,
+  TOPIC,
+} from './topics.ts'
+
+export const GROUPS = ['by-hand', 'auto'] as const
+export const SESSION_MS = 2000
+export const REPLICAS = 3
+
+/** So much of what a process said last is kept with its end. */
+const SAID_MAX = 4000
+
+const RECEIVER = 'http-receiver-1'
+
+const NODE_SETTINGS = {
+  TIDEMARK_SESSION_TIMEOUT: `${SESSION_MS}ms`,
+  TIDEMARK_HEARTBEAT_INTERVAL: '300ms',
+  TIDEMARK_REPLICA_LAG_MAX: '4s',
+  TIDEMARK_GROUPS_HEARTBEAT_INTERVAL: '500ms',
+  TIDEMARK_GROUPS_OFFSETS_PARTITIONS: '3',
+  TIDEMARK_COMPACTION_CHECK: '1s',
+  TIDEMARK_RETENTION_CHECK: '1s',
+  TIDEMARK_LIMITS_DISK_MIN_FREE: '2MiB',
+  TIDEMARK_SHUTDOWN_TIMEOUT: '20s',
+  TIDEMARK_LOG_FORMAT: 'json',
+}
+
+/** How many of each; `members` of each group. */
+export interface Crowd {
+  readonly producers: number
+  readonly readers: number
+  readonly members: number
+  readonly workers: number
+  /** Producers, and members of a group, of each library for Kafka's protocol. */
+  readonly kafka: number
+  readonly libraries: readonly KafkaLibrary[]
+  /** HTTP writers, worker processes and readers of each kind. If there are any, there is also a webhook. */
+  readonly http: number
+  /** Of each producer. */
+  readonly recordsPerSecond: number
+  /** Nodes that are nothing else, behind the brokers; 0: the brokers are the controllers. */
+  readonly controllers: number
+}
+
+export class World {
+  readonly cluster: ClusterProcess
+  readonly network: Network
+  readonly clients: readonly ChaosClient[]
+  readonly nemesis: HistoryFile
+  readonly histories: string
+  readonly directory: string
+  readonly admin: Tidemark
+  readonly groups: readonly string[]
+  /** Nodes with a damaged file, which they may not have come to yet. */
+  readonly damaged = new Set<number>()
+
+  private constructor(parts: Pick<World, 'cluster' | 'network' | 'clients' | 'nemesis' | 'histories' | 'directory' | 'admin' | 'groups'>) {
+    this.cluster = parts.cluster
+    this.network = parts.network
+    this.clients = parts.clients
+    this.nemesis = parts.nemesis
+    this.histories = parts.histories
+    this.directory = parts.directory
+    this.admin = parts.admin
+    this.groups = parts.groups
+  }
+
+  /** Starts nodes and clients. `environment`: of the n-th node, beside the settings of all. */
+  static async begin(
+    directory: string,
+    network: Network,
+    crowd: Crowd,
+    environment: (nodeId: number) => Readonly<Record<string, string>>,
+    auth: Authentication | undefined,
+  ): Promise<World> {
+    const histories = join(directory, 'history')
+    const nemesis = new HistoryFile(histories, 'nemesis.1')
+    nemesis.write({ op: 'start', role: 'nemesis' })
+    const watch = (name: string, process: StartedProcess): void => {
+      process.logPath = join(directory, 'logs', `${name}.log`)
+      process.onEnd = ({ stderr, ...how }) => nemesis.write({ op: 'end', name, ...how, said: stderr.slice(-SAID_MAX) })
+    }
+    mkdirSync(join(directory, 'logs'), { recursive: true })
+    const places = await Promise.all(Array.from({ length: REPLICAS + crowd.controllers }, (_, at) => network.place(nameOfNode(at + 1))))
+    const hosts = places.map(({ host }) => host)
+    const receiver = crowd.http > 0 ? await placeReceiver(network) : undefined
+    const settings = { ...NODE_SETTINGS, ...auth?.settings, ...(receiver && { TIDEMARK_PUSH_ALLOW: receiver.address }) }
+    const cluster = await ClusterProcess.prepare(join(directory, 'nodes'), hosts, settings)
+    if (crowd.controllers > 0) splitRoles(cluster)
+    for (const [at, node] of cluster.nodes.entries()) {
+      network.listens(nameOfNode(at + 1), node.port)
+      node.environment = { ...node.environment, ...environment(at + 1), ...places[at]?.environment }
+      node.wrapper = places[at]?.through ?? []
+      watch(nameOfNode(at + 1), node)
+    }
+    process.on('exit', () => {
+      for (const node of cluster.nodes) node.signal('SIGKILL')
+    })
+    await Promise.all(cluster.nodes.map((node) => node.start()))
+    const admin = await connect(cluster.addresses, { clientId: 'nemesis', requestTimeout: '5s', ...(auth && { auth: auth.admin }) })
+    const token = auth && (await grantAccess(admin))
+    await createTopics(admin, crowd)
+    const groups = [...GROUPS, ...(crowd.kafka > 0 ? crowd.libraries : [])]
+    const shared = { addresses: cluster.addresses, topic: TOPIC, groups, history: histories, recordsPerSecond: crowd.recordsPerSecond }
+    const clients = await Promise.all(
+      rolesOf(crowd).map(async (one) => {
+        const own = { ...one, ...shared, ...(token !== undefined && isHttpProcess(one.name) && { token }) }
+        if (one.name === RECEIVER && receiver !== undefined)
+          return new ChaosClient({ ...own, webhookAddress: receiver.address }, receiver.place)
+        return new ChaosClient(own, await network.place(one.name))
+      }),
+    )
+    for (const client of clients) {
+      watch(client.name, client)
+      client.start()
+    }
+    return new World({ cluster, network, clients, nemesis, histories, directory, admin, groups })
+  }
+
+  node(nodeId: number): NodeProcess {
+    return this.cluster.nodes[nodeId - 1] as NodeProcess
+  }
+
+  get nodeIds(): readonly number[] {
+    return this.cluster.nodes.map((_, at) => at + 1)
+  }
+
+  get brokerIds(): readonly number[] {
+    return this.nodeIds.slice(0, REPLICAS)
+  }
+
+  /** Of these nodes and clients, those that run and are not paused: nobody else can be cut off. */
+  awake(names: readonly string[]): readonly string[] {
+    const processOf = (name: string): StartedProcess | undefined =>
+      this.clients.find((client) => client.name === name) ?? this.cluster.nodes.find((_, at) => nameOfNode(at + 1) === name)
+    return names.filter((name) => processOf(name)?.isAwake)
+  }
+
+  dataDir(nodeId: number): string {
+    return join(this.directory, 'nodes', `node-${nodeId}`)
+  }
+
+  /** The active controller as far as anybody knows. */
+  async controller(): Promise<number | undefined> {
+    const { controllerId } = await this.admin.admin.describeCluster({ timeoutMs: 2000 })
+    return controllerId > 0 ? controllerId : undefined
+  }
+
+  /** All partitions, those of the groups' offsets too, but not of topics that come and go. */
+  async partitions(): Promise<(PartitionDescription & { readonly topic: string })[]> {
+    const topics = await this.admin.admin.listTopics()
+    return topics
+      .filter(({ name }) => !name.startsWith(PASSING_PREFIX))
+      .flatMap(({ name, partitions }) => partitions.map((one) => ({ ...one, topic: name })))
+  }
+
+  /** What is not as it should be; undefined: nothing. */
+  async trouble(): Promise<string | undefined> {
+    const down = this.nodeIds.filter((nodeId) => !this.node(nodeId).isRunning)
+    if (down.length > 0) return `node ${down.join()} does not run: ${this.node(down[0] as number).stderr.slice(-400)}`
+    const { members } = await this.admin.admin.cluster.describeQuorum()
+    const voters = members.filter(({ voter }) => voter)
+    if (voters.length < REPLICAS) return `there are ${voters.length} controllers`
+    const partitions = await this.partitions()
+    const bad = partitions.find(({ leader, isr, replicas }) => leader < 0 || isr.length < REPLICAS || replicas.length < REPLICAS)
+    return bad === undefined
+      ? undefined
+      : `${bad.topic}-${bad.partition}: leader ${bad.leader}, in sync ${bad.isr.join()} of ${bad.replicas.join()}`
+  }
+
+  async highWatermarks(topic = TOPIC): Promise<Map<number, number>> {
+    const offsets = await this.admin.admin.offsets(topic)
+    return new Map(offsets.map(({ partition, highWatermark }) => [partition, Number(highWatermark)]))
+  }
+
+  /** Workers have done everything there is. */
+  async isWorkedOff(topic: string, group: string): Promise<boolean> {
+    const [ends, queues] = await Promise.all([this.highWatermarks(topic), this.admin.admin.queues.describe({ topic, group })])
+    return [...ends].every(
+      ([partition, end]) => end === 0 || queues.some((one) => one.partition === partition && Number(one.startOffset) >= end),
+    )
+  }
+
+  clientsOf(...kinds: readonly string[]): readonly ChaosClient[] {
+    return this.clients.filter(({ name }) => kinds.some((kind) => name.startsWith(kind)))
+  }
+
+  async end(): Promise<void> {
+    this.network.heal()
+    for (const one of [...this.clients, ...this.cluster.nodes]) one.signal('SIGCONT')
+    await Promise.all(this.clients.map((client) => client.stop('SIGKILL')))
+    await this.admin.close()
+    await this.cluster.stop('SIGKILL')
+    await this.network.close()
+    this.nemesis.close()
+  }
+}
+
+export function nameOfNode(nodeId: number): string {
+  return `node-${nodeId}`
+}
+
+async function createTopics({ admin }: Tidemark, crowd: Crowd): Promise<void> {
+  const create = (name: string, partitions: number, configs: Readonly<Record<string, string>>): Promise<unknown> =>
+    admin.createTopic(name, { partitions, replicas: REPLICAS, configs })
+  await create(TOPIC, PARTITIONS, { 'segment.bytes': '1MiB' })
+  await create(LATEST_TOPIC, 2, LATEST_CONFIGS)
+  await create(RECENT_TOPIC, 1, RECENT_CONFIGS)
+  if (crowd.http > 0) await create(HTTP_TOPIC, HTTP_PARTITIONS, {})
+}
+
+/** The nodes reach the webhook receiver through the network, so its faults affect deliveries too. */
+async function placeReceiver(network: Network): Promise<{ readonly place: Place; readonly address: string }> {
+  const [place, port] = await Promise.all([network.place(RECEIVER), freePort()])
+  network.listens(RECEIVER, port)
+  return { place, address: `${place.host}:${port}` }
+}
+
+/** Counts from the next start on. */
+function splitRoles({ nodes }: ClusterProcess): void {
+  const voters = nodes.map(({ address }, at) => `${at + 1}@${address}`).slice(REPLICAS)
+  for (const [at, node] of nodes.entries())
+    node.environment = {
+      ...node.environment,
+      TIDEMARK_VOTERS: voters.join(','),
+      TIDEMARK_ROLES: at < REPLICAS ? 'broker' : 'controller',
+    }
+}
+
+type Role = Pick<ClientSettings, 'role' | 'index' | 'name' | 'group' | 'library'>
+
+function rolesOf({ producers, readers, members, workers, kafka, libraries, http }: Crowd): Role[] {
+  const many = (count: number, role: Role['role'], name: string, more: Partial<Role> = {}): Role[] =>
+    Array.from({ length: count }, (_, index) => ({ role, index, name: `${name}-${index + 1}`, group: '', ...more }))
+  return [
+    ...many(producers, 'producer', 'producer'),
+    ...many(readers, 'reader', 'reader'),
+    ...many(workers, 'worker', 'worker'),
+    ...GROUPS.flatMap((group) => many(members, 'member', `member-${group}`, { group })),
+    ...libraries.flatMap((library) => [
+      ...many(kafka, 'producer', `producer-${library}`, { library }),
+      ...many(kafka, 'member', `member-${library}`, { library, group: library }),
+    ]),
+    ...many(1, 'keeper', 'keeper'),
+    ...many(1, 'registrar', 'registrar'),
+    ...many(1, 'observer', 'observer'),
+    ...many(http, 'producer', 'http-writer'),
+    ...many(2 * http, 'reader', 'http-reader'),
+    ...many(http, 'worker', 'http-worker'),
+    ...many(Math.min(http, 1), 'receiver', 'http-receiver'),
+  ]
+}
+
+/** Resolves with true once it is; false when it takes too long. What fails is asked again. */
+export async function until(isTrue: () => Promise<boolean>, patienceMs: number): Promise<boolean> {
+  const giveUpAtMs = performance.now() + patienceMs
+  while (performance.now() < giveUpAtMs) {
+    if (await isTrue().catch(() => false)) return true
+    await sleep(100)
+  }
+  return false
+}

@@ -1,0 +1,64 @@
+/** Many changes that one client asks for at once. */
+import { expect, it } from 'vitest'
+import { ChangeQueue, UNDER_WAY_MAX } from '../../../client/admin/changes.ts'
+import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
+import { settle } from '../../controller/fixtures.ts'
+
+const TIMEOUT_MS = 1000
+
+function setUp() {
+  const clock = { nowMs: 0, now: () => 0, monotonic: () => clock.nowMs }
+  const line = new ChangeQueue(clock, TIMEOUT_MS)
+  const begun: Deferred<void>[] = []
+  const change = (signal?: AbortSignal): Promise<void> =>
+    line.pass(() => {
+      const answer = createDeferred<void>()
+      begun.push(answer)
+      return answer.promise
+    }, signal)
+  return { clock, begun, change }
+}
+
+it('go a few at a time, all of them, however long that takes together', async () => {
+  const { clock, begun, change } = setUp()
+  const changes = Array.from({ length: 500 }, () => change())
+  await settle()
+  expect(begun).toHaveLength(UNDER_WAY_MAX)
+  for (let at = 0; at < 500; at++) {
+    clock.nowMs += TIMEOUT_MS / 2
+    begun[at]?.resolve()
+    await settle()
+  }
+  await Promise.all(changes)
+})
+
+it('fail together when none is answered any more, those that were not sent as such', async () => {
+  const { clock, begun, change } = setUp()
+  const outcomes = Promise.allSettled(Array.from({ length: 500 }, () => change()))
+  await settle()
+  const sentCount = begun.length
+  clock.nowMs += TIMEOUT_MS
+  for (const { reject } of begun) reject(new Error('lost'))
+  const results = await outcomes
+  expect(begun).toHaveLength(sentCount)
+  for (const result of results.slice(sentCount))
+    expect(result).toMatchObject({
+      reason: { code: 'REQUEST_TIMED_OUT', outcome: 'failed', message: expect.stringContaining('was not sent') },
+    })
+})
+
+it('leave the line when they are cancelled, and let the next one go', async () => {
+  const { begun, change } = setUp()
+  const first = Array.from({ length: UNDER_WAY_MAX }, () => change())
+  const cancelled = new AbortController()
+  const second = change(cancelled.signal)
+  const third = change()
+  await settle()
+  cancelled.abort()
+  await expect(second).rejects.toMatchObject({ code: 'CANCELLED', outcome: 'failed' })
+  for (const { resolve } of begun) resolve()
+  await settle()
+  expect(begun).toHaveLength(UNDER_WAY_MAX + 1)
+  begun.at(-1)?.resolve()
+  await Promise.all([...first, third])
+})

@@ -1,0 +1,184 @@
+/** How a client shows who it is, and what it does when that ends. */
+import { describe, expect, it } from 'vitest'
+import { ScramExchange, type Secrets, secretsOf } from '../../../broker/access/scram-exchange.ts'
+import { logIn } from '../../../client/auth/authenticated-transport.ts'
+import type { Connection, MessageStream, StreamEvents, Transport } from '../../../client/transport/transport.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { AuthenticateRequest, AuthenticateResponse } from '../../../protocol/gen/tidemark/v1/access.ts'
+import { saltPassword, type ScramMechanism } from '../../../protocol/scram.ts'
+import { nodeRandom } from '../../../runtime/node.ts'
+import { VirtualTime } from '../../sim/virtual-time.ts'
+
+const NOTHING = Buffer.alloc(0)
+const HOUR_MS = 3_600_000
+const AUTH = { user: 'app', password: 'secret' }
+
+/** One node that knows the user `app`, and gives out the tokens 1, 2, 3 … */
+class LoginNode implements Transport {
+  readonly time = new VirtualTime()
+  readonly shown: (string | undefined)[] = []
+  readonly streams: { readonly events: StreamEvents<never>; readonly shown: string | undefined; isClosed: boolean }[] = []
+  password = 'secret'
+  mechanism: ScramMechanism = 'SCRAM-SHA-256'
+  isOpen = false
+  tokenCount = 0
+  /** Changes the answers of a log-in. */
+  falsify = (answer: AuthenticateResponse): AuthenticateResponse => answer
+  #exchange: ScramExchange | undefined
+  readonly #connection: Connection = {
+    call: async (name, request, { authorization }) => {
+      if (name === 'authenticate') return this.falsify(await this.#authenticate(request as AuthenticateRequest)) as never
+      this.shown.push(authorization)
+      if (!this.isOpen && authorization !== `Bearer ${this.tokenCount}`) throw new TidemarkError('UNAUTHENTICATED', 'over')
+      return {} as never
+    },
+    openProduce: (events, shown) => this.#open(events as never, shown),
+    openFetch: (events, shown) => this.#open(events as never, shown),
+    openWork: (events, shown) => this.#open(events as never, shown),
+  }
+
+  connection(): Connection {
+    return this.#connection
+  }
+
+  close(): void {}
+
+  client(): Connection {
+    return logIn(this, AUTH, { clock: this.time, timers: this.time, random: nodeRandom }).connection('x')
+  }
+
+  #open(events: StreamEvents<never>, shown: string | undefined): MessageStream<never> {
+    const stream = { events, shown, isClosed: false }
+    this.streams.push(stream)
+    return { send: () => {}, close: () => (stream.isClosed = true) }
+  }
+
+  async #authenticate({ step }: AuthenticateRequest): Promise<AuthenticateResponse> {
+    const empty = { exchangeId: NOTHING, message: '', token: '', expiresMs: 0, lastsMs: 0 }
+    if (this.isOpen) return empty
+    if (step?.$case === 'scramStart') {
+      const { mechanism, message } = step.value
+      const secrets = await secretsFor(mechanism as ScramMechanism, mechanism === this.mechanism ? this.password : 'another')
+      this.#exchange = new ScramExchange(
+        mechanism as ScramMechanism,
+        () => secrets,
+        () => nodeRandom.bytes(18).toString('base64'),
+      )
+      return { ...empty, exchangeId: Buffer.from('1'), message: this.#exchange.begin(message) }
+    }
+    const message = this.#exchange?.finish(step?.$case === 'scramProof' ? step.value.message : '') ?? ''
+    return { ...empty, message, token: `${++this.tokenCount}`, lastsMs: HOUR_MS }
+  }
+}
+
+async function secretsFor(mechanism: ScramMechanism, password: string): Promise<Secrets> {
+  const salt = Buffer.from('salt')
+  return secretsOf(mechanism, await saltPassword(mechanism, password, salt, 4096), salt, 4096)
+}
+
+const ask = (connection: Connection) => connection.call('describeCluster', {}, { timeoutMs: 1000 })
+
+describe('a log-in with a password', () => {
+  it('happens once for all that wait for it, and again when half of its life is over', async () => {
+    const node = new LoginNode()
+    const client = node.client()
+    await Promise.all([ask(client), ask(client), ask(client)])
+    expect([node.tokenCount, ...new Set(node.shown)]).toEqual([1, 'Bearer 1'])
+    await node.time.advance(HOUR_MS / 2 - 1)
+    await ask(client)
+    expect(node.tokenCount).toBe(1)
+    await node.time.advance(1)
+    await ask(client).catch(() => {})
+    await expect.poll(() => node.tokenCount).toBe(2)
+    await ask(client)
+    expect(node.shown.at(-1)).toBe('Bearer 2')
+  })
+
+  it('happens once more when a node says that it is over, and then not again', async () => {
+    const node = new LoginNode()
+    const client = node.client()
+    await ask(client)
+    node.tokenCount = 7
+    await ask(client)
+    expect(node.shown).toEqual(['Bearer 1', 'Bearer 1', 'Bearer 8'])
+    node.tokenCount = 9
+    node.password = 'another'
+    await expect(ask(client)).rejects.toMatchObject({ code: 'UNAUTHENTICATED', message: 'the user or the password is wrong' })
+    expect(node.shown).toHaveLength(4)
+  })
+
+  it('works for a user who has a password for one mechanism only', async () => {
+    const node = new LoginNode()
+    node.mechanism = 'SCRAM-SHA-512'
+    await ask(node.client())
+    expect(node.shown).toEqual(['Bearer 1'])
+  })
+
+  it('is not needed where a node does not ask, until it does', async () => {
+    const node = new LoginNode()
+    node.isOpen = true
+    const client = node.client()
+    await ask(client)
+    node.isOpen = false
+    await ask(client)
+    expect(node.shown).toEqual([undefined, undefined, 'Bearer 1'])
+  })
+
+  it('S09 S23: is given up at a node that does not know the password, or wants too much or too little work', async () => {
+    const falsified: ((answer: AuthenticateResponse) => AuthenticateResponse)[] = [
+      (answer) => ({ ...answer, message: answer.message.replace(/^v=./, 'v=') }),
+      (answer) => ({ ...answer, message: answer.message.replace('i=4096', 'i=999999999') }),
+      (answer) => ({ ...answer, message: answer.message.replace('i=4096', 'i=1') }),
+      (answer) => ({ ...answer, message: answer.message.replace(/^r=./, 'r=') }),
+    ]
+    for (const falsify of falsified) {
+      const node = new LoginNode()
+      node.falsify = falsify
+      await expect(ask(node.client())).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
+      expect(node.shown).toEqual([])
+    }
+  })
+})
+
+describe('a stream', () => {
+  const open = (client: Connection) => {
+    const ends: string[] = []
+    const stream = client.openProduce({ message: () => {}, closed: ({ code, retriable }) => ends.push(`${code} ${retriable}`) })
+    return { ends, send: () => stream.send({} as never) }
+  }
+
+  it('is replaced after a renewal, once no answer is awaited', async () => {
+    const node = new LoginNode()
+    const client = node.client()
+    await ask(client)
+    const { send } = open(client)
+    send()
+    await node.time.advance(HOUR_MS / 2)
+    await ask(client).catch(() => {})
+    await expect.poll(() => node.tokenCount).toBe(2)
+    await ask(client)
+    send()
+    expect(node.streams).toHaveLength(1)
+    for (let answers = 0; answers < 2; answers++) node.streams[0]?.events.message({} as never)
+    send()
+    expect(node.streams).toMatchObject([
+      { shown: 'Bearer 1', isClosed: true },
+      { shown: 'Bearer 2', isClosed: false },
+    ])
+  })
+
+  it('that was refused ends as one to open again, or for good when the password is wrong', async () => {
+    const node = new LoginNode()
+    const client = node.client()
+    await ask(client)
+    const [one, two] = [open(client), open(client)]
+    node.streams[0]?.events.closed(new TidemarkError('UNAUTHENTICATED'))
+    await expect.poll(() => one.ends).toEqual(['UNAVAILABLE true'])
+    node.password = 'another'
+    const three = open(client)
+    node.streams[2]?.events.closed(new TidemarkError('UNAUTHENTICATED'))
+    await expect.poll(() => three.ends).toEqual(['UNAUTHENTICATED false'])
+    node.streams[1]?.events.closed(new TidemarkError('UNAUTHENTICATED'))
+    await expect.poll(() => two.ends).toEqual(['UNAVAILABLE true'])
+  })
+})

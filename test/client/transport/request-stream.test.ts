@@ -1,0 +1,85 @@
+import { beforeEach, describe, expect, it, vi } from 'vitest'
+import { ClusterClient } from '../../../client/cluster-client.ts'
+import { RequestStream, type SentRequest } from '../../../client/transport/request-stream.ts'
+import type { Connection, MessageStream, StreamEvents } from '../../../client/transport/transport.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
+import { nodeRandom } from '../../../runtime/node.ts'
+import { VirtualTime } from '../../sim/virtual-time.ts'
+
+interface Message {
+  readonly correlationId: number
+}
+
+let time: VirtualTime
+let requests: RequestStream<SentRequest, Message, Message>
+/** Every stream that was opened. */
+let opened: { readonly events: StreamEvents<Message>; readonly sent: number[]; isClosed: boolean }[]
+const answered = vi.fn<(request: SentRequest, response: Message) => void>()
+const lost = vi.fn<(requests: readonly SentRequest[], error: TidemarkError) => void>()
+const look = vi.fn<() => void>()
+
+function open(_connection: Connection, events: StreamEvents<Message>): MessageStream<Message> {
+  const stream = { events, sent: new Array<number>(), isClosed: false }
+  opened.push(stream)
+  return { send: ({ correlationId }) => void stream.sent.push(correlationId), close: () => void (stream.isClosed = true) }
+}
+
+function send(): SentRequest {
+  const request = { correlationId: requests.nextId(), sentMs: time.monotonic() }
+  requests.send(request, { correlationId: request.correlationId })
+  return request
+}
+
+beforeEach(() => {
+  for (const mock of [answered, lost, look]) mock.mockReset()
+  opened = []
+  time = new VirtualTime()
+  const client = new ClusterClient({
+    runtime: { clock: time, timers: time, random: nodeRandom },
+    transport: { connection: () => ({}) as Connection, close: () => {} },
+    bootstrap: ['node:1'],
+    requestTimeoutMs: 1000,
+  })
+  requests = new RequestStream(client, 'node:1', open, { answered, lost, nextLookMs: () => 100, look })
+})
+
+describe('a request stream', () => {
+  it('matches answers to their requests, whatever their order, and ignores others', () => {
+    const [first, second] = [send(), send()]
+    expect(opened.map(({ sent }) => sent)).toEqual([[1, 2]])
+    for (const correlationId of [2, 7, 1, 1]) opened[0]?.events.message({ correlationId })
+    expect(answered.mock.calls.map(([request]) => request)).toEqual([second, first])
+    expect(requests.unanswered.size).toBe(0)
+  })
+
+  it('that breaks loses all unanswered requests, to be tried again, and opens anew with the next one', () => {
+    const [first, second] = [send(), send()]
+    opened[0]?.events.message({ correlationId: 1 })
+    opened[0]?.events.closed(new TidemarkError('INTERNAL', 'broken'))
+    expect(answered).toHaveBeenCalledExactlyOnceWith(first, { correlationId: 1 })
+    expect(lost).toHaveBeenCalledExactlyOnceWith([second], expect.objectContaining({ code: 'INTERNAL', retriable: true }))
+    send()
+    expect(opened.map(({ sent }) => sent)).toEqual([[1, 2], [3]])
+  })
+
+  it('lets its owner look at it while requests are unanswered, and times out when told to', async () => {
+    const request = send()
+    await time.advance(100)
+    expect(look).toHaveBeenCalledOnce()
+    look.mockImplementation(() => requests.timeOut())
+    await time.advance(100)
+    expect(opened[0]?.isClosed).toBe(true)
+    expect(lost).toHaveBeenCalledExactlyOnceWith([request], expect.objectContaining({ code: 'REQUEST_TIMED_OUT' }))
+    await time.advance(1000)
+    expect(look).toHaveBeenCalledTimes(2)
+  })
+
+  it('is idle when nothing is unanswered and nothing was sent for minutes', () => {
+    const { sentMs } = send()
+    const laterMs = sentMs + 10 * 60_000
+    expect(requests.isIdle(laterMs)).toBe(false)
+    opened[0]?.events.message({ correlationId: 1 })
+    expect(requests.isIdle(sentMs)).toBe(false)
+    expect(requests.isIdle(laterMs)).toBe(true)
+  })
+})

@@ -1,0 +1,166 @@
+/**
+ * Unmodified Kafka clients against real nodes.
+ *
+ *   node scripts/run.mjs test/kafka-clients/main.ts [client…] [--one] [--secure] [--three] [--tools] [--quick]
+ *
+ * Installs the clients, drives each against one node, against one where they have to log in over TLS, then against three of which one is
+ * killed, and prints a table. With the Java client, it also runs Kafka's cluster tools against three nodes. `--one`, `--secure`, `--three`
+ * and `--tools` select these parts; `--quick` is what `.ci/run` does. Exits with status 1 when anything is not as expected. A client whose
+ * toolchain is not installed is reported and skipped.
+ */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import Table from 'cli-table3'
+import type { ConnectOptions } from '../../client/index.ts'
+import { ClusterProcess } from '../support/cluster-process.ts'
+import { flagsOf, knownOf } from '../../scripts/flags.ts'
+import { NodeProcess } from '../support/node-process.ts'
+import { driveClusterTools } from './cluster-tools.ts'
+import { CLIENTS } from './clients.ts'
+import type { KafkaClient } from './contract.ts'
+import { Drive, type Outcomes, type Stage, STAGES } from './drive.ts'
+import { installed, MissingTool } from './install.ts'
+import { driveJavaTools } from './java-tools.ts'
+import { LOG_INS } from './log-ins.ts'
+import { startSecureNode } from './secure-node.ts'
+
+const { values: flags, positionals } = flagsOf({
+  allowPositionals: true,
+  options: {
+    one: { type: 'boolean' },
+    secure: { type: 'boolean' },
+    three: { type: 'boolean' },
+    tools: { type: 'boolean' },
+    quick: { type: 'boolean' },
+  },
+})
+
+/** What `--quick` drives, and which of them with a log-in, and while a node is killed. */
+const QUICK = ['kcat', 'confluent-kafka', 'kafka-python', 'aiokafka']
+const QUICK_SECURE = ['kcat']
+const QUICK_KILLED = ['kcat']
+
+const ONE = 'one node'
+const SECURE = 'one, log-in over TLS'
+const THREE = 'three, one killed'
+
+interface Client {
+  readonly client: KafkaClient
+  /** The words that start its program, or why there is none. */
+  readonly program: readonly string[] | Error
+}
+
+const names = knownOf(
+  'client',
+  positionals,
+  CLIENTS.map(({ name }) => name),
+)
+const directory = mkdtempSync(join(tmpdir(), 'tidemark-kafka-clients-'))
+const nodes: NodeProcess[] = []
+for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
+process.on('exit', () => {
+  for (const node of nodes) if (node.isRunning) node.signal('SIGKILL')
+  rmSync(directory, { recursive: true, force: true })
+})
+
+const table = new Table({ head: ['client', 'version', 'nodes', ...STAGES], style: { head: [], border: [] } })
+const differences: string[] = []
+const clients = await Promise.all(chosen().map(prepare))
+const isAll = !flags.one && !flags.secure && !flags.three && !flags.tools
+if (isAll || flags.one) await driveAll(ONE, [await NodeProcess.start(join(directory, 'one'))], clients)
+if (isAll || flags.secure) await driveSecure(clients.filter(logsIn))
+if (isAll || flags.three) await driveAll(THREE, (await ClusterProcess.start(join(directory, 'three'))).nodes, clients.filter(isKilled))
+if (isAll || flags.tools) await driveTools()
+console.log(table.toString())
+for (const difference of differences) console.log(difference)
+if (differences.length > 0) process.exitCode = 1
+
+function chosen(): readonly KafkaClient[] {
+  if (names.length > 0) return CLIENTS.filter(({ name }) => names.includes(name))
+  return flags.quick ? CLIENTS.filter(({ name }) => QUICK.includes(name)) : CLIENTS
+}
+
+function isKilled({ client }: Client): boolean {
+  return flags.quick !== true || QUICK_KILLED.includes(client.name)
+}
+
+function logsIn({ client }: Client): boolean {
+  return client.name in LOG_INS && (flags.quick !== true || QUICK_SECURE.includes(client.name))
+}
+
+async function prepare(client: KafkaClient): Promise<Client> {
+  try {
+    return { client, program: client.program(await installed(client)) }
+  } catch (error) {
+    return { client, program: error as Error }
+  }
+}
+
+/** The command that starts a class of Kafka's jars: that of the Java client without its main class. */
+function javaCommand(driven: readonly Client[]): readonly string[] | undefined {
+  const program = driven.find(({ client }) => client.name === 'java')?.program
+  return program === undefined || program instanceof Error ? undefined : program.slice(0, -1)
+}
+
+async function driveTools(): Promise<void> {
+  const java = javaCommand(clients)
+  if (java === undefined) return
+  const difference = await driveClusterTools(java, join(directory, 'tools'), (started) => nodes.push(...started))
+  if (difference === undefined) console.error("Kafka's cluster tools, three nodes: ok")
+  else tellDifference(`Kafka's cluster tools, three nodes: ${difference}`)
+}
+
+async function driveSecure(driven: readonly Client[]): Promise<void> {
+  if (driven.length === 0) return
+  const own = join(directory, 'secure')
+  const secure = await startSecureNode(own)
+  nodes.push(secure.node)
+  const java = javaCommand(driven)
+  if (java !== undefined) {
+    const difference = await driveJavaTools(java, secure, own)
+    if (difference !== undefined) tellDifference(`Kafka's tools, ${SECURE}: ${difference}`)
+  }
+  const withLogIn = driven.map(({ client, program }) => {
+    const variables = Object.entries(LOG_INS[client.name]?.environment(secure) ?? {}).map(([name, value]) => `${name}=${value}`)
+    return { client, program: program instanceof Error ? program : ['env', ...variables, ...program] }
+  })
+  await driveAll(SECURE, [secure.node], withLogIn, secure.options)
+}
+
+async function driveAll(
+  how: string,
+  started: readonly NodeProcess[],
+  driven: readonly Client[],
+  options: ConnectOptions = {},
+): Promise<void> {
+  nodes.push(...started)
+  for (const { client, program } of driven) {
+    const begunMs = performance.now()
+    note(client, how, program instanceof Error ? program : await Drive.run(client, program, started, options))
+    console.error(`${client.name}, ${how}: ${((performance.now() - begunMs) / 1000).toFixed(1)} s`)
+  }
+  await Promise.all(started.map((node) => node.stop()))
+}
+
+function note(client: KafkaClient, how: string, result: Outcomes | Error): void {
+  const about = [client.name, client.version, how]
+  if (result instanceof MissingTool) return void table.push([...about, { colSpan: STAGES.length, content: result.message }])
+  if (result instanceof Error) {
+    tellDifference(`${client.name} cannot be installed: ${result.message}`)
+    return void table.push([...about, { colSpan: STAGES.length, content: 'not installed' }])
+  }
+  table.push([...about, ...STAGES.map((stage) => cellOf(result, stage))])
+  for (const [stage, difference] of result) if (difference !== undefined) tellDifference(`${client.name}, ${how}, ${stage}: ${difference}`)
+}
+
+/** At once, for whoever waits, and again below the table. */
+function tellDifference(text: string): void {
+  console.error(text)
+  differences.push(text)
+}
+
+function cellOf(outcomes: Outcomes, stage: Stage): string {
+  if (!outcomes.has(stage)) return ''
+  return outcomes.get(stage) === undefined ? 'ok' : 'DIFFERS'
+}

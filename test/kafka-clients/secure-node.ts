@@ -1,0 +1,75 @@
+/** A node with TLS that lets in only who may: with an administrator who shows a certificate, and a user who has a password and some rights. */
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import tls from 'node:tls'
+import { OPERATIONS, RESOURCE_TYPES } from '../../broker/transport/kafka/access-numbers.ts'
+import { ALTER_USER_SCRAM_CREDENTIALS, CREATE_ACLS } from '../../broker/transport/kafka/schemas/access.ts'
+import { createAuthority, issue } from '../../cli/security/certificate-maker.ts'
+import type { ConnectOptions } from '../../client/index.ts'
+import { saltPassword } from '../../protocol/scram.ts'
+import { NodeProcess } from '../support/node-process.ts'
+import { RawClient } from '../support/raw-kafka-client.ts'
+
+/** The rights of the user are about topics and groups, and not about the cluster. */
+export const USER = 'app'
+export const PASSWORD = 'a password, with = and ,'
+
+export interface SecureNode {
+  readonly node: NodeProcess
+  /** Of the administrator, for our own client. */
+  readonly options: ConnectOptions
+  /** Files: the authority of the node, and certificate and key of the administrator in one. */
+  readonly authority: string
+  readonly administrator: string
+}
+
+export async function startSecureNode(directory: string): Promise<SecureNode> {
+  mkdirSync(directory, { recursive: true })
+  const file = (name: string, text: string): string => {
+    writeFileSync(join(directory, name), text, { mode: 0o600 })
+    return join(directory, name)
+  }
+  const [days, nowMs] = [2, Date.now()]
+  const authority = createAuthority({ commonName: 'Kafka clients', days, nowMs })
+  const own = issue(authority, { commonName: 'node', hosts: ['127.0.0.1', 'localhost'], days, nowMs })
+  const admin = issue(authority, { commonName: 'admin', days, nowMs })
+  const ca = file('ca.pem', authority.cert)
+  const node = await NodeProcess.start(join(directory, 'data'), [], {
+    TIDEMARK_TLS_CERT: file('node.pem', own.cert),
+    TIDEMARK_TLS_KEY: file('node.key', own.key),
+    TIDEMARK_TLS_CA: ca,
+    // Whether it is ready is asked without TLS.
+    TIDEMARK_TLS_MODE: 'optional',
+    TIDEMARK_TLS_CLIENT_AUTH: 'want',
+    TIDEMARK_AUTH_MODE: 'required',
+  })
+  const options = { tls: { ca: authority.cert, cert: admin.cert, key: admin.key } }
+  await addUser(node, options.tls)
+  return { node, options, authority: ca, administrator: file('admin.pem', `${admin.key}${admin.cert}`) }
+}
+
+async function addUser({ host, port }: NodeProcess, certificate: tls.ConnectionOptions): Promise<void> {
+  const socket = tls.connect({ host, port, ...certificate })
+  await new Promise<void>((resolve, reject) => socket.once('secureConnect', resolve).once('error', reject))
+  using client = new RawClient(socket)
+  const salt = Buffer.from('the salt of a user')
+  const upsertions = await Promise.all(
+    (['SCRAM-SHA-256', 'SCRAM-SHA-512'] as const).map(async (name, at) => {
+      const saltedPassword = await saltPassword(name, PASSWORD, salt, 4096)
+      return { name: USER, mechanism: at + 1, iterations: 4096, salt, saltedPassword }
+    }),
+  )
+  const everything = {
+    resourceName: '*',
+    patternType: 3,
+    principal: `User:${USER}`,
+    host: '*',
+    operation: OPERATIONS.all,
+    permissionType: 3,
+  }
+  const creations = [RESOURCE_TYPES.topic, RESOURCE_TYPES.group].map((resourceType) => ({ ...everything, resourceType }))
+  const { results: users } = await client.ask(ALTER_USER_SCRAM_CREDENTIALS, 0, { deletions: [], upsertions })
+  const { results: rules } = await client.ask(CREATE_ACLS, 3, { creations })
+  const failed = [...users, ...rules].find(({ errorCode }) => errorCode !== 0)
+  if (failed !== undefined) throw new Error(`the node takes no user: ${failed.errorMessage}`)
+}

@@ -1,0 +1,107 @@
+/** A node as a process of its own, for scripts and tests that stop and kill it. */
+import { once } from 'node:events'
+import net from 'node:net'
+import { join } from 'node:path'
+import { StartedProcess } from './started-process.ts'
+
+const ENTRY = join(import.meta.dirname, '../../cli/tidemark.mjs')
+
+/** How long a node may take until it is ready, unless the caller knows better. */
+const READY_TIMEOUT_MS = 120_000
+
+export class NodeProcess extends StartedProcess {
+  readonly port: number
+  readonly host: string
+  #arguments: readonly string[]
+  /** Settings, by the names of their variables. Changes count from the next start. */
+  environment: Readonly<Record<string, string>>
+  /** The words of a command that starts the node, such as `prlimit --nofile=120`. Changes count from the next start. */
+  wrapper: readonly string[] = []
+  /** `https` for a node that requires TLS. This process has to trust the node's certificate. */
+  scheme: 'http' | 'https' = 'http'
+
+  /** Does not start the node yet. `environment` has settings, by the names of their variables. */
+  constructor(
+    port: number,
+    dataDir: string,
+    extra: readonly string[] = [],
+    environment: Readonly<Record<string, string>> = {},
+    host = '127.0.0.1',
+  ) {
+    super()
+    this.port = port
+    this.host = host
+    this.environment = environment
+    this.#arguments = [ENTRY, 'serve', '--listen', `${host}:${port}`, '--data-dir', dataDir, ...extra]
+  }
+
+  /** A node that gets all its settings from the environment, also the address that it listens on. It is not started yet. */
+  static fromEnvironment(port: number, environment: Readonly<Record<string, string>>): NodeProcess {
+    const node = new NodeProcess(port, '', [], environment)
+    node.#arguments = [ENTRY, 'serve']
+    return node
+  }
+
+  /** Starts a node on a free port and waits until it is ready. */
+  static async start(
+    dataDir: string,
+    extra: readonly string[] = [],
+    environment: Readonly<Record<string, string>> = {},
+  ): Promise<NodeProcess> {
+    const node = new NodeProcess(await freePort(), dataDir, extra, environment)
+    await node.start()
+    return node
+  }
+
+  /** Runs the node from another tree of sources, such as that of another version. Counts from the next start. */
+  set sources(root: string) {
+    this.#arguments = [join(root, 'cli/tidemark.mjs'), ...this.#arguments.slice(1)]
+  }
+
+  get address(): string {
+    return `${this.host}:${this.port}`
+  }
+
+  /** Starts the node again on the same port. Resolves when it is ready. */
+  async start(): Promise<void> {
+    this.launch()
+    await this.untilReady()
+  }
+
+  /** Starts the node without waiting for it. */
+  launch(): void {
+    this.spawn([...this.wrapper, process.execPath, ...this.#arguments], this.environment, 'ignore')
+  }
+
+  /** A number from its `/metrics`. The metric must have no labels. */
+  async metric(name: string): Promise<number> {
+    const text = await (await fetch(`${this.scheme}://${this.address}/metrics`)).text()
+    return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])
+  }
+
+  async untilReady(timeoutMs = READY_TIMEOUT_MS): Promise<void> {
+    if (this.pid < 0) throw new Error('the node was not started')
+    const deadlineMs = performance.now() + timeoutMs
+    while (performance.now() < deadlineMs) {
+      if (!this.isRunning) throw new Error(`the node ended before it was ready (${(await this.ended()) ?? 'by a signal'}): ${this.stderr}`)
+      const isReady = await fetch(`${this.scheme}://${this.address}/readyz`).then(
+        (response) => response.ok,
+        () => false,
+      )
+      if (isReady) return
+      await new Promise((resolve) => setTimeout(resolve, 10))
+    }
+    throw new Error(`the node was not ready after ${timeoutMs} ms: ${this.stderr}`)
+  }
+}
+
+/** Returns a port that was free a moment ago: `wanted`, or any port if that is 0. Rejects with `EADDRINUSE`. */
+export async function freePort(wanted = 0): Promise<number> {
+  const server = net.createServer()
+  server.listen(wanted, '127.0.0.1')
+  await once(server, 'listening')
+  const { port } = server.address() as net.AddressInfo
+  server.close()
+  await once(server, 'close')
+  return port
+}
