@@ -20,7 +20,7 @@ export class JobCommands {
   readonly #program: readonly string[]
   readonly #running = new Set<ChildProcess>()
 
-  /** From now on, commands that are still running when this process exits are terminated. */
+  /** Registers exit handlers that terminate the commands that are still running when this process exits. */
   constructor(program: readonly string[]) {
     this.#program = program
     process.once('exit', () => this.#terminateAll())
@@ -37,7 +37,7 @@ export class JobCommands {
     const [name = '', ...args] = this.#program
     const child = spawn(name, args, { env: environmentOf(job), stdio: ['pipe', 'inherit', 'inherit'], detached: HAS_PROCESS_GROUPS })
     const exited = new Promise<number | string | null>((resolve, reject) => {
-      child.once('error', (cause) => reject(new TidemarkError('USAGE', `${name} cannot be run: ${cause.message}`, { cause })))
+      child.once('error', (cause) => reject(new TidemarkError('USAGE', `cannot run ${name}: ${cause.message}`, { cause })))
       child.once('close', (code, signalName) => resolve(code ?? signalName))
     })
     // Not every command reads its input to the end.
@@ -51,8 +51,8 @@ export class JobCommands {
     this.#running.add(child)
     try {
       const status = await exited
-      if (status === EX_DATAERR) throw new Reject(`${name} ended with ${status}`)
-      if (status !== 0) throw new Error(`${name} ended ${typeof status === 'number' ? 'with' : 'by'} ${status}`)
+      if (status === EX_DATAERR) throw new Reject(`${name} exited with status ${status}`)
+      if (status !== 0) throw new Error(`${name} ${typeof status === 'number' ? 'exited with status' : 'was killed by'} ${status}`)
     } finally {
       signal.removeEventListener('abort', abort)
       await terminated

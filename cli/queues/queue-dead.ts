@@ -21,9 +21,9 @@ interface DeadFlags {
 
 type Change = 'redrive' | 'drop'
 
-const DONE: Readonly<Record<Change, string>> = { redrive: 'redriven', drop: 'dropped' }
+const PAST_TENSE: Readonly<Record<Change, string>> = { redrive: 'redriven', drop: 'dropped' }
 
-const SKIPPED: Readonly<Record<DeadLetterSkipReason, string>> = {
+const SKIP_REASON_TEXT: Readonly<Record<DeadLetterSkipReason, string>> = {
   exhausted: 'already redriven three times',
   superseded: 'the key has a newer value or was deleted',
   unverifiable: 'the topic is compacted and the original record is no longer in it',
@@ -42,18 +42,18 @@ const PROGRESS_LOG_MS = 10_000
 
 export function addQueueDead(queue: Command): void {
   const dead = queue.command('dead').description('list, redrive or drop dead letters')
-  selecting(dead.command('list <topic>').description('list dead letters and their failure reasons')).action(
+  withFilterOptions(dead.command('list <topic>').description('list dead letters and their failure reasons')).action(
     (topic: string, flags: DeadFlags, command: Command) => list(topic, flags, command.optsWithGlobals()),
   )
-  changing(dead.command('redrive <topic>').description('write dead letters back to their original partitions')).action(
+  withChangeOptions(dead.command('redrive <topic>').description('write dead letters back to their original partitions')).action(
     (topic: string, flags: DeadFlags, command: Command) => change('redrive', topic, flags, command.optsWithGlobals()),
   )
-  changing(dead.command('drop <topic>').description('discard dead letters permanently')).action(
+  withChangeOptions(dead.command('drop <topic>').description('discard dead letters permanently')).action(
     (topic: string, flags: DeadFlags, command: Command) => change('drop', topic, flags, command.optsWithGlobals()),
   )
 }
 
-function selecting(command: Command): Command {
+function withFilterOptions(command: Command): Command {
   return command
     .requiredOption('-g, --group <group>', 'the group or webhook that dead-lettered the records')
     .option('--reason <text>', 'only letters whose failure reason contains this text')
@@ -62,8 +62,8 @@ function selecting(command: Command): Command {
     .option('-n, --num <count>', 'maximum number of letters')
 }
 
-function changing(command: Command): Command {
-  return selecting(command)
+function withChangeOptions(command: Command): Command {
+  return withFilterOptions(command)
     .option('--rate <count>', 'maximum number of letters per second')
     .option('--dry-run', 'count the letters and change nothing')
 }
@@ -89,14 +89,14 @@ function rowOf({ origin, timestamp, attempts, redriven, reason, key, value }: De
   return { ...about, ...content }
 }
 
-async function change(what: Change, topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {
+async function change(action: Change, topic: string, flags: DeadFlags, options: GlobalOptions): Promise<void> {
   const selection = optionsOf(flags)
-  if (what === 'drop' && !flags.dryRun) await confirm(`Drop dead letters of the topic ${topic} and the group ${flags.group}`, options)
+  if (action === 'drop' && !flags.dryRun) await confirm(`Drop dead letters of group ${flags.group} on topic ${topic}`, options)
   await withClient(options, async ({ admin }) => {
-    const report = new Report(flags.dryRun ? `would be ${DONE[what]} (--dry-run)` : DONE[what])
+    const report = new Report(flags.dryRun ? `would be ${PAST_TENSE[action]} (--dry-run)` : PAST_TENSE[action])
     const callbacks = { onProgress: report.progress.bind(report), onSkip: report.skipped.bind(report), signal: interruptSignal() }
     try {
-      report.finish(await admin.queues.deadLetters[what]({ topic, group: flags.group }, { ...selection, ...callbacks }))
+      report.finish(await admin.queues.deadLetters[action]({ topic, group: flags.group }, { ...selection, ...callbacks }))
     } catch (error) {
       report.interrupt()
       throw error
@@ -133,7 +133,7 @@ class Report {
     note(`${prefix}${plural(count, 'record')} ${this.#verb}${suffix}`)
     for (const [reason, examples] of this.#examples) {
       const origins = [...examples, ...(skipped[reason] > examples.length ? ['…'] : [])].join(', ')
-      note(`${plural(skipped[reason], 'record')} skipped: ${SKIPPED[reason] ?? reason} (partition:offset ${origins})`)
+      note(`${plural(skipped[reason], 'record')} skipped: ${SKIP_REASON_TEXT[reason] ?? reason} (partition:offset ${origins})`)
     }
   }
 

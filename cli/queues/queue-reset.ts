@@ -18,23 +18,23 @@ interface ResetFlags {
 export function addQueueReset(queue: Command): void {
   queue
     .command('reset <topic>')
-    .description('restart a queue at another position: every record from there on is a new job')
-    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .description('restart a queue at another position; every record from that position on becomes a new job')
+    .requiredOption('-g, --group <group>', 'the worker group')
     .requiredOption('--to <target>', 'earliest, latest, @time or an offset')
     .option('-p, --partition <number>', 'only this partition; may be repeated', collect, [] as readonly string[])
     .option('--dry-run', 'show the new offsets and change nothing')
     .action((topic: string, flags: ResetFlags, command: Command) => reset(topic, flags, command.optsWithGlobals()))
   queue
     .command('delete <topic>')
-    .description('delete the state of a queue; its records and dead letters stay')
-    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .description('delete the state of a queue, keeping its records and dead letters')
+    .requiredOption('-g, --group <group>', 'the worker group')
     .action((topic: string, { group }: { group: string }, command: Command) => remove({ topic, group }, command.optsWithGlobals()))
 }
 
 async function reset(topic: string, { group, to, partition, dryRun = false }: ResetFlags, options: GlobalOptions): Promise<void> {
   const target = parseTarget(to, Date.now())
   const partitions = partition.length === 0 ? {} : { partitions: partition.map((one) => wholeNumber(one, '--partition')) }
-  if (typeof target === 'object' && 'at' in target) note(`the time is ${new Date(target.at).toISOString()}`)
+  if (typeof target === 'object' && 'at' in target) note(`the target time is ${new Date(target.at).toISOString()}`)
   await withClient(options, async ({ admin }) => {
     const name = { topic, group }
     const isNew = (await admin.queues.describe(name)).length === 0
@@ -42,7 +42,7 @@ async function reset(topic: string, { group, to, partition, dryRun = false }: Re
     // The name may be mistyped.
     if (isNew) note(`group ${group} has no queue on ${topic} yet; the reset creates one`)
     if (!dryRun) {
-      await confirm(`Reset ${plural(positions.length, 'partition')} of ${topic} for the group ${group} to ${to}`, options)
+      await confirm(`Reset ${plural(positions.length, 'partition')} of ${topic} for group ${group} to ${to}`, options)
       positions = await admin.queues.reset(name, target, partitions)
     }
     await printRows(positions, options.output)
@@ -59,7 +59,7 @@ function parseTarget(text: string, nowMs: number): QueueResetTarget {
 }
 
 async function remove(name: QueueName, options: GlobalOptions): Promise<void> {
-  await confirm(`Delete the queue of the group ${name.group} on ${name.topic}`, options)
+  await confirm(`Delete the queue of group ${name.group} on topic ${name.topic}`, options)
   await withClient(options, ({ admin }) => admin.queues.delete(name))
   note('queue deleted')
 }

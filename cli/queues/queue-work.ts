@@ -30,12 +30,12 @@ export function addQueueWork(queue: Command): void {
     .description(
       'run a command for each job: `work emails -g mailers -- ./send.sh`; exit status 0 acknowledges, 65 dead-letters, others retry',
     )
-    .requiredOption('-g, --group <group>', 'the group of the workers')
-    .option('-c, --concurrency <count>', 'how many commands run at once', '1')
-    .option('--attempts <count>', 'how often a job is tried', '5')
-    .option('--backoff <duration>', 'the first pause before a job is tried again; each one is twice as long', '10s')
-    .option('--lease <duration>', 'when others get a job whose worker is not heard of', '30s')
-    .option('--by-key', 'of each key only the oldest unfinished record')
+    .requiredOption('-g, --group <group>', 'the worker group')
+    .option('-c, --concurrency <count>', 'maximum number of commands that run concurrently', '1')
+    .option('--attempts <count>', 'failed attempts after which a job is dead-lettered', '5')
+    .option('--backoff <duration>', 'delay before the first retry; doubles with each attempt', '10s')
+    .option('--lease <duration>', 'time until the jobs of an unresponsive worker are redelivered', '30s')
+    .option('--by-key', 'process jobs with the same key one at a time, in order')
     .option('-n, --num <count>', 'run the command this many times, then exit; retries count too')
     .action((topic: string, program: readonly string[], flags: WorkFlags, command: Command) =>
       work(topic, program, flags, command.optsWithGlobals()),
@@ -43,14 +43,14 @@ export function addQueueWork(queue: Command): void {
 }
 
 async function work(topic: string, program: readonly string[], flags: WorkFlags, options: GlobalOptions): Promise<void> {
-  const working = {
+  const workOptions = {
     concurrency: wholeNumber(flags.concurrency, '--concurrency'),
     retry: { attempts: wholeNumber(flags.attempts, '--attempts'), backoff: durationOf(flags.backoff, '--backoff') },
     lease: durationOf(flags.lease, '--lease'),
     ordering: flags.byKey ? ('key' as const) : ('none' as const),
   }
   const limit = flags.num === undefined ? undefined : wholeNumber(flags.num, '--num')
-  if (working.concurrency === 0) throw new TidemarkError('USAGE', '--concurrency must be at least 1')
+  if (workOptions.concurrency === 0) throw new TidemarkError('USAGE', '--concurrency must be at least 1')
   if (limit === 0) return
   await withClient(options, async (tm) => {
     const stop = new AbortController()
@@ -74,10 +74,10 @@ async function work(topic: string, program: readonly string[], flags: WorkFlags,
       }
     }
     const settings: Settings = {
-      ...working,
+      ...workOptions,
       closeTimeout: CLOSE_TIMEOUT,
       signal: stop.signal,
-      onError: (error, { partition, offset, attempt }) => note(sentenceOf(error, partition, offset, attempt)),
+      onError: (error, { partition, offset, attempt }) => note(failureMessage(error, partition, offset, attempt)),
     }
     const queue = tm.queue(topic, { group: flags.group })
     await (limit === undefined ? queue.work(handler, settings) : workLimited(queue, handler, settings, limit))
@@ -119,6 +119,6 @@ async function workLimited(
   if (errors.length > 0) throw errors[0]
 }
 
-function sentenceOf(error: unknown, partition: number, offset: bigint, attempt: number): string {
+function failureMessage(error: unknown, partition: number, offset: bigint, attempt: number): string {
   return `partition ${partition}, offset ${offset}, attempt ${attempt}: ${error instanceof Error ? error.message : String(error)}`
 }

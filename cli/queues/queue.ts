@@ -1,4 +1,4 @@
-/** `tidemark queue …`: shows topics that are read as queues, works on their jobs, and looks after those that were given up. */
+/** `tidemark queue …`: inspects and manages queues, runs workers, and handles dead letters. */
 import type { Command } from 'commander'
 import type { QueueDescription } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -19,32 +19,32 @@ interface PeekFlags {
 }
 
 export function addQueue(program: Command): void {
-  const queue = program.command('queue').description('topics as queues: look at them, work on their jobs, see what was given up')
+  const queue = program.command('queue').description('manage queues, run workers and handle dead letters')
   queue
     .command('list')
-    .description('all queues')
+    .description('list all queues')
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
   queue
     .command('stats <topic>')
-    .description('job counts, totals and warnings of each partition')
-    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .description('show job counts, totals and warnings for each partition')
+    .requiredOption('-g, --group <group>', 'the worker group')
     .action((topic: string, { group }: { group: string }, command: Command) => stats(topic, group, command.optsWithGlobals()))
   queue
     .command('peek <topic>')
-    .description('show the oldest unfinished jobs, and change nothing')
-    .requiredOption('-g, --group <group>', 'the group of the workers')
-    .option('-p, --partition <number>', 'of this partition', '0')
-    .option('-n, --num <count>', 'so many jobs', '10')
+    .description('show the oldest unfinished jobs without leasing them')
+    .requiredOption('-g, --group <group>', 'the worker group')
+    .option('-p, --partition <number>', 'the partition to show', '0')
+    .option('-n, --num <count>', 'maximum number of jobs', '10')
     .action((topic: string, flags: PeekFlags, command: Command) => peek(topic, flags, command.optsWithGlobals()))
   queue
     .command('retry <topic>')
-    .description('try jobs again at once that wait for that: what kept them from being done is mended')
-    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .description('retry delayed jobs now, without waiting for their backoff')
+    .requiredOption('-g, --group <group>', 'the worker group')
     .action((topic: string, { group }: { group: string }, command: Command) => retry(topic, group, command.optsWithGlobals()))
   queue
     .command('purge <topic>')
-    .description('make an end of all jobs that wait: nobody gets them any more')
-    .requiredOption('-g, --group <group>', 'the group of the workers')
+    .description('discard all waiting jobs; leased jobs are not affected')
+    .requiredOption('-g, --group <group>', 'the worker group')
     .action((topic: string, { group }: { group: string }, command: Command) => purge(topic, group, command.optsWithGlobals()))
   addQueueReset(queue)
   addQueueWork(queue)
@@ -71,7 +71,7 @@ function list(options: GlobalOptions): Promise<void> {
 function stats(topic: string, group: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const partitions = await admin.queues.describe({ topic, group })
-    if (partitions.length === 0) note(nobodyYet(topic, group))
+    if (partitions.length === 0) note(noQueueMessage(topic, group))
     await printRows(
       partitions.map((one) => ({
         partition: one.partition,
@@ -86,16 +86,16 @@ function stats(topic: string, group: string, options: GlobalOptions): Promise<vo
   })
 }
 
-/** Other formats have the warnings in their rows. */
+/** Prints warnings below a table. The other output formats include them in the rows. */
 function noteWarnings(partitions: readonly QueueDescription[], { output }: GlobalOptions): void {
   if (output === 'table') for (const { message } of partitions.flatMap(({ warnings }) => warnings)) note(`warning: ${message}`)
 }
 
-function nobodyYet(topic: string, group: string): string {
-  return `no worker of the group ${group} has taken a job of ${topic} yet`
+function noQueueMessage(topic: string, group: string): string {
+  return `group ${group} has no queue on topic ${topic}: no worker has requested a job yet`
 }
 
-/** In the form for people, or as numbers. */
+/** Sums the partitions into one row: formatted for a table, or as raw numbers for the other formats. */
 function countsOf(partitions: readonly QueueDescription[], { output }: GlobalOptions): Row {
   const sum = (of: (one: QueueDescription) => number): number => partitions.reduce((total, one) => total + of(one), 0)
   const oldestMs = Math.max(0, ...partitions.map((one) => one.oldestMs))
@@ -120,12 +120,12 @@ function countsOf(partitions: readonly QueueDescription[], { output }: GlobalOpt
 
 function peek(topic: string, { group, num, partition }: PeekFlags, options: GlobalOptions): Promise<void> {
   const max = wholeNumber(num, '--num')
-  const place = wholeNumber(partition, '--partition')
+  const partitionNumber = wholeNumber(partition, '--partition')
   return withClient(options, async ({ admin }) => {
-    const jobs = await admin.queues.peek({ topic, group }, place, { max })
-    const others = (await admin.queues.describe({ topic, group })).filter((one) => one.partition !== place && one.oldestMs > 0)
+    const jobs = await admin.queues.peek({ topic, group }, partitionNumber, { max })
+    const others = (await admin.queues.describe({ topic, group })).filter((one) => one.partition !== partitionNumber && one.oldestMs > 0)
     if (others.length > 0)
-      note(`this is partition ${place}; for unfinished jobs in ${plural(others.length, 'other partition')}, use --partition`)
+      note(`this is partition ${partitionNumber}; for unfinished jobs in ${plural(others.length, 'other partition')}, use --partition`)
     if (options.output === 'jsonl') {
       const render = parseConsumeFormat('json')
       await write(Buffer.concat(jobs.map(render)))
@@ -148,24 +148,24 @@ function peek(topic: string, { group, num, partition }: PeekFlags, options: Glob
 function retry(topic: string, group: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const partitions = await admin.queues.describe({ topic, group })
-    // A name with a typo would be a queue of its own.
-    if (partitions.length === 0) throw new TidemarkError('GROUP_ID_NOT_FOUND', nobodyYet(topic, group), { outcome: 'failed' })
+    // Report a mistyped name instead of treating it as a new queue.
+    if (partitions.length === 0) throw new TidemarkError('GROUP_ID_NOT_FOUND', noQueueMessage(topic, group), { outcome: 'failed' })
     await admin.queues.retryNow({ topic, group })
     note(
       `${plural(
         partitions.reduce((sum, { delayed }) => sum + delayed, 0),
         'job',
-      )} need not wait any more`,
+      )} will be retried now`,
     )
   })
 }
 
 async function purge(topic: string, group: string, options: GlobalOptions): Promise<void> {
-  await confirm(`Make an end of all jobs of ${topic} that wait for the group ${group}`, options)
+  await confirm(`Discard all waiting jobs of group ${group} on topic ${topic}`, options)
   await withClient(options, async ({ admin }) => {
-    // A name with a typo would be a queue of its own.
+    // Report a mistyped name instead of creating a queue for it.
     if ((await admin.queues.describe({ topic, group })).length === 0)
-      throw new TidemarkError('GROUP_ID_NOT_FOUND', nobodyYet(topic, group), { outcome: 'failed' })
+      throw new TidemarkError('GROUP_ID_NOT_FOUND', noQueueMessage(topic, group), { outcome: 'failed' })
     note(`${plural(await admin.queues.purge({ topic, group }), 'job')} purged`)
   })
 }

@@ -18,7 +18,7 @@ export interface DeadLetter extends Message<Buffer, Buffer> {
   readonly attempts: number
   /** The last failure. */
   readonly reason: string
-  /** How often the record was redriven before. */
+  /** How many times the record has been redriven. */
   readonly redriven: number
 }
 
@@ -45,7 +45,7 @@ export interface DeadLetterOptions {
   readonly dryRun?: boolean
   /** Maximum number of letters to redrive or drop per second. */
   readonly rate?: number
-  /** Called for each letter before it is redriven or dropped. If it throws, the letter stays. */
+  /** Called for each letter before it is redriven or dropped. If it throws, the letter stays unresolved. */
   readonly onLetter?: (letter: DeadLetter) => void | Promise<void>
   /** Called for each letter that is skipped. */
   readonly onSkip?: (letter: SkippedDeadLetter) => void
@@ -82,13 +82,13 @@ const PAGE_SIZE = 1000
 /** With a rate, a page holds the letters of this fraction of a second. */
 const PAGES_PER_SECOND = 10
 
-/** After a page without progress, as while a leader indexes the keys of a large compacted partition. */
-const STALLED_PAUSE_MS = 250
+/** Backoff after a page without progress, for example while a leader indexes the keys of a large compacted partition. */
+const STALLED_BACKOFF_MS = 250
 
 /** A node retries a page through a failover before it responds. */
 const ATTEMPT_TIMEOUT_MS = 20_000
 
-type Call = 'listDeadLetters' | 'redriveDeadLetters' | 'dropDeadLetters'
+type PageRpc = 'listDeadLetters' | 'redriveDeadLetters' | 'dropDeadLetters'
 type Page = Pick<wire.RedriveDeadLettersResponse, 'letters' | 'count' | 'nextPageToken'> & Partial<wire.RedriveDeadLettersResponse>
 
 export class DeadLetterAdmin {
@@ -117,7 +117,7 @@ export class DeadLetterAdmin {
 /** One list, redrive or drop, from the first page to the last. */
 class Pager {
   readonly #client: ClusterClient
-  readonly #call: Call
+  readonly #rpc: PageRpc
   readonly #queue: QueueName
   readonly #options: DeadLetterOptions
   readonly #skipped = Object.fromEntries(SKIP_REASONS.map((reason) => [reason, 0])) as Record<SkipReason, number>
@@ -126,10 +126,10 @@ class Pager {
   #nextMs = 0
   #lastReported: wire.DeadLetter | undefined
 
-  constructor(client: ClusterClient, call: Call, queue: QueueName, options: DeadLetterOptions) {
+  constructor(client: ClusterClient, call: PageRpc, queue: QueueName, options: DeadLetterOptions) {
     checkOptions(options)
     this.#client = client
-    this.#call = call
+    this.#rpc = call
     this.#queue = queue
     this.#options = options
   }
@@ -147,7 +147,7 @@ class Pager {
       }
       onProgress?.(this.#result())
       if (nextPageToken === '') break
-      if (nextPageToken === token) await pause(STALLED_PAUSE_MS, this.#client.runtime.timers, signal)
+      if (nextPageToken === token) await pause(STALLED_BACKOFF_MS, this.#client.runtime.timers, signal)
       token = nextPageToken
     }
     return this.#result()
@@ -196,7 +196,7 @@ class Pager {
       requestId,
     }
     try {
-      return await this.#client.call(this.#call, request, { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS })
+      return await this.#client.call(this.#rpc, request, { signal, attemptTimeoutMs: ATTEMPT_TIMEOUT_MS })
     } catch (error) {
       if (!TidemarkError.is(error) || error.code !== 'UNSUPPORTED') throw error
       const message =
@@ -211,7 +211,7 @@ class Pager {
 }
 
 function checkOptions(options: DeadLetterOptions): void {
-  checkKnown(options, KNOWN, 'a call for dead letters')
+  checkKnown(options, KNOWN, 'a dead-letter operation')
   const { rate, max, since } = options
   if (rate !== undefined && !(rate > 0)) throw new TidemarkError('USAGE', `rate is ${rate}, expected more than 0 letters per second`)
   if (max !== undefined && !(max >= 0 && Math.floor(max) === max))

@@ -1,4 +1,4 @@
-/** A job that this worker has: until when, and how far it has come with it. */
+/** The client-side state of a leased job, and of a settlement that is being sent. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
@@ -7,21 +7,22 @@ export class Lease {
   readonly partition: number
   readonly attempt: number
   readonly record: RecordView
-  /** Its leases keep expiring, so it may be what crashes its workers. See `startAlone` of `Worker`. */
+  /** The job's leases keep expiring, so it may be crashing its workers. See `Worker.startAlone`. */
   readonly isSuspect: boolean
-  /** Monotonic, as all times here. */
+  /** When the job arrived. All times in this file are monotonic. */
   readonly arrivedMs: number
-  /** The job is this worker's at least until then. */
+  /** The lease is valid at least until this time. */
   untilMs: number
-  /** `waiting`: nobody works on it yet. */
-  state: 'waiting' | 'inHand' | 'over' = 'waiting'
-  /** The worker extends it by itself. */
-  isKept = true
-  /** An extension is under way. */
+  /** `waiting`: prefetched and not started yet. */
+  state: 'waiting' | 'running' | 'ended' = 'waiting'
+  isAutoExtended = true
+  /** An extension request is in flight. */
   isExtending = false
-  /** Makes the error that says why it is over. Few ever ask, and an error is dear. */
-  end: (() => TidemarkError) | undefined
-  readonly #gone = new AbortController()
+  /**
+   * Set once the lease has ended: creates the error that explains why. Lazy, because errors are expensive and this one is rarely needed.
+   */
+  endError: (() => TidemarkError) | undefined
+  readonly #abortController = new AbortController()
 
   constructor(parts: Pick<Lease, 'partition' | 'attempt' | 'record' | 'isSuspect' | 'arrivedMs' | 'untilMs'>) {
     this.partition = parts.partition
@@ -32,30 +33,30 @@ export class Lease {
     this.untilMs = parts.untilMs
   }
 
-  /** Aborts when the job is not this worker's any more, or is not to be gone on with. */
+  /** Aborts when the lease is lost or the handler must stop. */
   get signal(): AbortSignal {
-    return this.#gone.signal
+    return this.#abortController.signal
   }
 
   abort(reason: TidemarkError): void {
-    this.#gone.abort(reason)
+    this.#abortController.abort(reason)
   }
 }
 
-/** What became of a job, on its way to the node. */
-export interface Settling {
+/** A settlement that the node has not confirmed yet. */
+export interface PendingSettlement {
   readonly lease: Lease
   readonly outcome: JobOutcome
   readonly afterMs: number
   readonly reason: string
-  /** The extension with which a suspect starts. */
+  /** True for the extension that reports the start of a suspect. */
   readonly isStart: boolean
-  /** It fails when it has not got through by then. */
+  /** The settlement fails if it is not confirmed by this time. */
   readonly deadlineMs: number
-  /** An earlier request with it was not answered. */
-  mayBeDone: boolean
-  /** Why it has not got through yet. */
-  obstacle?: TidemarkError
+  /** An earlier request with this settlement failed, but may have been applied. */
+  mayBeApplied: boolean
+  /** The error of the last failed request. */
+  lastError?: TidemarkError
   readonly resolve: () => void
   readonly reject: (error: TidemarkError) => void
 }

@@ -1,4 +1,4 @@
-/** Administration of queues: how much waits, what comes next, what was given up. */
+/** Queue administration: describe, peek, retry, purge, reset and delete. */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type PeekedJob as WirePeeked, type ResetQueueRequest, WorkRequest } from '../../protocol/gen/tidemark/v1/queues.ts'
@@ -12,20 +12,20 @@ import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
 import type { QueueName } from './types.ts'
 
-/** How a group is doing with one partition that it reads as a queue. */
+/** The state of a queue in one partition. */
 export interface QueueDescription {
   readonly group: string
   readonly topic: string
   readonly partition: number
-  /** Jobs that can be taken now. */
+  /** Jobs that can be delivered, or are blocked by an earlier job with the same key. */
   readonly ready: number
-  /** Jobs that wait to be tried again. */
+  /** Jobs that are waiting for a retry. */
   readonly delayed: number
-  /** Jobs that workers have. */
+  /** Jobs that are leased to workers. */
   readonly leased: number
-  /** Jobs that were given up, and are about to be set aside. */
+  /** Jobs that are being copied to the dead-letter topic. */
   readonly dead: number
-  /** Every record before it is done. */
+  /** All records below this offset are finished. */
   readonly startOffset: bigint
   /** The age of the oldest unfinished job in milliseconds. 0: there is none. */
   readonly oldestMs: number
@@ -49,18 +49,18 @@ export interface QueueDescription {
   readonly lastDeadLetterMs: number
   /** Conditions that need an operator's attention, such as jobs that retention will soon delete. */
   readonly warnings: readonly { readonly code: string; readonly message: string }[]
-  /** Why nothing is known of the partition. */
+  /** Set if the partition could not be described. */
   readonly error: TidemarkError | undefined
 }
 
 /** An unfinished job, as `peek` shows it. */
 export interface PeekedJob extends Message<Buffer, Buffer> {
-  /** How often it was handed out. */
+  /** How many times the job has been delivered. */
   readonly attempts: number
   readonly state: 'ready' | 'delayed' | 'leased' | 'dead'
-  /** Who has it. Empty: nobody. */
+  /** The worker that holds the lease. Empty if the job is not leased. */
   readonly worker: string
-  /** Why it is dead. */
+  /** The failure reason of a dead job. */
   readonly reason: string
 }
 
@@ -69,9 +69,9 @@ export type QueueResetTarget = 'earliest' | 'latest' | { readonly at: Time } | {
 
 /** The options of `reset`. */
 export interface QueueResetOptions {
-  /** Default: all. */
+  /** The partitions to reset. Default: all. */
   readonly partitions?: readonly number[]
-  /** Only returns the offsets. Default false. */
+  /** Returns the offsets without changing the queue. Default false. */
   readonly dryRun?: boolean
   readonly signal?: AbortSignal
 }
@@ -80,7 +80,7 @@ const KNOWN_RESET: KnownOptions<QueueResetOptions> = { partitions: true, dryRun:
 
 /** Administration of queues: `tidemark.admin.queues`. */
 export class QueueAdmin {
-  /** What was given up. */
+  /** Lists, redrives and drops dead letters. */
   readonly deadLetters: DeadLetterAdmin
   readonly #client: ClusterClient
 
@@ -104,21 +104,21 @@ export class QueueAdmin {
     }))
   }
 
-  /** Shows the oldest unfinished jobs of a partition, and changes nothing. */
+  /** Returns the oldest unfinished jobs of a partition without leasing them. */
   async peek(
     { topic, group }: QueueName,
     partition: number,
     { max = 10, signal }: { readonly max?: number; readonly signal?: AbortSignal } = {},
   ): Promise<PeekedJob[]> {
     const { jobs } = await askLeader(this.#client, { topic, partition }, { signal }, async (connection, options) => {
-      const answer = await connection.call('peekJobs', { group, topic, partition, maxJobs: max }, options)
-      if (answer.error !== undefined) throw refusalOf(answer.error)
-      return answer
+      const response = await connection.call('peekJobs', { group, topic, partition, maxJobs: max }, options)
+      if (response.error !== undefined) throw refusalOf(response.error)
+      return response
     })
     return jobs.map((job) => peekedOf(topic, partition, job))
   }
 
-  /** Ends the pauses of jobs that wait to be tried again: what kept them from being done is mended. */
+  /** Ends the backoff of all delayed jobs, so that they are retried immediately. Use it after fixing the cause of their failure. */
   async retryNow(name: QueueName, { signal }: { readonly signal?: AbortSignal } = {}): Promise<void> {
     const partitions = await this.describe({ ...name, ...(signal && { signal }) })
     const waiting = partitions.filter(({ delayed }) => delayed > 0)
@@ -133,15 +133,15 @@ export class QueueAdmin {
     })
   }
 
-  /** Makes an end of all jobs that wait: they count as done. Returns how many there were. */
+  /** Discards all waiting jobs, and returns their number. Leased jobs are not affected. */
   async purge(
     { topic, group }: QueueName,
     options: { readonly partitions?: readonly number[]; readonly signal?: AbortSignal } = {},
   ): Promise<number> {
     const { partitions = [], signal } = options
-    const answer = await this.#client.call('purgeQueues', { topic, group, partitions: [...partitions] }, { signal })
-    for (const { error } of answer.partitions) if (error !== undefined) throw fromErrorDetail(error)
-    return answer.partitions.reduce((sum, { purged }) => sum + purged, 0)
+    const response = await this.#client.call('purgeQueues', { topic, group, partitions: [...partitions] }, { signal })
+    for (const { error } of response.partitions) if (error !== undefined) throw fromErrorDetail(error)
+    return response.partitions.reduce((sum, { purged }) => sum + purged, 0)
   }
 
   /**
@@ -153,7 +153,7 @@ export class QueueAdmin {
     target: QueueResetTarget,
     options: QueueResetOptions = {},
   ): Promise<{ readonly partition: number; readonly offset: bigint }[]> {
-    checkKnown(options, KNOWN_RESET, 'the reset of a queue')
+    checkKnown(options, KNOWN_RESET, 'a queue reset')
     const { partitions = [], dryRun = false, signal } = options
     if (options.partitions?.length === 0) return []
     const request = { topic, group, partitions: [...partitions], dryRun, target: targetOf(target, this.#client.runtime.clock.now()) }
@@ -173,7 +173,7 @@ function targetOf(target: QueueResetTarget, nowMs: number): ResetQueueRequest['t
   if (isObject && 'at' in target) return { $case: 'timestampMs', value: parseTime(target.at, nowMs) }
   const offset = isObject ? Number(target.offset) : Number.NaN
   if (Number.isSafeInteger(offset) && offset >= 0) return { $case: 'offset', value: offset }
-  throw new TidemarkError('USAGE', "the target of a reset is 'earliest', 'latest', { at } or { offset } with an offset of 0 or more")
+  throw new TidemarkError('USAGE', "the target of a reset must be 'earliest', 'latest', { at } or { offset } with an offset of 0 or more")
 }
 
 function peekedOf(topic: string, partition: number, { offset, record, attempts, state, worker, reason }: WirePeeked): PeekedJob {

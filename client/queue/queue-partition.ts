@@ -1,22 +1,22 @@
-/** A partition as a worker sees it: what is under way to its leader, and what is to go there next. */
-import type { Settling } from './lease.ts'
-import type { Ask } from './work-streams.ts'
+/** A worker's state for one partition: the requests in flight to its leader, and the settlements to send next. */
+import type { PendingSettlement } from './lease.ts'
+import type { InFlightRequest } from './work-streams.ts'
 
 export class QueuePartition {
   readonly partition: number
-  /** What became of jobs, in order. It goes with the next request. */
-  unsettled: Settling[] = []
-  /** The request that is answered at once. There is one at a time, so that settlements keep their order. */
-  asked: Ask | undefined
-  /** The request that waits at the node for jobs. */
-  parked: Ask | undefined
-  /** The last answer had jobs: there may be more. */
+  /** Settlements for the next request, in order. */
+  unsent: PendingSettlement[] = []
+  /** The in-flight request that does not long-poll. There is at most one, so that settlements keep their order. */
+  immediate: InFlightRequest | undefined
+  /** The in-flight long poll for jobs. */
+  parked: InFlightRequest | undefined
+  /** The last response had jobs, so there may be more. */
   hasMore = false
-  /** Its leader is looked for, or it is left alone for a moment. */
-  isWaiting = false
-  /** The worker is stopping, and has yet to end the request that waits. */
+  /** No requests are sent, because of a leader lookup or a backoff. */
+  isSuspended = false
+  /** The worker is stopping and still has to end its long poll. */
   mustLeave = false
-  /** Since the last answer. */
+  /** Consecutive failures since the last successful response. */
   failureCount = 0
 
   constructor(partition: number) {
@@ -24,6 +24,6 @@ export class QueuePartition {
   }
 
   get isSettled(): boolean {
-    return this.unsettled.length === 0 && this.asked === undefined && !this.mustLeave
+    return this.unsent.length === 0 && this.immediate === undefined && !this.mustLeave
   }
 }

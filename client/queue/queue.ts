@@ -1,4 +1,4 @@
-/** A topic that is read as a queue: each record is a job, which one worker of the group has at a time. */
+/** Reads a topic as a queue: each record is a job that is leased to one worker of the group at a time. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { cancelled } from '../../protocol/retry.ts'
@@ -6,23 +6,25 @@ import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 import { ReceiveSession } from './receive-session.ts'
 import { checkQueue, receiveSettings, workSettings } from './settings.ts'
 import type { JobHandler, QueueOptions, ReceivedJob, ReceiveOptions, WorkOptions } from './types.ts'
-import { PATIENCE_MS, WorkSession } from './work-session.ts'
+import { START_TIMEOUT_MS, WorkSession } from './work-session.ts'
 import type { WorkerSettings } from './worker.ts'
 
-/** What ends with the connection. */
+/** A running `work` or `receive` call. It is closed together with the connection. */
 export interface QueueSession {
   readonly ended: Promise<void>
   close(): Promise<void>
 }
 
-/** What a queue needs of its connection. */
+/** The parts of the connection that a queue uses. */
 export interface QueueHost {
   readonly opened: (session: QueueSession) => void
   /** The default of `onWarning`. */
   readonly warn: (message: string) => void
 }
 
-/** A topic as a queue, made by `queue` of a connection. Any number of workers may share its jobs, also in one process. */
+/**
+ * A topic read as a queue, created by the connection's `queue` method. Any number of workers can share its jobs, even within one process.
+ */
 export class Queue<K, V> {
   readonly #client: ClusterClient
   readonly #ref: TopicRef<K, V, never, never>
@@ -43,13 +45,13 @@ export class Queue<K, V> {
   }
 
   /**
-   * Calls `handler` for each job. Resolves when `signal` or the end of the connection has ended it: handlers have finished, and others may
-   * have what was not begun. Rejects with what retries cannot solve; a handler that throws is no such thing.
+   * Calls `handler` for each job until `signal` aborts or the connection closes. Resolves once running handlers have finished and unstarted
+   * jobs are released. Rejects only with non-retriable errors; an error that the handler throws does not stop the worker.
    */
   async work(handler: JobHandler<K, V>, options: WorkOptions<K, V> = {}): Promise<void> {
-    // Otherwise every job would fail, and soon be a dead letter.
-    if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work needs a function that handles a job')
-    const settings = { ...workSettings(options), ...this.#common(options), patienceMs: PATIENCE_MS }
+    // Otherwise every job would fail and end up as a dead letter.
+    if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work requires a handler function as its first argument')
+    const settings = { ...workSettings(options), ...this.#common(options), patienceMs: START_TIMEOUT_MS }
     const { signal, onError } = options
     const session = new WorkSession(this.#client, this.#ref, handler, { settings, onError })
     this.#host.opened(session)
@@ -64,13 +66,17 @@ export class Queue<K, V> {
   }
 
   /**
-   * Yields one job after the other, which the application settles itself. Leaving the loop gives back what was taken ahead. Ends when the
-   * connection closes. Throws `CANCELLED` when `signal` aborts, and what retries cannot solve.
+   * Yields jobs that the application settles itself. Leaving the loop releases prefetched jobs. The loop ends when the connection closes.
+   * Throws `CANCELLED` when `signal` aborts, and non-retriable errors.
    */
   async *receive(options: ReceiveOptions = {}): AsyncGenerator<ReceivedJob<K, V>, void, undefined> {
-    const taking = receiveSettings(options)
+    const receiving = receiveSettings(options)
     const { signal } = options
-    const session = new ReceiveSession(this.#client, this.#ref, { ...taking, ...this.#common(options), patienceMs: taking.leaseMs })
+    const session = new ReceiveSession(this.#client, this.#ref, {
+      ...receiving,
+      ...this.#common(options),
+      startTimeoutMs: receiving.leaseMs,
+    })
     this.#host.opened({ ended: session.ended, close: () => session.close().then(() => session.end()) })
     const stop = (): void => void session.close()
     if (signal?.aborted) stop()

@@ -1,4 +1,4 @@
-/** `receive` of a queue: jobs that the application settles itself. */
+/** Implements `Queue.receive`: yields jobs that the application settles itself. */
 import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { decodeRecord } from '../consumer/messages.ts'
@@ -6,7 +6,7 @@ import { reasonOf } from '../reason.ts'
 import { atMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Lease } from './lease.ts'
-import { leaseMs, pauseMs, type ReceiveSettings } from './settings.ts'
+import { leaseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
 import type { ReceivedJob } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 
@@ -17,12 +17,12 @@ export class ReceiveSession<K, V> {
   readonly #ref: TopicRef<K, V, never, never>
   readonly #worker: Worker
   readonly #ended = Promise.withResolvers<void>()
-  /** Jobs that the application has not got yet. */
+  /** Prefetched jobs that have not been yielded yet. */
   #waiting: Lease[] = []
-  /** The application has them, and has not settled them. */
-  readonly #inHand = new Set<Lease>()
-  /** The application waits for a job. */
-  #asking: PromiseWithResolvers<void> | undefined
+  /** Jobs that were yielded and are not settled yet. */
+  readonly #unsettled = new Set<Lease>()
+  /** Set while the application is waiting for a job. */
+  #wakeUp: PromiseWithResolvers<void> | undefined
   #failure: { readonly error: unknown } | undefined
   #closing: Promise<void> | undefined
 
@@ -30,23 +30,23 @@ export class ReceiveSession<K, V> {
     this.#client = client
     this.#ref = ref
     this.#worker = new Worker(client, settings, {
-      room: () => {
+      capacity: () => {
         this.#waiting = this.#waiting.filter(({ state }) => state === 'waiting')
-        // While the application is at work, the next job comes with the answer to what it settles.
-        return settings.max - this.#waiting.length - (this.#asking === undefined ? this.#inHand.size : 0)
+        // While the application is processing a job, the next one arrives in the response to its settlement.
+        return settings.max - this.#waiting.length - (this.#wakeUp === undefined ? this.#unsettled.size : 0)
       },
-      arrived: (lease) => {
+      onJob: (lease) => {
         this.#waiting.push(lease)
-        this.#asking?.resolve()
+        this.#wakeUp?.resolve()
       },
-      failed: (error) => {
+      onFatalError: (error) => {
         this.#failure ??= { error }
-        this.#asking?.resolve()
+        this.#wakeUp?.resolve()
       },
     })
   }
 
-  /** Resolves when nothing is left of it. */
+  /** Resolves when the session has ended completely. */
   get ended(): Promise<void> {
     return this.#ended.promise
   }
@@ -56,44 +56,46 @@ export class ReceiveSession<K, V> {
     try {
       await this.#worker.start()
     } catch (error) {
-      // One that is closed while it starts just ends.
+      // Ignore the error if the session was closed during startup.
       if (this.#closing === undefined) throw error
     }
   }
 
-  /** The next job. Undefined after `close`. Throws what retries cannot solve. */
+  /** Returns the next job, or undefined after `close`. Throws non-retriable errors. */
   async next(): Promise<ReceivedJob<K, V> | undefined> {
     for (;;) {
       if (this.#failure !== undefined) throw this.#failure.error
       if (this.#closing !== undefined) return undefined
       const lease = this.#waiting.shift()
       if (lease === undefined) {
-        this.#asking = Promise.withResolvers<void>()
+        this.#wakeUp = Promise.withResolvers<void>()
         this.#worker.schedule()
-        await this.#asking.promise
-        this.#asking = undefined
+        await this.#wakeUp.promise
+        this.#wakeUp = undefined
         continue
       }
       if (lease.isSuspect) await this.#worker.startAlone(lease)
       if (!this.#worker.begin(lease)) continue
       try {
         const message = await decodeRecord(this.#ref, lease.partition, lease.record)
-        lease.isKept = false
-        this.#inHand.add(lease)
-        return Object.assign(message, this.#callsOf(lease))
+        lease.isAutoExtended = false
+        this.#unsettled.add(lease)
+        return Object.assign(message, this.#jobMethods(lease))
       } catch (error) {
         await this.#worker.settle(lease, JobOutcome.REJECT, { reason: reasonOf(error) })
       }
     }
   }
 
-  /** Gives back what the application has not got. What it has it may still settle, until the lease runs out or the client closes. */
+  /**
+   * Releases prefetched jobs. The application can still settle the jobs that it received, until their leases expire or the client closes.
+   */
   close(): Promise<void> {
     this.#closing ??= this.#stop()
     return this.#closing
   }
 
-  /** Ends at once. */
+  /** Ends the session immediately. */
   end(): void {
     this.#worker.end()
     this.#ended.resolve()
@@ -101,20 +103,20 @@ export class ReceiveSession<K, V> {
 
   async #stop(): Promise<void> {
     this.#worker.stop()
-    this.#asking?.resolve()
+    this.#wakeUp?.resolve()
     void this.#worker.drained(true).then(() => this.end())
     await atMost(this.#client.runtime.timers, LAST_SETTLEMENTS_MS, this.#worker.drained())
   }
 
-  #callsOf(lease: Lease): Pick<ReceivedJob<K, V>, 'attempt' | 'ack' | 'retry' | 'reject' | 'extend'> {
-    const settle = (outcome: JobOutcome, told?: { readonly afterMs?: number; readonly reason?: string }): Promise<void> => {
-      this.#inHand.delete(lease)
-      return this.#worker.settle(lease, outcome, told)
+  #jobMethods(lease: Lease): Pick<ReceivedJob<K, V>, 'attempt' | 'ack' | 'retry' | 'reject' | 'extend'> {
+    const settle = (outcome: JobOutcome, details?: { readonly afterMs?: number; readonly reason?: string }): Promise<void> => {
+      this.#unsettled.delete(lease)
+      return this.#worker.settle(lease, outcome, details)
     }
     return {
       attempt: lease.attempt,
       ack: () => settle(JobOutcome.DONE),
-      retry: async ({ after = 0, reason = '' } = {}) => settle(JobOutcome.RETRY, { afterMs: pauseMs(after, 'after'), reason }),
+      retry: async ({ after = 0, reason = '' } = {}) => settle(JobOutcome.RETRY, { afterMs: retryDelayMs(after, 'after'), reason }),
       reject: (reason = '') => settle(JobOutcome.REJECT, { reason }),
       extend: async (duration) => this.#worker.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs(duration, 'the lease') }),
     }

@@ -1,4 +1,4 @@
-/** What a handler throws when trying again is in vain. */
+/** Thrown by a handler to dead-letter its job without a retry. */
 export class Reject extends Error {
   constructor(reason: string, options?: ErrorOptions) {
     super(reason, options)

@@ -1,4 +1,4 @@
-/** The options of queues, parsed and checked once. */
+/** Parses and validates the options of queues. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOrder } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { validateGroupId } from '../../protocol/names.ts'
@@ -6,29 +6,29 @@ import { type Duration, formatDuration, parseDuration } from '../../protocol/uni
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { QueueOptions, ReceiveOptions, RetryOptions, WorkOptions } from './types.ts'
 
-/** What a worker tells a node with each request. */
-export interface TakingSettings {
+/** The settings that a worker sends with each request. */
+export interface LeaseSettings {
   readonly leaseMs: number
   readonly attemptsMax: number
   readonly order: JobOrder
 }
 
-export interface WorkSettings extends TakingSettings {
+export interface WorkSettings extends LeaseSettings {
   readonly concurrency: number
   readonly backoffMs: number
   readonly backoffMaxMs: number
   readonly closeTimeoutMs: number
-  /** Undefined: a handler takes as long as it needs. */
+  /** Undefined if handlers have no timeout. */
   readonly timeoutMs: number | undefined
 }
 
-export interface ReceiveSettings extends TakingSettings {
+export interface ReceiveSettings extends LeaseSettings {
   readonly max: number
 }
 
 const LEASE_MIN_MS = 1000
 const LEASE_MAX_MS = 12 * 3_600_000
-const PAUSE_MAX_MS = 366 * 86_400_000
+const DELAY_MAX_MS = 366 * 86_400_000
 const JOBS_MAX = 10_000
 const ATTEMPTS_MAX = 1_000_000
 
@@ -57,7 +57,8 @@ const KNOWN_RECEIVE: KnownOptions<ReceiveOptions> = {
 /** Throws `USAGE`, `INVALID_GROUP_ID`. */
 export function checkQueue(options: QueueOptions): void {
   checkKnown(options, KNOWN_QUEUE, 'a queue')
-  if (typeof options.group !== 'string') throw new TidemarkError('USAGE', 'a queue needs a group: workers of the same one share the jobs')
+  if (typeof options.group !== 'string')
+    throw new TidemarkError('USAGE', 'a queue requires the group option: workers of the same group share the jobs')
   validateGroupId(options.group)
   checkChoice(options.start ?? 'earliest', ['earliest', 'latest'], 'start')
 }
@@ -68,32 +69,32 @@ export function workSettings<K, V>(options: WorkOptions<K, V>): WorkSettings {
   checkKnown(options, KNOWN_WORK, 'work')
   checkKnown(retry, KNOWN_RETRY, 'retry')
   return {
-    ...takingSettings(options, retry.attempts, 'retry.attempts'),
+    ...leaseSettings(options, retry.attempts, 'retry.attempts'),
     concurrency: count(concurrency, 'concurrency', JOBS_MAX),
-    backoffMs: pauseMs(retry.backoff ?? '10s', 'retry.backoff'),
-    backoffMaxMs: pauseMs(retry.backoffMax ?? '1h', 'retry.backoffMax'),
+    backoffMs: retryDelayMs(retry.backoff ?? '10s', 'retry.backoff'),
+    backoffMaxMs: retryDelayMs(retry.backoffMax ?? '1h', 'retry.backoffMax'),
     closeTimeoutMs: parseDuration(options.closeTimeout ?? '10s', 'closeTimeout'),
-    timeoutMs: options.timeout === undefined ? undefined : within(parseDuration(options.timeout, 'timeout'), 1, PAUSE_MAX_MS, 'timeout'),
+    timeoutMs: options.timeout === undefined ? undefined : within(parseDuration(options.timeout, 'timeout'), 1, DELAY_MAX_MS, 'timeout'),
   }
 }
 
 /** Throws `USAGE`, `INVALID_CONFIG`. */
 export function receiveSettings(options: ReceiveOptions): ReceiveSettings {
   checkKnown(options, KNOWN_RECEIVE, 'receive')
-  return { ...takingSettings(options, options.attempts, 'attempts'), max: count(options.max ?? 1, 'max', JOBS_MAX) }
+  return { ...leaseSettings(options, options.attempts, 'attempts'), max: count(options.max ?? 1, 'max', JOBS_MAX) }
 }
 
-/** How long a lease runs. Throws `USAGE`, `INVALID_CONFIG`. */
-export function leaseMs(duration: Duration, what: string): number {
-  return within(parseDuration(duration, what), LEASE_MIN_MS, LEASE_MAX_MS, what)
+/** Parses a lease duration. Throws `USAGE`, `INVALID_CONFIG`. */
+export function leaseMs(duration: Duration, name: string): number {
+  return within(parseDuration(duration, name), LEASE_MIN_MS, LEASE_MAX_MS, name)
 }
 
-/** How long a job waits until it is tried again. Throws `USAGE`, `INVALID_CONFIG`. */
-export function pauseMs(duration: Duration, what: string): number {
-  return within(parseDuration(duration, what), 0, PAUSE_MAX_MS, what)
+/** Parses the delay before a retry. Throws `USAGE`, `INVALID_CONFIG`. */
+export function retryDelayMs(duration: Duration, name: string): number {
+  return within(parseDuration(duration, name), 0, DELAY_MAX_MS, name)
 }
 
-function takingSettings(options: WorkOptions | ReceiveOptions, attempts: number | undefined, attemptsName: string): TakingSettings {
+function leaseSettings(options: WorkOptions | ReceiveOptions, attempts: number | undefined, attemptsName: string): LeaseSettings {
   const { ordering = 'none', lease = '30s' } = options
   checkChoice(ordering, ['none', 'key'], 'ordering')
   return {
@@ -103,12 +104,12 @@ function takingSettings(options: WorkOptions | ReceiveOptions, attempts: number 
   }
 }
 
-function within(ms: number, leastMs: number, mostMs: number, what: string): number {
-  if (ms >= leastMs && ms <= mostMs) return ms
-  throw new TidemarkError('USAGE', `${what} is ${formatDuration(ms)}, allowed is ${formatDuration(leastMs)} to ${formatDuration(mostMs)}`)
+function within(ms: number, minMs: number, maxMs: number, name: string): number {
+  if (ms >= minMs && ms <= maxMs) return ms
+  throw new TidemarkError('USAGE', `${name} is ${formatDuration(ms)}, expected ${formatDuration(minMs)} to ${formatDuration(maxMs)}`)
 }
 
-function count(value: number, what: string, most: number): number {
-  if (Number.isInteger(value) && value >= 1 && value <= most) return value
-  throw new TidemarkError('USAGE', `${what} is ${value}, allowed is 1 to ${most}`)
+function count(value: number, name: string, max: number): number {
+  if (Number.isInteger(value) && value >= 1 && value <= max) return value
+  throw new TidemarkError('USAGE', `${name} is ${value}, expected 1 to ${max}`)
 }

@@ -1,4 +1,4 @@
-/** `work` of a queue: calls a handler for each job, for many at once, and settles each by what becomes of the handler. */
+/** Implements `Queue.work`: runs a handler for each job, concurrently, and settles the job according to the handler's result. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import { formatDuration } from '../../protocol/units.ts'
@@ -14,12 +14,12 @@ import type { WorkSettings } from './settings.ts'
 import type { Job, JobHandler, WorkOptions } from './types.ts'
 import { Worker, type WorkerSettings } from './worker.ts'
 
-/** How many jobs were done in so long says how many are taken ahead, so that free handlers need not wait for the node. */
-const AHEAD_MS = 100
-const AHEAD_MAX = 1000
-/** Whoever else is free may have a job that waits longer than that. */
-export const PATIENCE_MS = 1000
-/** Settlements get at least this much of the closing time. */
+/** The number of jobs finished in this window determines how many are prefetched, so that free handlers do not wait for the node. */
+const PREFETCH_WINDOW_MS = 100
+const PREFETCH_MAX = 1000
+/** A prefetched job that has not started within this time is released to other workers. */
+export const START_TIMEOUT_MS = 1000
+/** Minimum time to wait for the last settlements on close. */
 const LAST_SETTLEMENTS_MS = 2000
 
 export class WorkSession<K, V> {
@@ -31,7 +31,7 @@ export class WorkSession<K, V> {
   readonly #worker: Worker
   readonly #pool: HandlerPool
   readonly #ended = Promise.withResolvers<void>()
-  /** Jobs that were done since `sinceMs`, and in as long as `AHEAD_MS` before that. */
+  /** Jobs finished since `sinceMs`, and in the `PREFETCH_WINDOW_MS` before that. */
   #recent = { sinceMs: 0, doneCount: 0, beforeCount: 0 }
   /** Suspects that wait to run alone; the first may be running. No other job starts while there are any. */
   readonly #suspects: Lease[] = []
@@ -51,29 +51,29 @@ export class WorkSession<K, V> {
     this.#settings = settings
     this.#onError = onError
     this.#worker = new Worker(client, settings, {
-      room: () => (this.#suspects.length > 0 ? 0 : settings.concurrency + this.#aheadCount() - this.#pool.laneCount),
-      arrived: (lease) => this.#arrived(lease),
-      failed: (error) => this.#fail(error),
+      capacity: () => (this.#suspects.length > 0 ? 0 : settings.concurrency + this.#prefetchCount() - this.#pool.laneCount),
+      onJob: (lease) => this.#onJob(lease),
+      onFatalError: (error) => this.#fail(error),
     })
     this.#pool = new HandlerPool(settings.concurrency, () => this.#worker.schedule())
   }
 
-  /** Resolves when the work has ended, whoever ended it. */
+  /** Resolves when the session has ended, for any reason. */
   get ended(): Promise<void> {
     return this.#ended.promise
   }
 
-  /** Resolves after `close`. Rejects with what retries cannot solve. */
+  /** Resolves after `close`. Rejects with non-retriable errors. */
   async run(): Promise<void> {
     await this.#worker.start().catch((error: unknown) => {
-      // One that is closed while it starts just ends.
+      // Ignore the error if the session was closed during startup.
       if (this.#closing === undefined) this.#fail(error)
     })
     await this.ended
     if (this.#failure !== undefined) throw this.#failure.error
   }
 
-  /** Gives handlers time to finish, and jobs that were not begun to others. */
+  /** Releases unstarted jobs and gives running handlers time to finish. */
   close(): Promise<void> {
     this.#closing ??= this.#end()
     return this.#closing
@@ -85,8 +85,8 @@ export class WorkSession<K, V> {
     this.#worker.stop()
     this.#pool.clear()
     await atMost(timers, closeTimeoutMs, Promise.all([this.#pool.idle(), this.#isolated]))
-    this.#worker.abortAll(new TidemarkError('CLOSED', 'the work was ended'))
-    // Handlers that heed the signal end in this turn.
+    this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
+    // Handlers that observe the signal finish in this event loop turn.
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
     await atMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#worker.drained())
     this.#worker.end()
@@ -98,16 +98,16 @@ export class WorkSession<K, V> {
     void this.close()
   }
 
-  #arrived(lease: Lease): void {
+  #onJob(lease: Lease): void {
     if (lease.isSuspect) {
       if (this.#suspects.push(lease) === 1) this.#isolated = this.#runSuspects()
-    } else if (this.#suspects.length > 0) this.#worker.giveBack(lease)
+    } else if (this.#suspects.length > 0) this.#worker.release(lease)
     else this.#pool.add(`${lease.partition} ${lease.record.offset} ${lease.attempt}`, () => this.#handle(lease))
   }
 
   /** Never rejects. A suspect is settled before the next job starts, or a crash in that job would count against it. */
   async #runSuspects(): Promise<void> {
-    this.#worker.giveBackWaiting()
+    this.#worker.releaseWaiting()
     await this.#pool.idle()
     for (let [lease] = this.#suspects; lease !== undefined; [lease] = this.#suspects) {
       await this.#worker.startAlone(lease)
@@ -118,18 +118,19 @@ export class WorkSession<K, V> {
     this.#worker.schedule()
   }
 
-  #aheadCount(): number {
+  #prefetchCount(): number {
     const { sinceMs, doneCount, beforeCount } = this.#recent
-    // Nothing was done for a while: handlers take long, or there was no work.
-    if (this.#client.runtime.clock.monotonic() - sinceMs > 3 * AHEAD_MS) return 0
-    return Math.min(AHEAD_MAX, 2 * Math.max(doneCount, beforeCount))
+    // No job has finished recently: the handlers are slow, or the queue was empty.
+    if (this.#client.runtime.clock.monotonic() - sinceMs > 3 * PREFETCH_WINDOW_MS) return 0
+    return Math.min(PREFETCH_MAX, 2 * Math.max(doneCount, beforeCount))
   }
 
   #countDone(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
     const { sinceMs, doneCount } = this.#recent
     const tookMs = nowMs - sinceMs
-    if (tookMs > AHEAD_MS) this.#recent = { sinceMs: nowMs, doneCount: 1, beforeCount: Math.floor((doneCount * AHEAD_MS) / tookMs) }
+    if (tookMs > PREFETCH_WINDOW_MS)
+      this.#recent = { sinceMs: nowMs, doneCount: 1, beforeCount: Math.floor((doneCount * PREFETCH_WINDOW_MS) / tookMs) }
     else this.#recent.doneCount++
   }
 
@@ -155,47 +156,47 @@ export class WorkSession<K, V> {
   async #run(lease: Lease, job: Job<K, V>): Promise<void> {
     const { signal } = lease
     try {
-      await this.#inTime(lease, async () => this.#handler(job, { signal }))
+      await this.#runWithTimeout(lease, async () => this.#handler(job, { signal }))
       if (!signal.aborted) this.#settle(lease, job, JobOutcome.DONE)
     } catch (error) {
       if (!signal.aborted) this.#settle(lease, job, error instanceof Reject ? JobOutcome.REJECT : JobOutcome.RETRY, error)
     }
-    // It was told to stop and has done so: others need not wait for the lease to run out.
-    if (signal.aborted && lease.end === undefined) this.#settle(lease, job, JobOutcome.RETRY)
+    // The handler was aborted and has returned. Retry the job now, so that other workers do not wait for the lease to expire.
+    if (signal.aborted && lease.endError === undefined) this.#settle(lease, job, JobOutcome.RETRY)
   }
 
-  /** Settles as the handler does. Throws `STALLED` when it takes too long. */
-  async #inTime(lease: Lease, handle: () => Promise<unknown>): Promise<void> {
+  /** Runs the handler. Throws `STALLED` if it exceeds the timeout. */
+  async #runWithTimeout(lease: Lease, handle: () => Promise<unknown>): Promise<void> {
     const { timeoutMs } = this.#settings
     if (timeoutMs === undefined) {
       await handle()
       return
     }
-    const late = Promise.withResolvers<never>()
-    const error = new TidemarkError('STALLED', `the handler has taken longer than ${formatDuration(timeoutMs)}`)
+    const timedOut = Promise.withResolvers<never>()
+    const error = new TidemarkError('STALLED', `the handler timed out after ${formatDuration(timeoutMs)}`)
     const { timers } = this.#client.runtime
     const timer = timers.after(timeoutMs, () => {
-      late.reject(error)
-      // The job is settled by then: others get it, whatever the handler still does.
+      timedOut.reject(error)
+      // Abort in the next turn, when the job is already settled: it is redelivered even if the handler keeps running.
       timers.nextTurn(() => lease.abort(error))
     })
     try {
-      await Promise.race([handle(), late.promise])
+      await Promise.race([handle(), timedOut.promise])
     } finally {
       timer.cancel()
     }
   }
 
-  /** The handler does not wait for it, and neither does the next one. */
+  /** Does not wait for the response, so the next handler can start immediately. */
   #settle(lease: Lease, job: Job<K | Buffer, V | Buffer>, outcome: JobOutcome, error?: unknown): void {
     if (error !== undefined) this.#onError?.(error, job)
-    const afterMs = outcome === JobOutcome.RETRY && !lease.signal.aborted ? this.#pauseMs(lease.attempt) : 0
-    const told = this.#worker.settle(lease, outcome, { afterMs, reason: reasonOf(error) })
-    told.catch((refusal: unknown) => this.#onError?.(refusal, job)).catch((failure: unknown) => this.#fail(failure))
+    const afterMs = outcome === JobOutcome.RETRY && !lease.signal.aborted ? this.#backoffMs(lease.attempt) : 0
+    const settled = this.#worker.settle(lease, outcome, { afterMs, reason: reasonOf(error) })
+    settled.catch((settleError: unknown) => this.#onError?.(settleError, job)).catch((failure: unknown) => this.#fail(failure))
   }
 
-  /** Spread a little: jobs that have failed together would come back together. */
-  #pauseMs(attempt: number): number {
+  /** Exponential backoff with jitter, so that jobs that failed together are not retried together. */
+  #backoffMs(attempt: number): number {
     const { backoffMs, backoffMaxMs } = this.#settings
     return Math.round(Math.min(backoffMaxMs, backoffMs * 2 ** Math.min(attempt - 1, 50)) * (1 + this.#client.runtime.random.float() / 10))
   }

@@ -1,32 +1,32 @@
-/** Requests of a worker to the leaders of its partitions: one stream to each node, and more where a node leads very many. */
+/** Carries a worker's requests to the partition leaders: one stream per node, or several if the node leads many partitions. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { WorkRequest, WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { RequestStream, type SentRequest } from '../transport/request-stream.ts'
-import type { Settling } from './lease.ts'
+import type { PendingSettlement } from './lease.ts'
 import type { QueuePartition } from './queue-partition.ts'
 
-/** Each partition has at most two requests under way. A node reads no more of a stream with `limits.requests_per_stream` (1,024) of them. */
+/** Each partition has at most two requests in flight, and a node stops reading a stream at `limits.requests_per_stream` (1,024) of them. */
 const PARTITIONS_PER_STREAM = 250
 
 /** A request for one partition. */
-export interface Ask extends SentRequest {
+export interface InFlightRequest extends SentRequest {
   readonly partition: QueuePartition
   readonly address: string
-  readonly settlements: readonly Settling[]
+  readonly settlements: readonly PendingSettlement[]
   readonly maxJobs: number
-  /** The node may wait for jobs. */
+  /** True for a long poll. */
   readonly isParked: boolean
-  /** When an answer is overdue. */
+  /** When the request times out. */
   readonly deadlineMs: number
 }
 
 export interface WorkStreamEvents {
-  answered(ask: Ask, response: WorkResponse): void
-  lost(ask: Ask, error: TidemarkError): void
+  onResponse(request: InFlightRequest, response: WorkResponse): void
+  onLost(request: InFlightRequest, error: TidemarkError): void
 }
 
-type Stream = RequestStream<Ask, WorkRequest, WorkResponse>
+type Stream = RequestStream<InFlightRequest, WorkRequest, WorkResponse>
 
 export class WorkStreams {
   readonly #client: ClusterClient
@@ -39,16 +39,16 @@ export class WorkStreams {
   }
 
   /** Returns the request as it was sent. */
-  send(ask: Omit<Ask, 'correlationId'>, message: Omit<WorkRequest, 'correlationId'>): Ask {
-    const key = `${ask.address} ${Math.floor(ask.partition.partition / PARTITIONS_PER_STREAM)}`
+  send(request: Omit<InFlightRequest, 'correlationId'>, message: Omit<WorkRequest, 'correlationId'>): InFlightRequest {
+    const key = `${request.address} ${Math.floor(request.partition.partition / PARTITIONS_PER_STREAM)}`
     let stream = this.#streams.get(key)
     if (stream === undefined) {
-      this.#closeIdle(ask.sentMs)
-      stream = this.#open(ask.address)
+      this.#closeIdle(request.sentMs)
+      stream = this.#open(request.address)
       this.#streams.set(key, stream)
     }
     const correlationId = stream.nextId()
-    const sent = { ...ask, correlationId }
+    const sent = { ...request, correlationId }
     stream.send(sent, { ...message, correlationId })
     return sent
   }
@@ -61,9 +61,9 @@ export class WorkStreams {
   #open(address: string): Stream {
     const { clock } = this.#client.runtime
     const stream: Stream = new RequestStream(this.#client, address, (connection, events) => connection.openWork(events), {
-      answered: (ask, response) => this.#events.answered(ask, response),
-      lost: (asks, error) => {
-        for (const ask of asks) this.#events.lost(ask, error)
+      answered: (request, response) => this.#events.onResponse(request, response),
+      lost: (requests, error) => {
+        for (const request of requests) this.#events.onLost(request, error)
       },
       nextLookMs: () => Math.min(...[...stream.unanswered.values()].map(({ deadlineMs }) => deadlineMs)) - clock.monotonic(),
       look: () => {
@@ -74,7 +74,7 @@ export class WorkStreams {
     return stream
   }
 
-  /** A node that was asked for nothing for long leads none of the partitions. */
+  /** Closes streams that have long been unused: their nodes no longer lead any of the partitions. */
   #closeIdle(nowMs: number): void {
     for (const [key, stream] of this.#streams) {
       if (!stream.isIdle(nowMs)) continue

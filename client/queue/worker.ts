@@ -1,12 +1,13 @@
 /**
- * A worker: takes jobs from all partitions of a topic, keeps their leases, and tells what became of them.
+ * A worker: leases jobs from all partitions of a topic, extends their leases, and sends their settlements.
  *
- * - Each partition has at most two requests under way. One is answered at once: it carries settlements, and takes jobs where there are
- *   some. The other waits at the node until there are jobs.
- * - Partitions with jobs share what the owner has room for, in turns. Those that wait may bring a few jobs more than that. What nobody
- *   begins in time is given back, and does not count as an attempt.
- * - A lease is extended until its job is settled. When no extension gets through, its signal aborts a little before others can have the job.
- * - A lease counts from when the node answered, not from when the answer was read: it may have been held up, or the process have stood still.
+ * - Each partition has at most two requests in flight. One returns immediately: it carries settlements, and leases jobs if any are
+ *   available. The other is a long poll for jobs.
+ * - Partitions with jobs share the session's free capacity in round-robin order. Long polls may return a few more jobs than that. A job
+ *   that is not started in time is released, which does not count as an attempt.
+ * - A lease is extended until its job is settled. If the extensions fail, its signal aborts shortly before the job can be redelivered.
+ * - A lease counts from when the node responded, not from when the response was read, because the response may have been delayed or the
+ *   process stalled.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { JobOutcome, type LeasedJob, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
@@ -17,43 +18,43 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
 import { refusalOf } from '../leader-calls.ts'
 import { backoffMs } from '../../protocol/retry.ts'
-import { Lease, type Settling } from './lease.ts'
+import { Lease, type PendingSettlement } from './lease.ts'
 import { QueuePartition } from './queue-partition.ts'
-import type { TakingSettings } from './settings.ts'
-import { type Ask, WorkStreams } from './work-streams.ts'
+import type { LeaseSettings } from './settings.ts'
+import { type InFlightRequest, WorkStreams } from './work-streams.ts'
 
-/** A node gives no more in one answer. */
+/** The node's limit for one response. */
 const JOBS_PER_REQUEST = 1000
-/** How long a node may wait for jobs. */
+/** Maximum duration of a long poll. */
 const MAX_WAIT_MS = 30_000
-/** A request that waits is lost so long after the node was to answer it. */
-const ANSWER_GRACE_MS = 30_000
-/** A node that was to wait, and says at once that there are no jobs, is not asked again at once. */
-const SOON_MS = 100
+/** A long poll times out this long after its response was due. */
+const RESPONSE_GRACE_MS = 30_000
+/** The worker backs off if a long poll returns empty within this time. */
+const MIN_POLL_MS = 100
 const SETTLEMENTS_PER_REQUEST = 1000
-/** Of jobs that nobody has begun, over all partitions. */
-const AHEAD_BYTES_MAX = 16 * 1024 * 1024
-const LOOK_EVERY_MS = 1000
+/** Maximum size of prefetched jobs, across all partitions. */
+const PREFETCH_BYTES_MAX = 16 * 1024 * 1024
+const CHECK_INTERVAL_MS = 1000
 
-export interface WorkerSettings extends TakingSettings {
+export interface WorkerSettings extends LeaseSettings {
   readonly group: string
   readonly topic: string
   readonly fromEnd: boolean
-  /** A job that was not begun for so long is given back. */
-  readonly patienceMs: number
+  /** A job that has not started within this time is released. */
+  readonly startTimeoutMs: number
   /** Called at most once. */
   readonly onWarning: (message: string) => void
 }
 
 export interface WorkerEvents {
-  /** How many more jobs can be used, those under way included. */
-  room(): number
-  arrived(lease: Lease): void
-  /** What retries cannot solve. */
-  failed(error: TidemarkError): void
+  /** How many more jobs the session can accept, including those that are already requested. */
+  capacity(): number
+  onJob(lease: Lease): void
+  /** Reports a non-retriable error. */
+  onFatalError(error: TidemarkError): void
 }
 
-export interface Told {
+export interface SettleOptions {
   readonly afterMs?: number
   readonly reason?: string
   readonly isStart?: boolean
@@ -65,15 +66,15 @@ export class Worker {
   readonly #settings: WorkerSettings
   readonly #events: WorkerEvents
   readonly #streams: WorkStreams
-  /** In the order of their turns. */
+  /** In round-robin order. */
   #partitions: QueuePartition[] = []
   readonly #leases = new Set<Lease>()
   readonly #timers = new Set<Timer>()
   #hasWarned = false
-  /** Jobs that requests under way may bring. */
+  /** Jobs requested by in-flight requests, not counting long polls. */
   #expectedCount = 0
-  #state: 'new' | 'taking' | 'stopping' | 'ended' = 'new'
-  #isDue = false
+  #state: 'new' | 'running' | 'stopping' | 'ended' = 'new'
+  #isScheduled = false
   readonly #waiters = new Set<{ readonly isForLeases: boolean; readonly resolve: () => void }>()
 
   constructor(client: ClusterClient, settings: WorkerSettings, events: WorkerEvents) {
@@ -82,8 +83,8 @@ export class Worker {
     this.#events = events
     this.#id = client.runtime.random.bytes(16).toString('base64url')
     this.#streams = new WorkStreams(client, {
-      answered: (ask, response) => this.#answered(ask, response),
-      lost: (ask, error) => this.#lost(ask, error),
+      onResponse: (request, response) => this.#onResponse(request, response),
+      onLost: (request, error) => this.#onLost(request, error),
     })
   }
 
@@ -91,74 +92,77 @@ export class Worker {
   async start(): Promise<void> {
     const { partitions } = await this.#client.refresh(this.#settings.topic, true)
     if (this.#state !== 'new') return
-    this.#state = 'taking'
-    this.#addUpTo(partitions.length)
+    this.#state = 'running'
+    this.#addPartitions(partitions.length)
     const { timers } = this.#client.runtime
-    this.#timers.add(timers.every(Math.min(LOOK_EVERY_MS, this.#settings.leaseMs / 10), () => this.#look()))
+    this.#timers.add(timers.every(Math.min(CHECK_INTERVAL_MS, this.#settings.leaseMs / 10), () => this.#checkDeadlines()))
     this.#timers.add(timers.every(WATCH_EVERY_MS, () => void this.#refresh()))
   }
 
-  /** Sends what is to be sent, at the end of this turn. */
+  /** Sends the pending requests in a microtask. */
   schedule(): void {
-    if (this.#isDue || this.#state === 'ended') return
-    this.#isDue = true
+    if (this.#isScheduled || this.#state === 'ended') return
+    this.#isScheduled = true
     queueMicrotask(() => {
-      this.#isDue = false
-      if (this.#state !== 'ended') this.#ask()
+      this.#isScheduled = false
+      if (this.#state !== 'ended') this.#sendRequests()
     })
   }
 
-  /** The work on a job begins. False when it must not: the job was given back, or its lease may have run out. */
+  /** Marks a job as started. Returns false if it must not start, because it was released or its lease may have expired. */
   begin(lease: Lease): boolean {
     if (lease.state !== 'waiting') return false
     if (lease.untilMs <= this.#client.runtime.clock.monotonic()) {
-      this.#lose(lease, 'ran out before anyone began')
+      this.#lose(lease, 'expired before the job started')
       return false
     }
-    lease.state = 'inHand'
+    lease.state = 'running'
     return true
   }
 
   /**
    * Call before `begin` of a suspect, when no other job is running. From then on an expiry of its lease counts against it, so the
-   * settlements of other jobs go first. If the start cannot be reported, the job is given back.
+   * settlements of other jobs are sent first. If the start cannot be reported, the job is released.
    */
   async startAlone(lease: Lease): Promise<void> {
     await this.drained()
     if (lease.state !== 'waiting') return
-    await this.settle(lease, JobOutcome.EXTEND, { afterMs: this.#settings.leaseMs, isStart: true }).catch(() => this.giveBack(lease))
+    await this.settle(lease, JobOutcome.EXTEND, { afterMs: this.#settings.leaseMs, isStart: true }).catch(() => this.release(lease))
   }
 
-  /** Gives back the jobs that have not begun, except suspects. */
-  giveBackWaiting(): void {
-    for (const lease of [...this.#leases]) if (lease.state === 'waiting' && !lease.isSuspect) this.giveBack(lease)
+  /** Releases the jobs that have not started, except suspects. */
+  releaseWaiting(): void {
+    for (const lease of [...this.#leases]) if (lease.state === 'waiting' && !lease.isSuspect) this.release(lease)
   }
 
-  /** Tells what became of a job. Resolves when that is durable. Rejects with `INVALID_RECORD_STATE` when the job is not this worker's. */
-  settle(lease: Lease, outcome: JobOutcome, { afterMs = 0, reason = '', isStart = false }: Told = {}): Promise<void> {
-    if (this.#state === 'ended') lease.end ??= () => new TidemarkError('CLOSED', `${this.#nameOf(lease)}: the worker is closed`)
-    if (lease.end !== undefined) return Promise.reject(lease.end())
-    if (outcome !== JobOutcome.EXTEND) this.#over(lease, () => this.#gone(lease, 'was settled before'))
+  /**
+   * Sends the outcome of a job, and resolves when it is durable. Rejects with `INVALID_RECORD_STATE` if the worker no longer holds the
+   * lease.
+   */
+  settle(lease: Lease, outcome: JobOutcome, { afterMs = 0, reason = '', isStart = false }: SettleOptions = {}): Promise<void> {
+    if (this.#state === 'ended') lease.endError ??= () => new TidemarkError('CLOSED', `${this.#nameOf(lease)}: the worker is closed`)
+    if (lease.endError !== undefined) return Promise.reject(lease.endError())
+    if (outcome !== JobOutcome.EXTEND) this.#endLease(lease, () => this.#leaseError(lease, 'was already settled'))
     const { promise, resolve, reject } = createDeferred<void>()
     const nowMs = this.#client.runtime.clock.monotonic()
     const deadlineMs = Math.max(nowMs + this.#client.requestTimeoutMs, lease.untilMs)
-    const settling = { lease, outcome, afterMs, reason, isStart, deadlineMs, mayBeDone: false, resolve, reject }
-    this.#partitions.find(({ partition }) => partition === lease.partition)?.unsettled.push(settling)
+    const settlement = { lease, outcome, afterMs, reason, isStart, deadlineMs, mayBeDone: false, resolve, reject }
+    this.#partitions.find(({ partition }) => partition === lease.partition)?.unsent.push(settlement)
     this.schedule()
     return promise
   }
 
-  /** Takes no more jobs, and gives back those that were not begun. */
+  /** Stops leasing jobs, and releases those that have not started. */
   stop(): void {
-    if (this.#state !== 'new' && this.#state !== 'taking') return
+    if (this.#state !== 'new' && this.#state !== 'running') return
     this.#state = 'stopping'
     // Jobs in a response that arrives after the stream has closed would wait for their leases to expire.
     for (const partition of this.#partitions) partition.mustLeave = partition.parked !== undefined
-    for (const lease of [...this.#leases]) if (lease.state === 'waiting') this.giveBack(lease)
+    for (const lease of [...this.#leases]) if (lease.state === 'waiting') this.release(lease)
     this.schedule()
   }
 
-  /** Resolves when everything has got through that was settled. `isForLeases`: and when there is no lease left. */
+  /** Resolves when no settlement is pending. With `isForLeases`, it also waits until no lease is left. */
   drained(isForLeases = false): Promise<void> {
     const { promise, resolve } = createDeferred<void>()
     this.#waiters.add({ isForLeases, resolve })
@@ -170,7 +174,7 @@ export class Worker {
     for (const lease of this.#leases) lease.abort(reason)
   }
 
-  /** Ends at once. What was not settled is handed out again when its lease has run out. */
+  /** Ends the worker immediately. Unsettled jobs are redelivered when their leases expire. */
   end(): void {
     if (this.#state === 'ended') return
     this.#state = 'ended'
@@ -178,39 +182,39 @@ export class Worker {
     this.#streams.close()
     const closed = new TidemarkError('CLOSED', 'the worker was closed')
     for (const partition of this.#partitions)
-      for (const settling of [...(partition.asked?.settlements ?? []), ...partition.unsettled]) settling.reject(closed)
+      for (const settlement of [...(partition.immediate?.settlements ?? []), ...partition.unsent]) settlement.reject(closed)
     for (const lease of [...this.#leases]) {
       lease.abort(closed)
-      this.#over(lease, () => closed)
+      this.#endLease(lease, () => closed)
     }
     for (const { resolve } of this.#waiters) resolve()
   }
 
-  #addUpTo(count: number): void {
+  #addPartitions(count: number): void {
     for (let partition = this.#partitions.length; partition < count; partition++) this.#partitions.push(new QueuePartition(partition))
     this.schedule()
   }
 
-  #ask(): void {
-    const isTaking = this.#state === 'taking'
-    let room = isTaking ? Math.max(0, this.#events.room() - this.#expectedCount) : 0
-    const free = this.#partitions.filter(({ isWaiting, asked }) => !isWaiting && asked === undefined)
-    const eager = free.filter((one) => one.unsettled.length > 0 || one.mustLeave || (one.hasMore && room > 0))
+  #sendRequests(): void {
+    const isRunning = this.#state === 'running'
+    let capacity = isRunning ? Math.max(0, this.#events.capacity() - this.#expectedCount) : 0
+    const free = this.#partitions.filter(({ isSuspended: isWaiting, immediate: asked }) => !isWaiting && asked === undefined)
+    const eager = free.filter((one) => one.unsent.length > 0 || one.mustLeave || (one.hasMore && capacity > 0))
     const idle = free.filter((one) => !eager.includes(one) && one.parked === undefined)
-    // One that waits at the node takes jobs by that request.
-    let takerCount = eager.filter(({ parked }) => parked === undefined).length
-    const mayPark = room > 0
+    // A partition with a long poll in flight receives its jobs through that poll.
+    let requesterCount = eager.filter(({ parked }) => parked === undefined).length
+    const mayPark = capacity > 0
     for (const partition of eager) {
-      const maxJobs = partition.parked === undefined ? Math.min(JOBS_PER_REQUEST, Math.ceil(room / takerCount--)) : 0
+      const maxJobs = partition.parked === undefined ? Math.min(JOBS_PER_REQUEST, Math.ceil(capacity / requesterCount--)) : 0
       if (maxJobs === 0 && partition.isSettled) continue
-      if (this.#send(partition, maxJobs, false)) room -= maxJobs
+      if (this.#send(partition, maxJobs, false)) capacity -= maxJobs
     }
-    const share = Math.min(JOBS_PER_REQUEST, Math.max(1, Math.floor(room / Math.max(1, idle.length))))
+    const share = Math.min(JOBS_PER_REQUEST, Math.max(1, Math.floor(capacity / Math.max(1, idle.length))))
     if (mayPark) for (const partition of idle) this.#send(partition, share, true)
     this.#checkDrained()
   }
 
-  /** False when the leader has to be found first. */
+  /** Returns false if the leader has to be looked up first. */
   #send(partition: QueuePartition, maxJobs: number, isParked: boolean): boolean {
     const { group, topic, leaseMs, attemptsMax, order, fromEnd } = this.#settings
     const address = this.#client.knownTopic(topic)?.partitions[partition.partition]?.address
@@ -219,10 +223,10 @@ export class Worker {
       return false
     }
     const sentMs = this.#client.runtime.clock.monotonic()
-    const settlements = partition.unsettled.splice(0, SETTLEMENTS_PER_REQUEST)
-    const answerMs = isParked ? MAX_WAIT_MS + ANSWER_GRACE_MS : Math.max(2000, leaseMs / 3)
-    const ask = this.#streams.send(
-      { partition, address, sentMs, settlements, maxJobs, isParked, deadlineMs: sentMs + answerMs },
+    const settlements = partition.unsent.splice(0, SETTLEMENTS_PER_REQUEST)
+    const timeoutMs = isParked ? MAX_WAIT_MS + RESPONSE_GRACE_MS : Math.max(2000, leaseMs / 3)
+    const request = this.#streams.send(
+      { partition, address, sentMs, settlements, maxJobs, isParked, deadlineMs: sentMs + timeoutMs },
       {
         group,
         topic,
@@ -238,7 +242,7 @@ export class Worker {
           recordGone: false,
         })),
         maxJobs,
-        maxBytes: Math.ceil(AHEAD_BYTES_MAX / this.#partitions.length),
+        maxBytes: Math.ceil(PREFETCH_BYTES_MAX / this.#partitions.length),
         leaseMs,
         attemptsMax,
         maxWaitMs: isParked ? MAX_WAIT_MS : 0,
@@ -250,52 +254,52 @@ export class Worker {
       },
     )
     partition.mustLeave = false
-    if (isParked) partition.parked = ask
+    if (isParked) partition.parked = request
     else {
-      partition.asked = ask
+      partition.immediate = request
       this.#expectedCount += maxJobs
     }
     return true
   }
 
-  #over(lease: Lease, end: () => TidemarkError): void {
-    lease.state = 'over'
-    lease.end = end
+  #endLease(lease: Lease, end: () => TidemarkError): void {
+    lease.state = 'ended'
+    lease.endError = end
     this.#leases.delete(lease)
   }
 
-  /** The request is not under way any more. */
-  #isBack(ask: Ask): void {
-    const { partition } = ask
-    if (partition.parked === ask) {
+  #clearInFlight(request: InFlightRequest): void {
+    const { partition } = request
+    if (partition.parked === request) {
       partition.parked = undefined
       partition.mustLeave = false
     }
-    if (partition.asked !== ask) return
-    partition.asked = undefined
-    this.#expectedCount -= ask.maxJobs
+    if (partition.immediate !== request) return
+    partition.immediate = undefined
+    this.#expectedCount -= request.maxJobs
   }
 
-  #answered(ask: Ask, response: WorkResponse): void {
-    const { partition } = ask
-    this.#isBack(ask)
+  #onResponse(request: InFlightRequest, response: WorkResponse): void {
+    const { partition } = request
+    this.#clearInFlight(request)
     if (response.error !== undefined) {
-      this.#failed(ask, refusalOf(response.error))
+      this.#onRequestError(request, refusalOf(response.error))
       return
     }
     if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
-    const isTooSoon = ask.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - ask.sentMs < SOON_MS
-    if (isTooSoon) this.#leaveAlone(partition)
+    const isTooSoon =
+      request.isParked && response.jobs.length === 0 && this.#client.runtime.clock.monotonic() - request.sentMs < MIN_POLL_MS
+    if (isTooSoon) this.#backOff(partition)
     else partition.failureCount = 0
-    if (ask.maxJobs > 0) partition.hasMore = response.jobs.length > 0
-    for (const settling of ask.settlements) {
-      const { offset } = settling.lease.record
-      const isLost = response.lost.some((one) => one.offset === offset && one.attempt === settling.lease.attempt)
-      this.#settledAs(settling, isLost, ask.sentMs)
+    if (request.maxJobs > 0) partition.hasMore = response.jobs.length > 0
+    for (const settlement of request.settlements) {
+      const { offset } = settlement.lease.record
+      const isLost = response.lost.some((one) => one.offset === offset && one.attempt === settlement.lease.attempt)
+      this.#completeSettlement(settlement, isLost, request.sentMs)
     }
     if (response.jobs.length > 0) {
       this.#partitions = [...this.#partitions.filter((one) => one !== partition), partition]
-      for (const job of response.jobs) this.#take(partition, job, ask.sentMs + response.waitedMs)
+      for (const job of response.jobs) this.#addLease(partition, job, request.sentMs + response.waitedMs)
     }
     this.schedule()
   }
@@ -305,27 +309,28 @@ export class Worker {
     try {
       this.#settings.onWarning(message)
     } catch (error) {
-      this.#events.failed(TidemarkError.from(error))
+      this.#events.onFatalError(TidemarkError.from(error))
     }
   }
 
-  #settledAs(settling: Settling, isLost: boolean, sentMs: number): void {
-    const { lease, outcome, afterMs, mayBeDone } = settling
+  #completeSettlement(settlement: PendingSettlement, isLost: boolean, sentMs: number): void {
+    const { lease, outcome, afterMs, mayBeApplied: mayBeDone } = settlement
     const isExtension = outcome === JobOutcome.EXTEND
     if (isExtension) lease.isExtending = false
-    // An earlier request, whose answer was lost, has settled it: the lease has not run out yet, so nobody else can have.
+    // If an earlier request got no response and the lease has not expired, that request must have settled the job: no other worker can have
+    // leased it.
     const wasSettled = mayBeDone && !isExtension && lease.untilMs > this.#client.runtime.clock.monotonic()
     if (!isLost || wasSettled) {
       if (isExtension) lease.untilMs = sentMs + afterMs
-      settling.resolve()
+      settlement.resolve()
       return
     }
-    this.#lose(lease, 'went back when its lease had run out')
-    settling.reject(this.#gone(lease, 'is not with this worker any more'))
+    this.#lose(lease, 'expired on the node')
+    settlement.reject(this.#leaseError(lease, 'is no longer leased to this worker'))
   }
 
-  /** `answeredMs`: not later than that. */
-  #take({ partition }: QueuePartition, { offset, attempt, leaseMs, record, suspect }: LeasedJob, answeredMs: number): void {
+  /** `respondedMs` is a lower bound for the time at which the node responded. */
+  #addLease({ partition }: QueuePartition, { offset, attempt, leaseMs, record, suspect }: LeasedJob, respondedMs: number): void {
     const arrivedMs = this.#client.runtime.clock.monotonic()
     const lease = new Lease({
       partition,
@@ -333,68 +338,68 @@ export class Worker {
       record: { offset, ...fromRecordMessage(record) },
       isSuspect: suspect,
       arrivedMs,
-      untilMs: answeredMs + leaseMs,
+      untilMs: respondedMs + leaseMs,
     })
     this.#leases.add(lease)
-    if (this.#state === 'taking') this.#events.arrived(lease)
-    else this.giveBack(lease)
+    if (this.#state === 'running') this.#events.onJob(lease)
+    else this.release(lease)
   }
 
-  #lost(ask: Ask, error: TidemarkError): void {
-    this.#isBack(ask)
-    this.#failed(ask, error)
+  #onLost(request: InFlightRequest, error: TidemarkError): void {
+    this.#clearInFlight(request)
+    this.#onRequestError(request, error)
   }
 
-  /** The settlements go with the next request. This one may have been carried out, also where the node answered with an error. */
-  #failed({ partition, settlements }: Ask, error: TidemarkError): void {
-    for (const settling of settlements) {
-      settling.mayBeDone = true
-      settling.obstacle = error
+  /** Requeues the settlements for the next request. The failed request may have been applied, even if the node returned an error. */
+  #onRequestError({ partition, settlements }: InFlightRequest, error: TidemarkError): void {
+    for (const settlement of settlements) {
+      settlement.mayBeApplied = true
+      settlement.lastError = error
     }
-    partition.unsettled.unshift(...settlements)
+    partition.unsent.unshift(...settlements)
     if (this.#state === 'ended') return
     if (error.retriable) this.#retryLater(partition, error)
     else this.#fail(error)
   }
 
   #fail(error: TidemarkError): void {
-    for (const partition of this.#partitions) for (const { reject } of partition.unsettled.splice(0)) reject(error)
-    this.#events.failed(error)
+    for (const partition of this.#partitions) for (const { reject } of partition.unsent.splice(0)) reject(error)
+    this.#events.onFatalError(error)
   }
 
   #retryLater(partition: QueuePartition, error: TidemarkError): void {
     if (error.code !== 'BUSY') this.#client.learnLeader(this.#settings.topic, partition.partition, error)
-    this.#leaveAlone(partition, error.retryAfterMs)
+    this.#backOff(partition, error.retryAfterMs)
   }
 
-  #leaveAlone(partition: QueuePartition, retryAfterMs?: number): void {
+  #backOff(partition: QueuePartition, retryAfterMs?: number): void {
     const { random, timers } = this.#client.runtime
-    partition.isWaiting = true
+    partition.isSuspended = true
     const timer = timers.after(backoffMs(++partition.failureCount, random, retryAfterMs), () => {
       this.#timers.delete(timer)
-      partition.isWaiting = false
+      partition.isSuspended = false
       this.schedule()
     })
     this.#timers.add(timer)
   }
 
   async #findLeader(partition: QueuePartition): Promise<void> {
-    partition.isWaiting = true
+    partition.isSuspended = true
     try {
       const info = await this.#client.refresh(this.#settings.topic)
-      partition.isWaiting = false
+      partition.isSuspended = false
       if (info.partitions[partition.partition]?.address === undefined) throw new TidemarkError('LEADER_NOT_AVAILABLE')
       this.schedule()
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      partition.isWaiting = false
+      partition.isSuspended = false
       if (this.#state === 'ended') return
       if (error.retriable) this.#retryLater(partition, error)
       else this.#fail(error)
     }
   }
 
-  /** Finds new partitions, and new leaders where the former is silent. */
+  /** Discovers new partitions, and leader changes that an unresponsive former leader does not report. */
   async #refresh(): Promise<void> {
     const info = await this.#client.refresh(this.#settings.topic).catch(() => undefined)
     if (info === undefined || this.#state === 'ended') return
@@ -402,18 +407,18 @@ export class Worker {
       const address = info.partitions[partition.partition]?.address
       if (address !== undefined && partition.parked !== undefined && partition.parked.address !== address) partition.parked = undefined
     }
-    this.#addUpTo(info.partitions.length)
+    this.#addPartitions(info.partitions.length)
   }
 
-  #look(): void {
+  #checkDeadlines(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
-    for (const lease of [...this.#leases]) this.#lookAt(lease, nowMs)
+    for (const lease of [...this.#leases]) this.#checkLease(lease, nowMs)
     for (const partition of this.#partitions) {
-      const late = partition.unsettled.filter(({ deadlineMs }) => deadlineMs <= nowMs)
+      const late = partition.unsent.filter(({ deadlineMs }) => deadlineMs <= nowMs)
       if (late.length === 0) continue
-      partition.unsettled = partition.unsettled.filter((one) => !late.includes(one))
-      for (const { lease, reject, obstacle, mayBeDone } of late) {
-        const why = obstacle === undefined ? 'no node has taken it' : obstacle.message
+      partition.unsent = partition.unsent.filter((one) => !late.includes(one))
+      for (const { lease, reject, lastError: obstacle, mayBeApplied: mayBeDone } of late) {
+        const why = obstacle === undefined ? 'no node accepted the settlement in time' : obstacle.message
         const outcome = mayBeDone ? 'indeterminate' : 'failed'
         reject(new TidemarkError('REQUEST_TIMED_OUT', `${this.#nameOf(lease)} could not be settled: ${why}`, { cause: obstacle, outcome }))
       }
@@ -421,31 +426,31 @@ export class Worker {
     this.#checkDrained()
   }
 
-  #lookAt(lease: Lease, nowMs: number): void {
-    const { leaseMs, patienceMs } = this.#settings
+  #checkLease(lease: Lease, nowMs: number): void {
+    const { leaseMs, startTimeoutMs: patienceMs } = this.#settings
     const leftMs = lease.untilMs - nowMs
-    // The node has the last word on a lease that the application keeps itself.
-    if (leftMs <= (lease.isKept ? leaseMs / 10 : -leaseMs / 10)) this.#lose(lease, 'ran out')
-    else if (lease.state === 'waiting' && !lease.isSuspect && nowMs - lease.arrivedMs > patienceMs) this.giveBack(lease)
-    else if (lease.isKept && !lease.isExtending && leftMs < (leaseMs * 2) / 3) {
+    // If the application extends the lease itself, the node decides whether it has expired, so wait slightly past the expiry.
+    if (leftMs <= (lease.isAutoExtended ? leaseMs / 10 : -leaseMs / 10)) this.#lose(lease, 'expired')
+    else if (lease.state === 'waiting' && !lease.isSuspect && nowMs - lease.arrivedMs > patienceMs) this.release(lease)
+    else if (lease.isAutoExtended && !lease.isExtending && leftMs < (leaseMs * 2) / 3) {
       lease.isExtending = true
       this.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs }).catch(() => (lease.isExtending = false))
     }
   }
 
-  giveBack(lease: Lease): void {
-    // If that does not get through, the lease runs out.
+  release(lease: Lease): void {
+    // If the release fails, the lease expires instead.
     this.settle(lease, JobOutcome.RETURN).catch(() => {})
   }
 
   #lose(lease: Lease, how: string): void {
-    if (lease.state === 'over') return
-    const error = this.#gone(lease, `is not with this worker any more: its lease ${how}`)
+    if (lease.state === 'ended') return
+    const error = this.#leaseError(lease, `is no longer leased to this worker: its lease ${how}`)
     lease.abort(error)
-    this.#over(lease, () => error)
+    this.#endLease(lease, () => error)
   }
 
-  #gone(lease: Lease, what: string): TidemarkError {
+  #leaseError(lease: Lease, what: string): TidemarkError {
     return new TidemarkError('INVALID_RECORD_STATE', `${this.#nameOf(lease)} ${what}`, { outcome: 'failed' })
   }
 

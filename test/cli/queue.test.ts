@@ -40,14 +40,14 @@ describe('queue work', () => {
       program,
     ])
     expect({ code, lines: stdout.trim().split('\n').toSorted() }).toEqual({ code: 0, lines: ['a k 1', 'bad k 1', 'bad k 2', 'never k 1'] })
-    expect(stderr).toMatch(/^partition 0, offset 1, attempt 1: \S+ ended with 3$/m)
+    expect(stderr).toMatch(/^partition 0, offset 1, attempt 1: \S+ exited with status 3$/m)
   })
 
   it('says that a command cannot be run, and ends', async () => {
     const topic = await filled('unrunnable', ['a'])
     expect(await cli(['queue', 'work', topic, '-g', 'g', '--', '/nonexistent/program'])).toMatchObject({
       code: 2,
-      stderr: expect.stringMatching(/program cannot be run: .* \[USAGE\]/) as unknown,
+      stderr: expect.stringMatching(/cannot run \S*program: .* \[USAGE\]/) as unknown,
     })
   })
 
@@ -60,7 +60,7 @@ describe('queue work', () => {
     await expect.poll(async () => json('queue', 'stats', topic, '-g', 'g')).toMatchObject([{ delayed: 1 }])
     expect(await cli(['queue', 'retry', topic, '-g', 'g'])).toMatchObject({
       code: 0,
-      stderr: expect.stringContaining('1 job need not wait'),
+      stderr: expect.stringContaining('1 job will be retried now'),
     })
     expect(await ended).toMatchObject({ code: 0, stdout: 'a k 2\n' })
     expect(await cli(['queue', 'retry', topic, '-g', 'nobody'])).toMatchObject({ code: 3 })
@@ -127,7 +127,7 @@ describe('queue', () => {
 
   it('says that nobody has worked on it in the name of the group, as after a typo', async () => {
     const topic = await filled('untouched', ['a'])
-    const problem = expect.stringContaining(`no worker of the group typo has taken a job of ${topic} yet`) as unknown
+    const problem = expect.stringContaining(`group typo has no queue on topic ${topic}`) as unknown
     expect(await cli(['queue', 'stats', topic, '-g', 'typo'])).toMatchObject({ code: 0, stderr: problem })
     expect(await cli(['queue', 'purge', topic, '-g', 'typo', '--yes'])).toMatchObject({ code: 3, stderr: problem })
   })
@@ -158,7 +158,7 @@ describe('queue', () => {
         redriven: 0,
         key: 'k',
         value: 'a',
-        reason: expect.stringMatching(/ended with 4$/) as unknown,
+        reason: expect.stringMatching(/exited with status 4$/) as unknown,
       }),
     )
     const only = ['-g', 'g', '--reason', 'with 4']
@@ -173,7 +173,7 @@ describe('queue', () => {
     [['queue', 'stats', 't'], /required option '-g, --group <group>'/],
     [['queue', 'dead', 'redrive', 't', '-g', 'g', '--rate', '0'], /--rate is "0"/],
     [['queue', 'dead', 'list', 't', '-g', 'g', '--since', 'never'], /--since: "never" is not a time/],
-    [['queue', 'work', 't', '-g', 'g', '--lease', '365d', '--', 'true'], /lease is 365d, allowed is 1s to 12h/],
+    [['queue', 'work', 't', '-g', 'g', '--lease', '365d', '--', 'true'], /lease is 365d, expected 1s to 12h/],
   ])('refuses %j', async (args, message) => {
     expect(await cli(args)).toMatchObject({ code: 2, stderr: expect.stringMatching(message) as unknown })
   })

@@ -175,12 +175,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       const jobs = queue.receive({ lease: '1s' })
       const [first, second] = [(await jobs.next()).value, (await jobs.next()).value]
       if (first === undefined || second === undefined) throw new Error('there are two jobs')
-      await expect(first.extend('365d')).rejects.toThrow('the lease is 365d, allowed is 1s to 12h')
+      await expect(first.extend('365d')).rejects.toThrow('the lease is 365d, expected 1s to 12h')
       await expect(first.retry({ after: '-1s' })).rejects.toMatchObject({ code: 'INVALID_CONFIG' })
       await first.ack()
       await expect(first.ack()).rejects.toMatchObject({
         code: 'INVALID_RECORD_STATE',
-        message: 'the job refused-0 at offset 0 was settled before',
+        message: 'the job refused-0 at offset 0 was already settled',
       })
       // Another worker gets the job when its lease has run out.
       const others = queue.receive()
@@ -188,7 +188,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect(again).toMatchObject({ offset: 1n, attempt: 2 })
       await expect(second.ack()).rejects.toMatchObject({
         code: 'INVALID_RECORD_STATE',
-        message: expect.stringMatching(/^the job refused-0 at offset 1 is not with this worker any more/) as unknown,
+        message: expect.stringMatching(/^the job refused-0 at offset 1 is no longer leased to this worker/) as unknown,
       })
       await again?.ack()
       await Promise.all([jobs.return(), others.return()])

@@ -20,6 +20,12 @@ import { presentTopic } from '../../records/current-topic.ts'
 import { decodablePortions, ledPartition, readLocalBatches } from '../../records/read-batches.ts'
 import { type KeyIndex, KeyIndexes } from './key-index.ts'
 
+/** The operations of this file on another node. */
+export interface RemoteOriginals {
+  inspectOriginals(request: InspectRequest): Promise<Inspection>
+  appendRedriven(request: AppendRequest): Promise<void>
+}
+
 /** Time for reading the key index in one call, and again for reading the originals. */
 const STEP_MS = 1000
 

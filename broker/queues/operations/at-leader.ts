@@ -7,12 +7,23 @@ import { authorize, type Permission } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import type { Broker } from '../../broker.ts'
 import type { JobAnswer } from '../partition-queue.ts'
-import type { PeekRequest } from '../../records/remote-node.ts'
 import { type PeekedJob, peekJobs } from './describe-queues.ts'
 import { releaseJobs, routeWork } from './jobs.ts'
 import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from '../../records/operations/logs.ts'
 import { workPermissions, type WorkRequest } from './queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+
+export interface PeekRequest {
+  readonly group: string
+  readonly topic: string
+  readonly partition: number
+  readonly maxJobs: number
+}
+
+/** Reads jobs from a partition leader on another node without leasing them. */
+export interface RemotePeek {
+  peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]>
+}
 
 /** For one attempt on another node. */
 const TIMEOUT_MS = 10_000

@@ -10,8 +10,13 @@ import type { Broker } from '../../broker.ts'
 import { placeOf } from '../dead-letters/letter-queue.ts'
 import { type Cursor, decodeCursor, EMPTY_PAGE, encodeCursor, type Page, type PageRequest } from '../dead-letters/page.ts'
 import { DeadLetterPages } from '../dead-letters/pages.ts'
-import { checkLength } from '../../groups/operations/heartbeat.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkLength } from '../../limits/request-checks.ts'
+
+/** The dead-letter operations of another node. */
+export interface RemoteDeadLetters {
+  deadLetterPage(request: PageRequest): Promise<Page>
+}
 
 /** For one attempt on another node. */
 const TIMEOUT_MS = 20_000

@@ -2,8 +2,8 @@
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import type { Broker } from '../../broker.ts'
 import { deleteGroups, GROUPS_PER_REQUEST_MAX, type GroupResult } from '../../groups/operations/groups.ts'
-import { checkCount } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkCount } from '../../limits/request-checks.ts'
 
 /** One result per distinct name. A name that both kinds of group have is refused: see `deleteShareGroups`. */
 export async function deleteGroupsOfAnyType(context: RequestContext, broker: Broker, names: readonly string[]): Promise<GroupResult[]> {

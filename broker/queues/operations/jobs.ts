@@ -14,6 +14,12 @@ import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job
 import { work, workPermissions, type WorkRequest } from './queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 
+/** The job operations of a partition leader on another node. */
+export interface RemoteJobs {
+  /** Leases and settles jobs. */
+  work(request: WorkRequest): Promise<JobAnswer>
+}
+
 export type { ReceivedJob }
 
 /**

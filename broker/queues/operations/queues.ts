@@ -8,7 +8,7 @@ import { changesQueue, type JobAnswer, type JobRequest, type PartitionQueue } fr
 import type { Outcome, Settlement } from '../work.ts'
 import type { Caller } from '../../records/router.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
-import { checkLength } from '../../groups/operations/heartbeat.ts'
+import { checkLength, checkRange } from '../../limits/request-checks.ts'
 
 const WORKER_ID_LENGTH_MAX = 64
 const JOBS_MAX = 1000
@@ -137,10 +137,10 @@ function wantedOf({ config, runtime }: Broker, request: WorkRequest): Omit<JobRe
   checkLength('worker', worker, WORKER_ID_LENGTH_MAX)
   if (settlements.length > JOBS_MAX) throw wrong(`${settlements.length} settlements in one request, at most ${JOBS_MAX} are allowed`)
   const leaseMs = request.leaseMs || LEASE_DEFAULT_MS
-  within('max_jobs', maxJobs, 0, JOBS_MAX)
-  within('lease_ms', leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
+  checkRange('max_jobs', maxJobs, 0, JOBS_MAX)
+  checkRange('lease_ms', leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
   const attemptsMax = request.attemptsMax || ATTEMPTS_DEFAULT
-  within('attempts_max', attemptsMax, 1, ATTEMPTS_MAX)
+  checkRange('attempts_max', attemptsMax, 1, ATTEMPTS_MAX)
   return {
     worker,
     settlements: settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement.outcome) })),
@@ -156,14 +156,10 @@ function wantedOf({ config, runtime }: Broker, request: WorkRequest): Omit<JobRe
 
 function boundedOutcome(outcome: Outcome): Outcome {
   if (outcome.kind === 'gone') throw wrong('record_gone can only be set by a node')
-  if (outcome.kind === 'extend') within('after_ms of a job that is extended', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
-  if (outcome.kind === 'retry') within('after_ms of a job that is tried again', outcome.delayMs, 0, PAUSE_MAX_MS)
+  if (outcome.kind === 'extend') checkRange('after_ms of a job that is extended', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
+  if (outcome.kind === 'retry') checkRange('after_ms of a job that is tried again', outcome.delayMs, 0, PAUSE_MAX_MS)
   if (outcome.kind !== 'retry' && outcome.kind !== 'reject') return outcome
   return { ...outcome, reason: outcome.reason.slice(0, REASON_LENGTH_MAX).toWellFormed() }
-}
-
-function within(field: string, value: number, min: number, max: number): void {
-  if (value < min || value > max) throw wrong(`${field} is ${value}, allowed are ${min} to ${max}`)
 }
 
 function wrong(problem: string): TidemarkError {

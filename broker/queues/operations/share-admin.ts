@@ -6,7 +6,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import type { Permission } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
-import { GROUP_DELETION, QUEUE_DELETION, SHARE_OFFSET_RESET } from '../audit-changes.ts'
+import { QUEUE_DELETION, SHARE_OFFSET_RESET } from '../audit-changes.ts'
 import type { Broker } from '../../broker.ts'
 import type { GroupShard } from '../../groups/coordinator.ts'
 import type { QueueSummary } from '../coordinator.ts'
@@ -24,6 +24,7 @@ import {
   resetPartitions,
   resolveTargets,
 } from './reset-queues.ts'
+import { GROUP_DELETION } from '../../groups/audit-changes.ts'
 
 export interface TopicPositions {
   readonly topic: string

@@ -12,9 +12,8 @@ import type { JobAnswer, PartitionQueue } from '../partition-queue.ts'
 import type { Settlement } from '../work.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import { PARTITIONS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
-import { checkLength } from '../../groups/operations/heartbeat.ts'
-import { checkCount } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkCount, checkLength } from '../../limits/request-checks.ts'
 
 const MEMBER_ID_LENGTH_MAX = 255
 

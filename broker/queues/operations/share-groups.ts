@@ -5,17 +5,10 @@ import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { describeQueues } from './describe-queues.ts'
 import type { ShareGroup, ShareMember } from '../shares/share-groups.ts'
-import {
-  type AssignedPartitions,
-  bundlesOf,
-  checkLength,
-  checkMember,
-  CLIENT_ID_LENGTH_MAX,
-  topicsOf,
-} from '../../groups/operations/heartbeat.ts'
+import { type AssignedPartitions, bundlesOf, checkMember, CLIENT_ID_LENGTH_MAX, topicsOf } from '../../groups/operations/heartbeat.ts'
 import { GROUPS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
-import { checkCount } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkCount, checkLength } from '../../limits/request-checks.ts'
 
 /** Of the ids that Kafka's clients give themselves, and of what they say of the place where they run. */
 const ID_LENGTH_MAX = 255

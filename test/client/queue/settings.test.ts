@@ -23,7 +23,7 @@ const queue = tm.queue('jobs', { group: 'g' })
 describe('a queue refuses', () => {
   it.each([
     [{ group: '' }, /group id "" is empty/],
-    [{}, /needs a group/],
+    [{}, /requires the group option/],
     [{ group: 'g', start: 'begin' }, /start is "begin"/],
     [{ group: 'g', grup: 1 }, /no option "grup"; did you mean group\?/],
   ])('%j', (options, message) => {
@@ -37,14 +37,14 @@ describe('work refuses', () => {
   })
 
   it.each([
-    [{ lease: '365d' }, /lease is 365d, allowed is 1s to 12h/],
-    [{ lease: 10 }, /lease is 10ms, allowed is 1s to 12h/],
+    [{ lease: '365d' }, /lease is 365d, expected 1s to 12h/],
+    [{ lease: 10 }, /lease is 10ms, expected 1s to 12h/],
     [{ lease: 'long' }, /lease is "long", expected a duration/],
-    [{ concurrency: 0 }, /concurrency is 0, allowed is 1 to 10000/],
+    [{ concurrency: 0 }, /concurrency is 0, expected 1 to 10000/],
     [{ concurrency: 1.5 }, /concurrency is 1.5/],
     [{ ordering: 'partition' }, /ordering is "partition"/],
-    [{ retry: { attempts: 0 } }, /retry.attempts is 0, allowed is 1 to 1000000/],
-    [{ retry: { backoff: '400d' } }, /retry.backoff is 400d, allowed is 0ms to 366d/],
+    [{ retry: { attempts: 0 } }, /retry.attempts is 0, expected 1 to 1000000/],
+    [{ retry: { backoff: '400d' } }, /retry.backoff is 400d, expected 0ms to 366d/],
     [{ retry: { pause: 1 } }, /retry has no option "pause"/],
     [{ timeout: 0 }, /timeout is 0ms/],
   ])('%j', async (options, message) => {
@@ -53,6 +53,6 @@ describe('work refuses', () => {
 })
 
 it('receive refuses what makes no sense', async () => {
-  await expect(queue.receive({ max: 0 }).next()).rejects.toThrow(/max is 0, allowed is 1 to 10000/)
+  await expect(queue.receive({ max: 0 }).next()).rejects.toThrow(/max is 0, expected 1 to 10000/)
   await expect(queue.receive({ lease: '1y' }).next()).rejects.toThrow(/lease is "1y"/)
 })
