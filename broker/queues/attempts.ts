@@ -1,9 +1,9 @@
 /**
- * What a failed attempt does to a job. Pure.
+ * The state transitions of a job after a failed attempt. Pure.
  *
  * When a worker crashes, all of its leases expire, and the coordinator cannot tell which job was the cause. Such a shared expiry is
- * excused: it does not exhaust the attempts of a job. A job that keeps losing its lease becomes a suspect and is delivered alone, and
- * only then does an expiry count against it.
+ * excused: it does not use up the job's attempts. A job that keeps losing its lease becomes a suspect and is delivered alone, and only then
+ * does an expiry count against it.
  */
 import { type Job, NO_LEASE } from './queue-state.ts'
 
@@ -17,7 +17,7 @@ export function isLastAttempt({ attempts, excusedCount, attemptsMax }: Job): boo
   return attempts - excusedCount >= attemptsMax
 }
 
-/** The worker reported a failure, so it survived the job. */
+/** The worker reported the failure itself, so the job did not crash it and is no longer a suspect. */
 export function afterRetry(job: Job, nowMs: number, delayMs: number, reason: string): Job {
   if (isLastAttempt(job)) return dead(job, nowMs, reason, 'the last attempt failed without a reason')
   return { ...job, ...NO_LEASE, isSuspect: false, timeMs: delayMs > 0 ? nowMs + delayMs : 0 }
@@ -27,7 +27,7 @@ export function afterReject(job: Job, nowMs: number, reason: string): Job {
   return dead(job, nowMs, reason, 'the worker rejected the job without a reason')
 }
 
-/** The worker did not start the job. */
+/** The worker did not start the job, so the delivery does not count as an attempt. */
 export function afterRelease(job: Job): Job {
   return { ...job, ...NO_LEASE, attempts: job.attempts - 1 }
 }

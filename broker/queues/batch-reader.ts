@@ -1,20 +1,20 @@
 /**
- * Reads whole batches of one partition for workers that pick their records themselves, as Kafka's do. Looks at headers only, save where
- * records are missing from a batch.
+ * Reads whole batches of one partition for workers that extract their records themselves, as Kafka's share consumers do. Parses only the
+ * batch headers, unless compaction has removed records from a batch.
  */
 import { readBaseOffset, readLastOffset, readLastOffsetDelta, readRecordCount } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
-import type { DecidedAnswer } from './coordinator.ts'
+import type { WorkerResponse } from './coordinator.ts'
 import type { Packed } from './partition-queue.ts'
 import type { Settlement } from './work.ts'
 
 /** How many bytes are read from the log at once. */
 const STEP_BYTES = 256 * 1024
 
-/** Reading ahead ends behind the batch with which so many bytes are reached. */
+/** Read-ahead stops after the batch that reaches this size. */
 const AHEAD_BYTES = 4 * 1024 * 1024
 
 /** Reading ahead includes the rest of the last batch, up to this many records. A compressed batch can hold millions. */
@@ -29,14 +29,14 @@ export class BatchReader {
     this.#partition = partition
   }
 
-  /** Offsets of at least `count` records from `from` on, or of as many as are committed, or as may be read at once. */
+  /** Returns the offsets of at least `count` records starting at `from`, or fewer at the high watermark or at `AHEAD_BYTES`. */
   async ahead(from: number, count: number): Promise<{ readonly upTo: number; readonly offsets: readonly number[] }> {
     const { log, highWatermark } = this.#partition
     const offsets: number[] = []
     let upTo = from
     for (let readBytes = 0; offsets.length < count && upTo < highWatermark && readBytes < AHEAD_BYTES; ) {
       const batches = (await log.read(upTo, STEP_BYTES, highWatermark)).flatMap(splitBatches)
-      // Nothing is left of what was there.
+      // All remaining committed records were deleted.
       if (batches.length === 0) upTo = highWatermark
       for (const batch of batches) {
         if (offsets.length >= count) break
@@ -47,7 +47,7 @@ export class BatchReader {
     return { upTo, offsets }
   }
 
-  /** The batches in which the records are that are still there. `offsets` are in order. */
+  /** Returns the batches that contain the given offsets, skipping deleted ones. `offsets` must be sorted. */
   async at(offsets: readonly number[]): Promise<readonly Buffer[]> {
     const { log, highWatermark } = this.#partition
     const found: Buffer[] = []
@@ -81,8 +81,8 @@ export class BatchReader {
 }
 
 /** `batches`: in order, among them those that have the records. */
-export function packBatches(leased: DecidedAnswer['leased'], batches: readonly Buffer[], maxBytes: number): Packed {
-  const own: DecidedAnswer['leased'][number][] = []
+export function packBatches(leased: WorkerResponse['leased'], batches: readonly Buffer[], maxBytes: number): Packed {
+  const own: WorkerResponse['leased'][number][] = []
   const gone: Settlement[] = []
   const taken: Buffer[] = []
   let bytes = 0

@@ -1,8 +1,9 @@
 /**
- * The queues whose state this node keeps: decides what becomes of jobs, ends leases and pauses, forgets queues of topics that are gone.
+ * The queue coordinator: runs the rounds of the queues whose state this node stores, expires leases and backoffs, dead-letters jobs, and
+ * removes the queues of deleted topics.
  *
- * They live in the shards of `__queue_state` (`../coordinator/shards.ts`). Workers talk to the leaders of their partitions
- * (`partition-queue.ts`), which ask here.
+ * The state is stored in the shards of `__queue_state` (`../coordinator/shards.ts`). Workers send their requests to the partition leader
+ * (`partition-queue.ts`), which calls the coordinator.
  */
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
@@ -19,7 +20,7 @@ import { Shards } from '../coordinator/shards.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import { type DeadLetters, LETTERS_MAX } from './dead-letters.ts'
-import { type BuriedJob, expireJobs, finishDead, forget, purge, restart } from './finish-jobs.ts'
+import { type DeadJobResult, expireJobs, finishDead, deleteState, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { queueKey } from './queue-records.ts'
@@ -37,17 +38,17 @@ import {
 import { MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warnings.ts'
 import { passTime, work, type WorkRequest } from './work.ts'
 
-/** A queue that could not be written, as while too few replicas are in sync, is left alone for so long. */
+/** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
 const RETRY_MS = 1000
 
 /**
- * A lease holds for so much longer than its worker is told. So nobody else has the job while a worker believes in it that counts from the
- * arrival of the answer.
+ * The coordinator keeps a lease this much longer than it reports to the worker. This covers workers that count the lease from the arrival
+ * of the response.
  */
 export const LEASE_GRACE_MS = 500
 
-/** Queues whose dead letters are copied at the same time: each takes memory for its records. */
-const SETTING_ASIDE_MAX = 8
+/** Maximum number of queues whose dead letters are copied concurrently. Each needs memory for its records. */
+const CONCURRENT_COPIES_MAX = 8
 
 export type QueueShard = Shard<LiveQueue, QueueRecord>
 
@@ -56,39 +57,42 @@ export interface DecidedLease {
   readonly attempt: number
   readonly leaseMs: number
   readonly isSuspect: boolean
-  /** A retry would dead-letter the job. Undefined: the coordinator is of an earlier version. */
+  /** A retry would dead-letter the job. Undefined if the coordinator runs an earlier version. */
   readonly isLast?: boolean | undefined
 }
 
-/** What a worker gets. */
-export interface DecidedAnswer {
-  /** Settlements without effect, by their place in the call. */
+/** The coordinator's response for one worker. */
+export interface WorkerResponse {
+  /** Indexes, within the call, of the settlements that had no effect. */
   readonly lost: readonly number[]
   readonly leased: readonly DecidedLease[]
 }
 
 export interface Decided {
   /** One for each call, in order. */
-  readonly answers: readonly DecidedAnswer[]
-  /** Where the records begin that nobody has looked at. */
+  readonly answers: readonly WorkerResponse[]
+  /** The first offset that has not been scanned. */
   readonly nextOffset: number
-  /** See `QueueProgress`. When it is not that of the leader who asks, nothing was handed out. */
+  /** See `QueueProgress`. If it is not the epoch of the requesting leader, no jobs were leased. */
   readonly leaderEpoch?: number | undefined
-  /** Jobs that wait, also those that come after another one of their key. */
+  /** Waiting jobs, including those blocked by an earlier job with the same key. */
   readonly readyCount: number
-  /** More can be handed out at once. */
+  /** More jobs can be leased immediately. */
   readonly hasMore: boolean
-  /** Workers have as many as they may: they have to settle some before there are more. */
+  /** The lease limit is reached: workers must settle jobs before more can be leased. */
   readonly isFull: boolean
-  /** How long until more may come by itself. Undefined: that is not so. */
+  /**
+   * Time until more jobs may become available without a request, for example because a lease expires. Undefined if no such event is
+   * pending.
+   */
   readonly nextChangeMs: number | undefined
   /** Some keys have a backlog, so the leader must report the key of every record. */
   readonly hasBacklogs: boolean
-  /** Where the leader has to scan the log again for such a key. Undefined: nowhere. */
+  /** The offset from which the leader must rescan the log to refill a backlog. Undefined if no rescan is needed. */
   readonly rescanOffset?: number | undefined
 }
 
-/** How far a group has come with a partition. */
+/** The progress of a group in one partition. */
 export interface QueueSummary
   extends QueuePlace,
     QueueCounts,
@@ -100,7 +104,7 @@ export interface QueueSummary
 /** The queues that one node coordinates. */
 export interface QueueListing {
   readonly queues: readonly QueueSummary[]
-  /** The partitions of the state topic that the listing covers. Undefined: the node is of an earlier version. */
+  /** The partitions of the state topic that the listing covers. Undefined if the node runs an earlier version. */
   readonly loadedShards: readonly number[] | undefined
 }
 
@@ -109,7 +113,7 @@ export interface RetentionReport {
   readonly logStartOffset: number
   /** Retention will soon delete the records below this offset. */
   readonly atRiskOffset: number
-  /** For how long that holds unless it is reported again. */
+  /** How long `atRiskOffset` stays valid unless it is reported again. */
   readonly validMs: number
   /** If no worker has reached the partition yet, its queue is created at this offset. Undefined: it is not created. */
   readonly createAtOffset?: number | undefined
@@ -126,7 +130,7 @@ export interface KeptJob {
 
 export interface Peeked {
   readonly jobs: readonly KeptJob[]
-  /** Where the records begin that nobody has looked at. Undefined: nobody has begun. */
+  /** The first offset that has not been scanned. Undefined if the queue does not exist yet. */
   readonly nextOffset: number | undefined
   /** See `QueueProgress`. */
   readonly initialPartitionCount?: number | undefined
@@ -151,9 +155,9 @@ export class QueueCoordinator {
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveQueue, QueueRecord>
   readonly #unsubscribe: () => void
-  #settingAsideCount = 0
-  /** How far the time of each shard is ahead of the monotonic clock. */
-  readonly #aheadMs = new WeakMap<QueueShard, number>()
+  #copyingCount = 0
+  /** The difference between each shard's clock and the monotonic clock. */
+  readonly #clockOffsetMs = new WeakMap<QueueShard, number>()
 
   constructor(parts: CoordinatorParts) {
     const { runtime, view, time } = parts
@@ -164,20 +168,23 @@ export class QueueCoordinator {
       kind: QUEUES,
       openLog: (partition) => new PartitionShardLog(partition, runtime, time),
       prepare: async () => {},
-      activated: (shard) => this.#forgetMissing(shard),
+      activated: (shard) => this.#removeOrphanedQueues(shard),
       tick: (shard) => this.#onTick(shard),
     })
     this.#unsubscribe = view.subscribe((_image, { removedTopics }) => {
-      if (removedTopics.length > 0) for (const shard of this.shards()) this.#forgetMissing(shard)
+      if (removedTopics.length > 0) for (const shard of this.shards()) this.#removeOrphanedQueues(shard)
     })
   }
 
-  /** Shards that can be worked on. */
+  /** The shards that this node leads and has loaded. */
   shards(): QueueShard[] {
     return this.#shards.active()
   }
 
-  /** Rejects with the errors of `shardOf` of `Shards`; with `UNKNOWN_TOPIC_ID`; and with `LIMIT_EXCEEDED` for a queue too many. */
+  /**
+   * Runs one round. Rejects with the errors of `Shards.shardOf`, with `UNKNOWN_TOPIC_ID`, or with `LIMIT_EXCEEDED` if a new queue would
+   * exceed the node's limit.
+   */
   async decide(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided> {
     const key = queueKey(place)
     const shard = await this.#shards.shardOf(key)
@@ -189,16 +196,16 @@ export class QueueCoordinator {
       allowsBacklogs: allNodesSupport(view.image, 'key-backlogs'),
     }
     const partitionCount = this.#partitionCount(topic)
-    const calls = request.calls.map(heldLonger)
+    const calls = request.calls.map(withLeaseGrace)
     const { state, answers } = await this.#change(shard, key, (queue, nowMs) => {
-      if (queue.isGone) this.#checkRoom()
+      if (queue.isGone) this.#checkQueueLimit()
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
-      const worked = work(queue.state, { ...request, calls }, { ...limits, partitionCount, nowMs })
-      return { records: worked.records, answer: () => ({ state: queue.state, answers: worked.answers }) }
+      const result = work(queue.state, { ...request, calls }, { ...limits, partitionCount, nowMs })
+      return { records: result.records, answer: () => ({ state: queue.state, answers: result.answers }) }
     })
     const nowMs = this.#nowMs(shard)
     return {
-      ...outlook(state, nowMs, settings),
+      ...queueStatus(state, nowMs, settings),
       answers: answers.map(({ refusals, leased }) => ({
         lost: refusals.flatMap((refusal, place) => (refusal === undefined ? [] : [place])),
         leased: leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
@@ -212,7 +219,7 @@ export class QueueCoordinator {
     }
   }
 
-  /** The queues in the shards that this node has loaded. Undefined: of every group, of every topic. */
+  /** Lists the queues in the shards that this node has loaded. An undefined filter matches all queues. */
   list(group: string | undefined, topicId: string | undefined): QueueListing {
     const { view, settings } = this.#parts
     // A partition whose log was opened after the last metadata change has no shard yet.
@@ -221,8 +228,8 @@ export class QueueCoordinator {
     const queues = shards.flatMap((shard) =>
       [...shard.entities.values()].flatMap((queue): QueueSummary[] => {
         const { place, counts, progress } = queue.state
-        const isWanted = (group ?? place.group) === place.group && (topicId ?? place.topicId) === place.topicId
-        if (!isWanted || progress === undefined) return []
+        const isMatch = (group ?? place.group) === place.group && (topicId ?? place.topicId) === place.topicId
+        if (!isMatch || progress === undefined) return []
         const { startOffset, nextOffset, initialPartitionCount, fromEnd, totals, backlogs } = progress
         const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
         const warnings = warningsOf(queue, view.image.topicNamesById.get(place.topicId) ?? '', settings, this.#nowMs(shard))
@@ -242,18 +249,20 @@ export class QueueCoordinator {
     })
   }
 
-  /** Runs a decision on the state of a queue, and resolves when the result is committed. Without records it creates nothing. */
-  async change<Answer>(
+  /**
+   * Runs `decide` on the state of a queue, and resolves when the result is committed. If it returns no records, the queue is not created.
+   */
+  async change<Result>(
     topic: string,
     place: QueuePlace,
-    decide: (state: QueueState, nowMs: number) => Decision<QueueRecord, Answer>,
-  ): Promise<Answer> {
+    decide: (state: QueueState, nowMs: number) => Decision<QueueRecord, Result>,
+  ): Promise<Result> {
     const key = queueKey(place)
     const shard = await this.#shards.shardOf(key)
     await this.#checkTopic(topic, place)
     return this.#change(shard, key, (queue, nowMs) => {
       const decision = decide(queue.state, nowMs)
-      if (queue.isGone && decision.records.length > 0) this.#checkRoom()
+      if (queue.isGone && decision.records.length > 0) this.#checkQueueLimit()
       return decision
     })
   }
@@ -277,8 +286,8 @@ export class QueueCoordinator {
         const message = `group ${place.group} has ${count} jobs of ${topic}-${place.partition} in progress; stop its workers or pause it`
         throw new TidemarkError('NON_EMPTY_GROUP', message, { outcome: 'failed' })
       }
-      if (offset === undefined) return forget(state)
-      if (state.isGone) this.#checkRoom()
+      if (offset === undefined) return deleteState(state)
+      if (state.isGone) this.#checkQueueLimit()
       return restart(state, offset, this.#partitionCount(topic))
     })
   }
@@ -296,19 +305,19 @@ export class QueueCoordinator {
     this.#shards.close(reason)
   }
 
-  /** Every change that can expire jobs goes through here, so that none is missing from the log. */
-  #change<Answer>(
+  /** Every change that can expire jobs goes through here, so that `queue.jobs-expired` is always logged. */
+  #change<Result>(
     shard: QueueShard,
     key: string,
-    decide: (queue: LiveQueue, nowMs: number) => Decision<QueueRecord, Answer>,
-  ): Promise<Answer> {
+    decide: (queue: LiveQueue, nowMs: number) => Decision<QueueRecord, Result>,
+  ): Promise<Result> {
     return shard.change(key, (queue) => {
       const expiredBefore = queue.state.progress?.totals.expired ?? 0
       const { records, answer } = decide(queue, this.#nowMs(shard))
-      const logged = (): Answer => {
+      const logged = (): Result => {
         const { place, progress } = queue.state
         const count = (progress?.totals.expired ?? 0) - expiredBefore
-        if (count > 0) this.#parts.runtime.log.warn('queue.jobs-expired', { ...this.#namesOf(place), count })
+        if (count > 0) this.#parts.runtime.log.warn('queue.jobs-expired', { ...this.#logFieldsOf(place), count })
         return answer()
       }
       return { records, answer: logged, isProgress: true }
@@ -319,11 +328,11 @@ export class QueueCoordinator {
     return this.#parts.view.image.topics.get(topic)?.partitions.length ?? 0
   }
 
-  #namesOf(place: QueuePlace): QueuePlace & { readonly topic: string | undefined } {
+  #logFieldsOf(place: QueuePlace): QueuePlace & { readonly topic: string | undefined } {
     return { ...place, topic: this.#parts.view.image.topicNamesById.get(place.topicId) }
   }
 
-  /** A queue of a topic that this node has not heard of yet would be forgotten at once. */
+  /** Waits for the topic's metadata. Otherwise the queue of a topic that this node does not know yet would be removed immediately. */
   async #checkTopic(topic: string, { topicId, partition }: QueuePlace): Promise<void> {
     const { view, catchUp } = this.#parts
     const known = view.image.topics.get(topic)
@@ -331,29 +340,35 @@ export class QueueCoordinator {
     if (known?.topicId === topicId && partition < known.partitions.length) return
     await catchUp.present()
     if (view.image.topics.get(topic)?.topicId !== topicId)
-      throw new TidemarkError('UNKNOWN_TOPIC_ID', `topic ${topic} is not the one with the id ${topicId}`, { outcome: 'failed' })
+      throw new TidemarkError('UNKNOWN_TOPIC_ID', `topic ${topic} does not have the id ${topicId}; it may have been deleted or recreated`, {
+        outcome: 'failed',
+      })
   }
 
-  #checkRoom(): void {
+  #checkQueueLimit(): void {
     const count = this.shards().reduce((sum, { entities }) => sum + entities.size, 0)
     const { max } = this.#parts.settings
     if (count >= max)
-      throw new TidemarkError('LIMIT_EXCEEDED', `this node keeps ${count} queues, at most ${max} are allowed`, { outcome: 'failed' })
+      throw new TidemarkError(
+        'LIMIT_EXCEEDED',
+        `cannot create the queue: this node coordinates ${count} queues, and at most ${max} are allowed`,
+        { outcome: 'failed' },
+      )
   }
 
   /**
-   * In milliseconds since 1970, by the clock with which the shard began: a clock that is put right meanwhile ends no lease early, and
-   * lengthens none.
+   * The shard's time in milliseconds since 1970. It is anchored on first use and then follows the monotonic clock, so a wall clock
+   * correction neither shortens nor lengthens a lease.
    */
   #nowMs(shard: QueueShard): number {
     const { time, runtime } = this.#parts
     const monotonicMs = runtime.clock.monotonic()
-    const knownMs = this.#aheadMs.get(shard)
-    const aheadMs = knownMs ?? (time.atLeast() ?? runtime.clock.now()) - monotonicMs
-    const nowMs = Math.floor(monotonicMs + aheadMs)
+    const knownMs = this.#clockOffsetMs.get(shard)
+    const offsetMs = knownMs ?? (time.atLeast() ?? runtime.clock.now()) - monotonicMs
+    const nowMs = Math.floor(monotonicMs + offsetMs)
     if (knownMs === undefined) {
-      this.#aheadMs.set(shard, aheadMs)
-      for (const { state } of shard.entities.values()) state.takenOver(nowMs)
+      this.#clockOffsetMs.set(shard, offsetMs)
+      for (const { state } of shard.entities.values()) state.restartLeases(nowMs)
     }
     return nowMs
   }
@@ -363,18 +378,18 @@ export class QueueCoordinator {
     const monotonicMs = this.#parts.runtime.clock.monotonic()
     for (const [key, queue] of shard.entities) {
       if (monotonicMs < queue.retryAtMs) continue
-      if (queue.state.dead.size > 0) void this.#setAside(shard, key, queue)
+      if (queue.state.dead.size > 0) void this.#copyDeadLetters(shard, key, queue)
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       shard
         .change(key, ({ state }) => ({ records: passTime(state, nowMs), answer: () => undefined, isProgress: true }))
-        .catch((error: unknown) => this.#failed(queue, error))
+        .catch((error: unknown) => this.#onWriteFailed(queue, error))
     }
   }
 
-  async #setAside(shard: QueueShard, key: string, queue: LiveQueue): Promise<void> {
-    if (queue.isSettingAside || this.#settingAsideCount >= SETTING_ASIDE_MAX) return
-    queue.isSettingAside = true
-    this.#settingAsideCount++
+  async #copyDeadLetters(shard: QueueShard, key: string, queue: LiveQueue): Promise<void> {
+    if (queue.isCopyingDeadLetters || this.#copyingCount >= CONCURRENT_COPIES_MAX) return
+    queue.isCopyingDeadLetters = true
+    this.#copyingCount++
     const { state } = queue
     const offsets = [...state.dead].sort((a, b) => a - b).slice(0, LETTERS_MAX)
     const jobs = offsets.map((offset) => ({ offset, ...(state.job(offset) as Job) }))
@@ -382,26 +397,26 @@ export class QueueCoordinator {
       const copied = await this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: state.progress?.leaderEpoch, jobs })
       const config = topicById(this.#parts.view.image, state.place.topicId)?.config
       const missing = config !== undefined && isCompacted(config) ? 'compacted' : 'expired'
-      const buried = jobs.map((job): BuriedJob => ({ ...job, fate: copied.has(job.offset) ? 'deadLettered' : missing }))
-      await this.#change(shard, key, (present, nowMs) => ({ records: finishDead(present.state, buried, nowMs), answer: () => undefined }))
-      if (copied.size > 0) this.#parts.runtime.log.warn('queue.dead-letters', { ...this.#namesOf(state.place), count: copied.size })
+      const finished = jobs.map((job): DeadJobResult => ({ ...job, fate: copied.has(job.offset) ? 'deadLettered' : missing }))
+      await this.#change(shard, key, (current, nowMs) => ({ records: finishDead(current.state, finished, nowMs), answer: () => undefined }))
+      if (copied.size > 0) this.#parts.runtime.log.warn('queue.dead-letters', { ...this.#logFieldsOf(state.place), count: copied.size })
     } catch (error) {
-      this.#failed(queue, error)
+      this.#onWriteFailed(queue, error)
     } finally {
-      queue.isSettingAside = false
-      this.#settingAsideCount--
+      queue.isCopyingDeadLetters = false
+      this.#copyingCount--
     }
   }
 
-  #forgetMissing(shard: QueueShard): void {
+  #removeOrphanedQueues(shard: QueueShard): void {
     const { topicNamesById } = this.#parts.view.image
     for (const [key, queue] of shard.entities)
       if (!topicNamesById.has(queue.state.place.topicId))
-        shard.changeInPieces(key, ({ state }) => forget(state)).catch((error: unknown) => this.#failed(queue, error))
+        shard.changeInPieces(key, ({ state }) => deleteState(state)).catch((error: unknown) => this.#onWriteFailed(queue, error))
   }
 
-  /** A later tick finds again what could not be written. */
-  #failed(queue: LiveQueue, error: unknown): void {
+  /** Backs off after a failed write. A later tick retries it. */
+  #onWriteFailed(queue: LiveQueue, error: unknown): void {
     const { clock, log } = this.#parts.runtime
     queue.retryAtMs = clock.monotonic() + RETRY_MS
     log.debug('queue.unwritten', { ...queue.state.place, error: TidemarkError.from(error).message })
@@ -421,7 +436,7 @@ function oldestOf(state: QueueState, max: number): KeptJob[] {
   return jobs
 }
 
-function heldLonger(call: WorkRequest['calls'][number]): WorkRequest['calls'][number] {
+function withLeaseGrace(call: WorkRequest['calls'][number]): WorkRequest['calls'][number] {
   const { settlements, wanted } = call
   return {
     ...call,
@@ -434,10 +449,10 @@ function heldLonger(call: WorkRequest['calls'][number]): WorkRequest['calls'][nu
   }
 }
 
-/** While jobs are dead and not set aside, those that come after them by their key may become free at any time. */
-const DEAD_LOOK_MS = 200
+/** Poll interval while dead jobs are being copied: finishing them can unblock later jobs with the same key at any time. */
+const DEAD_POLL_MS = 200
 
-function outlook(state: QueueState, nowMs: number, { leases: leasesMax, unfinished }: QueueSettings): Omit<Decided, 'answers'> {
+function queueStatus(state: QueueState, nowMs: number, { leases: leasesMax, unfinished }: QueueSettings): Omit<Decided, 'answers'> {
   const { counts, nextTimeMs, progress } = state
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
   return {
@@ -446,7 +461,7 @@ function outlook(state: QueueState, nowMs: number, { leases: leasesMax, unfinish
     readyCount: counts.ready,
     hasMore: counts.leased < leasesMax && state.available(1).length > 0,
     isFull: counts.leased >= leasesMax,
-    nextChangeMs: counts.dead > 0 ? Math.min(DEAD_LOOK_MS, waitMs ?? DEAD_LOOK_MS) : waitMs,
+    nextChangeMs: counts.dead > 0 ? Math.min(DEAD_POLL_MS, waitMs ?? DEAD_POLL_MS) : waitMs,
     hasBacklogs: (progress?.backlogs.length ?? 0) > 0,
     rescanOffset: rescanOffset(state, unfinished),
   }

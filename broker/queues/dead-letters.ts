@@ -1,6 +1,6 @@
 /**
  * Copies failed jobs to the dead-letter topic, whichever nodes lead the partitions. A job is finished only when its copy is durable, so a
- * crash in between leaves a second copy with the same origin in its headers. `../dead-letters/` lists, redrives and drops the copies.
+ * crash in between leaves a second copy with the same origin in its headers. `dead-letters/` lists, redrives and drops the copies.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
@@ -16,13 +16,16 @@ import {
   verifiedHistory,
 } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
 import { fetchPartition } from '../records/operations/fetch.ts'
 import { withNodeStamp, writeAsNode } from '../records/append.ts'
 import { recordPortions } from '../records/read-batches.ts'
 import type { RemoteNode } from '../records/remote-node.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Job, QueuePlace } from './queue-state.ts'
+import type { AppendDeps } from '../records/append.ts'
+import type { NodeServices } from '../membership/services.ts'
+
+export type DeadLettersDeps = Pick<NodeServices, 'catchUp' | 'controller' | 'readMemory' | 'time'> & AppendDeps
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 10_000
@@ -30,26 +33,26 @@ const TIMEOUT_MS = 10_000
 /** Maximum size of a batch with more than one letter. */
 const BATCH_BYTES = 512 * 1024
 
-/** Dead letters of one queue that are copied together. */
+/** Maximum number of jobs of one queue that are copied together. */
 export const LETTERS_MAX = 500
 
 export interface DeadJob extends Pick<Job, 'attempts' | 'reason'> {
   readonly offset: number
 }
 
-/** Jobs that were given up, of one queue. */
+/** The dead jobs of one queue. */
 export interface DeadJobs {
   readonly place: QueuePlace
-  /** No record that was a job by now is of a later leader epoch. Undefined: unknown. */
+  /** The leader epoch stored with the queue. A record of a later epoch cannot be one of these jobs. Undefined: unknown. */
   readonly leaderEpoch: number | undefined
-  /** In order. */
+  /** Sorted by offset. */
   readonly jobs: readonly DeadJob[]
 }
 
 export class DeadLetters {
-  readonly #broker: Broker
+  readonly #broker: DeadLettersDeps
 
-  constructor(broker: Broker) {
+  constructor(broker: DeadLettersDeps) {
     this.#broker = broker
   }
 
@@ -58,7 +61,7 @@ export class DeadLetters {
     const { group, topicId, partition } = dead.place
     const { view, time } = this.#broker
     const source = topicById(view.image, topicId)
-    // It was deleted, and its records with it.
+    // The topic was deleted together with its records.
     if (source === undefined) return new Set()
     const place = { topic: source.name, topicId, partition, group }
     const jobs = new Map(dead.jobs.map((job) => [job.offset, job]))
@@ -77,7 +80,7 @@ export class DeadLetters {
       }
       builder.append(key, value, time.atMost(), headers)
       copied.add(offset)
-      // A large letter is written while its original still counts in the read memory.
+      // Write a large letter now, while its original still counts against the read memory budget.
       if (builder.sizeBytes > bytesMax) {
         await this.#write(topic, partition, builder)
         builder = new BatchBuilder()
@@ -90,7 +93,7 @@ export class DeadLetters {
   async #write({ name, topicId, config, partitions }: TopicMetadata, sourcePartition: number, builder: BatchBuilder): Promise<void> {
     const partition = sourcePartition % partitions.length
     const plain = builder.buildSync()
-    // The leader refuses a batch that does not fit, with an error that names the limit.
+    // The leader rejects an oversized batch with an error that names the limit.
     const batch = (await compressToFit(plain, config.maxMessageBytes)) ?? plain
     await withNodeStamp(this.#broker, { topicId, partition }, builder.recordCount, (stamp) => {
       patchProducer(batch, 0, stamp)
@@ -98,21 +101,24 @@ export class DeadLetters {
     })
   }
 
-  /** Those of the records that are still there, in order. */
+  /** Yields the jobs' records that are still in the log, in order. */
   async *#read(source: TopicMetadata, { place, leaderEpoch, jobs }: DeadJobs): AsyncGenerator<RecordView> {
     const wanted = { offsets: new Set(jobs.map(({ offset }) => offset)), upTo: (jobs.at(-1)?.offset ?? 0) + 1 }
     let readUpTo = 0
     for (const { offset } of jobs) {
       if (offset < readUpTo) continue
       const [batch] = (await this.#batchAt(source, place.partition, offset)).flatMap(splitBatches)
-      // With a later epoch, the partition has lost the record, and another one is in its place.
+      // A later epoch means that the partition lost the record and another one has its offset.
       if (batch === undefined || readLeaderEpoch(batch) > (leaderEpoch ?? Number.POSITIVE_INFINITY)) continue
       for await (const records of recordPortions(this.#broker.readMemory, batch, { ...wanted, from: offset })) yield* records
       readUpTo = readLastOffset(batch) + 1
     }
   }
 
-  /** The batch with the record, or behind it when that was deleted. Throws when the leader does not know yet that the record is committed. */
+  /**
+   * Reads the batch that contains the record, or the next batch if the record was deleted. Throws if the leader's high watermark has not
+   * passed the record yet.
+   */
   #batchAt(source: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
     return this.#broker.router.toLeader(
       THIS_NODE,
@@ -131,7 +137,7 @@ export class DeadLetters {
     present.checkLeadership(undefined)
     present.checkWatermarkKnown()
     if (offset < present.log.logStartOffset) return []
-    if (offset >= present.highWatermark) throw notReached(offset, present.highWatermark)
+    if (offset >= present.highWatermark) throw notCommittedError(offset, present.highWatermark)
     return present.log.read(offset, 1, present.highWatermark)
   }
 
@@ -147,9 +153,10 @@ export class DeadLetters {
     })
     await catchUp.present()
     await partitions.opened([name])
-    const made = view.image.topics.get(name)
-    if (made === undefined) throw new TidemarkError('LEADER_NOT_AVAILABLE', `topic ${name} was created, but this node does not know it yet`)
-    return made
+    const created = view.image.topics.get(name)
+    if (created === undefined)
+      throw new TidemarkError('LEADER_NOT_AVAILABLE', `topic ${name} was created, but its metadata has not reached this node yet`)
+    return created
   }
 }
 
@@ -157,13 +164,16 @@ async function remoteBatchAt(node: RemoteNode, topic: string, partition: number,
   const entry = { ...fetchPartition(topic, partition, offset), maxBytes: 1 }
   const [result] = await node.fetch({ maxWaitMs: 0, minBytes: 0, maxBytes: 0, partitions: [entry] })
   if (result === undefined) throw new TidemarkError('INTERNAL', `the leader of ${topic}-${partition} returned no result`)
-  // It was deleted, or an unclean election has lost it: the leader makes sure of that.
+  // The record was deleted or lost in an unclean election. The leader returns this error only when that is certain.
   if (result.error?.code === 'OFFSET_OUT_OF_RANGE') return []
   if (result.error !== undefined) throw result.error
-  if (offset >= result.highWatermark) throw notReached(offset, result.highWatermark)
+  if (offset >= result.highWatermark) throw notCommittedError(offset, result.highWatermark)
   return result.batches
 }
 
-function notReached(offset: number, highWatermark: number): TidemarkError {
-  return new TidemarkError('OFFSET_NOT_AVAILABLE', `record ${offset} was given up, and its leader has only those below ${highWatermark}`)
+function notCommittedError(offset: number, highWatermark: number): TidemarkError {
+  return new TidemarkError(
+    'OFFSET_NOT_AVAILABLE',
+    `cannot dead-letter record ${offset} yet: the high watermark of its leader is ${highWatermark}`,
+  )
 }

@@ -1,4 +1,4 @@
-/** The state of a queue while one decision changes it. Copies the blocks that it changes, and yields the records to write. Pure. */
+/** A copy-on-write view of a queue's state while one decision changes it. `records` returns the changes to write. Pure. */
 import {
   type Block,
   BLOCK_OFFSETS,
@@ -14,7 +14,7 @@ import {
   type Round,
 } from './queue-state.ts'
 
-/** Applies only if the queue does not exist yet. */
+/** The initial position of a queue. Used only if the queue does not exist yet. */
 export interface QueueOrigin {
   readonly offset: number
   readonly partitionCount?: number | undefined
@@ -35,14 +35,14 @@ export class Draft {
   #next: number
   #leaderEpoch: number | undefined
   #trackedCount: number
-  /** The last request that changed something. */
+  /** The last round that changed the state. */
   round: Round | undefined
   intent: Buffer | undefined
   readonly totals: { -readonly [Name in keyof QueueTotals]: number }
   /** By key. */
   readonly backlogs: Map<number, KeyBacklog>
 
-  /** `epoch`: of the partition leader that reports the records. */
+  /** `epoch` is the epoch of the partition leader that reports the records. */
   constructor(state: QueueState, origin: QueueOrigin = { offset: 0 }, epoch?: number) {
     const { progress } = state
     this.#state = state
@@ -67,7 +67,7 @@ export class Draft {
     return this.#next
   }
 
-  /** Of the leader that reported the records below `nextOffset`. */
+  /** The epoch of the leader that reported the records below `nextOffset`. */
   get leaderEpoch(): number | undefined {
     return this.#leaderEpoch
   }
@@ -99,36 +99,36 @@ export class Draft {
       this.#countKey(before, -1)
       this.#countKey(job, 1)
     }
-    if (isFree(job)) this.#fresh.add(offset)
+    if (isAvailable(job)) this.#fresh.add(offset)
     else this.#fresh.delete(offset)
   }
 
   /** The jobs in a range of offsets, in no particular order. The caller may change them while it iterates. */
   *jobs(from = 0, upTo = Number.POSITIVE_INFINITY): Generator<readonly [offset: number, job: Job]> {
     for (const number of this.#blockNumbers(from, upTo))
-      for (const [place, job] of this.#block(number).entries()) {
-        const offset = number * BLOCK_OFFSETS + place
+      for (const [index, job] of this.#block(number).entries()) {
+        const offset = number * BLOCK_OFFSETS + index
         if (job !== undefined && offset >= from && offset < upTo) yield [offset, job]
       }
   }
 
-  /** A worker has leased the job, and the partition has lost its record. */
+  /** Whether the partition has lost the record of this leased job (see `truncate`). */
   isLost(offset: number): boolean {
     return offset >= this.#next
   }
 
-  /** Everything below `offset` has been scanned. */
+  /** Marks all offsets below `offset` as scanned. */
   advanceTo(offset: number): void {
     this.#next = offset
     this.#leaderEpoch = this.#epoch
   }
 
   /**
-   * The leader of `epoch` has only those scanned records that are below `offset`; what follows them in its log is new. A leased job whose
-   * record is lost is kept until its worker settles it or the lease expires. A new record at that offset gets a higher attempt number, so
-   * that a settlement of the lost record does not apply to it.
+   * Truncates the state after a failover: the leader of `epoch` has only the scanned records below `offset`, and later records in its log
+   * are new. A leased job whose record is lost is kept until its worker settles it or the lease expires. A new record at that offset gets a
+   * higher attempt number, so that a settlement of the lost record does not apply to it.
    */
-  cut(offset: number, epoch: number): void {
+  truncate(offset: number, epoch: number): void {
     this.#leaderEpoch = epoch
     if (offset >= this.#next) return
     for (const [at, job] of this.jobs(offset)) if (job.state !== 'leased') this.set(at, undefined)
@@ -139,14 +139,14 @@ export class Draft {
 
   /** The offsets of at most `max` jobs that can be leased, the oldest first. */
   available(max: number): number[] {
-    const known = this.#state.available(max).filter((offset) => isFree(this.job(offset)))
+    const known = this.#state.available(max).filter((offset) => isAvailable(this.job(offset)))
     const keys = new Set<number>()
     const fresh = [...this.#fresh].sort((a, b) => a - b).filter((offset) => this.#isOldest(offset, keys))
     return [...new Set([...known, ...fresh])].sort((a, b) => a - b).slice(0, max)
   }
 
   records(): QueueRecord[] {
-    const { place, progress } = this.#state
+    const { place: index, progress } = this.#state
     const backlogs = [...this.backlogs.values()]
     const value: QueueProgress = {
       startOffset: this.#firstJob(Math.min(this.#next, ...backlogs.map(({ offset }) => offset))),
@@ -162,9 +162,9 @@ export class Draft {
     const isSame = progress !== undefined && isSameProgress(progress, value)
     if (this.#blocks.size === 0 && isSame) return []
     const blocks = [...this.#blocks].map(
-      ([block, jobs]): QueueRecord => ({ kind: 'block', ...place, block, value: jobs.some((job) => job !== undefined) ? jobs : null }),
+      ([block, jobs]): QueueRecord => ({ kind: 'block', ...index, block, value: jobs.some((job) => job !== undefined) ? jobs : null }),
     )
-    return isSame && value.round === progress.round ? blocks : [...blocks, { kind: 'progress', ...place, value }]
+    return isSame && value.round === progress.round ? blocks : [...blocks, { kind: 'progress', ...index, value }]
   }
 
   #block(number: number): Block {
@@ -192,7 +192,10 @@ export class Draft {
     if (job !== undefined && job.key !== 0) this.#keyChanges.set(job.key, (this.#keyChanges.get(job.key) ?? 0) + by)
   }
 
-  /** `keys`: of the older jobs in this draft. A job whose predecessor was finished in this draft waits for the next request. */
+  /**
+   * Whether the job is the oldest of its key. `keys` collects the keys of older jobs in this draft. A job whose predecessor was finished in
+   * this draft waits for the next round.
+   */
   #isOldest(offset: number, keys: Set<number>): boolean {
     const key = this.job(offset)?.key ?? 0
     if (key === 0) return true
@@ -204,7 +207,7 @@ export class Draft {
   }
 }
 
-function isFree(job: Job | undefined): boolean {
+function isAvailable(job: Job | undefined): boolean {
   return job?.state === 'ready' && job.timeMs === 0
 }
 

@@ -28,14 +28,14 @@ export function finishJobs(state: QueueState, { logStartOffset, offsets, intent 
   return draft.records()
 }
 
-export interface BuriedJob extends Pick<Job, 'attempts' | 'timeMs'> {
+export interface DeadJobResult extends Pick<Job, 'attempts' | 'timeMs'> {
   readonly offset: number
   /** `deadLettered` if it was copied, otherwise why its record was no longer in the log. */
   readonly fate: 'deadLettered' | 'expired' | 'compacted'
 }
 
-/** Finishes dead jobs. One whose record was lost meanwhile, and whose offset belongs to another job now, is left alone. */
-export function finishDead(state: QueueState, jobs: readonly BuriedJob[], nowMs: number): readonly QueueRecord[] {
+/** Finishes dead jobs. Skips a job whose record was lost meanwhile and whose offset now belongs to another job. */
+export function finishDead(state: QueueState, jobs: readonly DeadJobResult[], nowMs: number): readonly QueueRecord[] {
   if (state.isGone) return []
   const draft = new Draft(state)
   for (const { offset, attempts, timeMs, fate } of jobs) {
@@ -84,14 +84,14 @@ export function purge(
   return { records: draft.records(), purged }
 }
 
-/** Removes the queue. The progress comes last, so that the records can be written in several batches. */
-export function forget(state: QueueState): readonly QueueRecord[] {
+/** Removes the queue. The progress record comes last, so that the records can be written in several batches. */
+export function deleteState(state: QueueState): readonly QueueRecord[] {
   if (state.isGone) return []
   const blocks = [...state.blockNumbers()].map((block): QueueRecord => ({ kind: 'block', ...state.place, block, value: null }))
   return [...blocks, { kind: 'progress', ...state.place, value: null }]
 }
 
-/** Restarts the queue at `offset`, without tracked jobs and totals. The progress comes last, as in `forget`. */
+/** Restarts the queue at `offset`, without tracked jobs and totals. The progress record comes last, as in `deleteState`. */
 export function restart(state: QueueState, offset: number, partitionCount: number): readonly QueueRecord[] {
   const { progress, place } = state
   const initialPartitionCount = progress === undefined ? partitionCount : progress.initialPartitionCount
@@ -103,5 +103,5 @@ export function restart(state: QueueState, offset: number, partitionCount: numbe
     totals: NO_TOTALS,
     backlogs: [],
   }
-  return [...forget(state).slice(0, -1), { kind: 'progress', ...place, value }]
+  return [...deleteState(state).slice(0, -1), { kind: 'progress', ...place, value }]
 }

@@ -7,7 +7,7 @@
 import type { Draft } from './draft.ts'
 import { type KeyBacklog, NEW_JOB, type QueueState } from './queue-state.ts'
 
-/** Keys of one queue that can have a backlog. The progress record lists them, and is written with every change. */
+/** Maximum number of keys with a backlog in one queue. The progress record lists them, and is written with every change. */
 export const KEY_BACKLOGS_MAX = 250
 
 /** The records of a range of the log. Offsets that are not listed have no record. */
@@ -21,7 +21,7 @@ export interface ScannedRange {
 export interface IntakeLimits {
   /** The maximum number of tracked jobs. */
   readonly unfinishedMax: number
-  /** False while a node of the cluster does not know backlogs. */
+  /** False while a node of the cluster does not support backlogs. */
   readonly allowsBacklogs: boolean
 }
 
@@ -43,7 +43,7 @@ export function admit(draft: Draft, { from, upTo, jobs }: ScannedRange, limits: 
   draft.advanceTo(end)
 }
 
-/** False if there is no room for the job. */
+/** Returns false if the limit of tracked jobs is reached. */
 function admitOne(draft: Draft, offset: number, key: number, { unfinishedMax, allowsBacklogs }: IntakeLimits): boolean {
   const present = draft.job(offset)
   const backlog = draft.backlogs.get(key)
@@ -66,13 +66,16 @@ function keyShare(unfinishedMax: number): number {
   return Math.max(2, Math.floor(unfinishedMax / 2 / KEY_BACKLOGS_MAX))
 }
 
-/** A job that is already there has lost its record in an unclean election: see `cut` of `Draft`. */
+/** If the offset already has a job, its record was lost in an unclean election. The attempt count continues: see `Draft.truncate`. */
 function track(draft: Draft, offset: number, key: number): void {
   const attempts = draft.job(offset)?.attempts ?? 0
   draft.set(offset, attempts === 0 && key === 0 ? NEW_JOB : { ...NEW_JOB, attempts, key })
 }
 
-/** Where the leader has to scan the log again, because a key with a backlog is running out of tracked jobs. Undefined: nowhere. */
+/**
+ * The offset from which the leader must rescan the log, because a key with a backlog is running out of tracked jobs. Undefined if no rescan
+ * is needed.
+ */
 export function rescanOffset(state: QueueState, unfinishedMax: number): number | undefined {
   const backlogs = state.progress?.backlogs ?? []
   if (backlogs.length === 0 || state.trackedCount >= unfinishedMax) return undefined
@@ -80,7 +83,7 @@ export function rescanOffset(state: QueueState, unfinishedMax: number): number |
   return low.length === 0 ? undefined : Math.min(...low.map(({ offset }) => offset))
 }
 
-/** Moves jobs out of all backlogs that begin within the range. The key with the fewest tracked jobs gets the room first. */
+/** Moves jobs out of all backlogs that begin within the range. The key with the fewest tracked jobs is refilled first. */
 export function refill(draft: Draft, range: ScannedRange, unfinishedMax: number): void {
   const upTo = Math.min(range.upTo, draft.nextOffset)
   const byKey = Map.groupBy(range.jobs, ({ key }) => key)
@@ -105,8 +108,8 @@ function moveBacklog(draft: Draft, backlog: KeyBacklog): void {
 }
 
 /**
- * Counts the waiting jobs below the start of the log as expired. A leased job stays, because its worker has the record and may still
- * acknowledge it. A dead job stays because its copy may be under way.
+ * Counts the waiting jobs below the log start offset as expired. A leased job stays, because its worker has the record and may still
+ * acknowledge it. A dead job stays, because it may be being copied.
  */
 export function expire(draft: Draft, logStartOffset: number, nowMs: number): void {
   if (logStartOffset <= draft.startOffset) return

@@ -1,8 +1,13 @@
 /** Collects the queues of the cluster from their coordinators. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { QueueListing, QueueSummary } from './coordinator.ts'
+import type { Queues } from './queues.ts'
+import type { Router } from '../records/router.ts'
+import type { RemoteQueues } from './remote-queues.ts'
+import type { NodeServices } from '../membership/services.ts'
+
+export type ListQueuesDeps = { readonly queues: Queues; readonly router: Router<RemoteQueues> } & Pick<NodeServices, 'catchUp'>
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 5000
@@ -13,23 +18,23 @@ export interface QueueFilter {
 }
 
 /** The result is complete: while a coordinator is loading or down, this retries for `retryMs` and then rejects with a retriable error. */
-export async function listQueues(broker: Broker, filter: QueueFilter, retryMs: number): Promise<QueueSummary[]> {
+export async function listQueues(broker: ListQueuesDeps, filter: QueueFilter, retryMs: number): Promise<QueueSummary[]> {
   await broker.catchUp.knowing([broker.queues.coordinator.topic.name])
   return broker.router.retry(THIS_NODE, retryMs, () => listOnce(broker, filter))
 }
 
-async function listOnce({ router, queues: { coordinator } }: Broker, { group, topicId }: QueueFilter): Promise<QueueSummary[]> {
+async function listOnce({ router, queues: { coordinator } }: ListQueuesDeps, { group, topicId }: QueueFilter): Promise<QueueSummary[]> {
   const topic = coordinator.topic.name
   const shards = coordinator.topic.metadata?.partitions.map((_, partition) => ({ topic, partition })) ?? []
   const lists = [...router.byLeader(shards)].map(async ([nodeId, led]) => {
-    if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'some queues have no coordinator at the moment')
+    if (nodeId < 0) throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', 'cannot list queues: some have no coordinator at the moment')
     const { queues, loadedShards } = await router.toNode<QueueListing>(THIS_NODE, nodeId, {
       kind: 'read',
       timeoutMs: TIMEOUT_MS,
       local: () => coordinator.list(group, topicId),
       remote: (node) => node.listQueues(group, topicId),
     })
-    // A shard that has just moved may be listed by two nodes.
+    // Right after a failover, two nodes may list the same shard.
     if (loadedShards !== undefined && loadedShards.toSorted((a, b) => a - b).join() !== led.map(({ partition }) => partition).join())
       throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `node ${nodeId} is still loading the queues that it coordinates`, {
         retryAfterMs: 50,

@@ -1,23 +1,22 @@
-/** A queue as the shards keep it: its recorded state, and nothing else. */
+/** A queue as an entity of a shard: its replicated state, and the coordinator's in-memory status for it. */
 import type { Entity, EntityKind } from '../coordinator/shard.ts'
-import { decodeRecord, encodeRecord, placeOfKey, queueKey } from './queue-records.ts'
+import { decodeRecord, encodeRecord, parseQueueKey, queueKey } from './queue-records.ts'
 import { type QueueRecord, QueueState } from './queue-state.ts'
 
 export class LiveQueue implements Entity<QueueRecord> {
   readonly state: QueueState
   writtenOffset = 0
   changedOffset = 0
-  /** What could not be written is not decided again before this (monotonic). */
+  /** After a failed write, the earliest time (monotonic) to retry. */
   retryAtMs = 0
-  /** Dead letters are being copied. */
-  isSettingAside = false
-  /** Reported by the leader of the partition: retention will soon delete the records below `offset`. Times are those of the shard. */
+  isCopyingDeadLetters = false
+  /** Reported by the partition leader: retention will soon delete the records below `offset`. Times use the shard's clock. */
   retentionRisk = { offset: 0, untilMs: 0 }
-  /** Until then the workers count as disagreeing on ordering. */
+  /** The ordering mismatch warning is shown until this time. */
   mixedOrderingUntilMs = 0
 
   constructor(key: string) {
-    this.state = new QueueState(placeOfKey(key))
+    this.state = new QueueState(parseQueueKey(key))
   }
 
   get isGone(): boolean {
@@ -28,10 +27,10 @@ export class LiveQueue implements Entity<QueueRecord> {
     this.state.apply(record)
   }
 
-  /** Leases go by the time in the records. */
+  /** Nothing to do: lease expiry times are stored in the records. */
   changed(): void {}
 
-  /** Workers wait at the leader of their partition, which asks again. */
+  /** Nothing to do: worker requests wait at the partition leader, which retries. */
   dismiss(): void {}
 }
 

@@ -15,11 +15,11 @@ import type { Partition } from '../partitions/partition.ts'
 import type { ParkedFetch, Purgatory } from '../partitions/purgatory.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { BatchReader, packBatches } from './batch-reader.ts'
-import type { Decided, DecidedAnswer } from './coordinator.ts'
+import type { Decided, WorkerResponse } from './coordinator.ts'
 import type { ScannedRange } from './intake.ts'
 import { type Found, RecordReader } from './record-reader.ts'
 import { MIXED_ORDERING_WINDOW_MS } from './warnings.ts'
-import type { Leader, Settlement, Wanted, WorkerCall, WorkRequest } from './work.ts'
+import type { LeaderInfo, Settlement, LeaseRequest, WorkerCall, WorkRequest } from './work.ts'
 
 /** How many settlements one round takes on, and how many jobs. The last call may exceed it. */
 const ROUND_MAX = 2000
@@ -78,7 +78,7 @@ export interface TakenJob {
 export interface JobAnswer {
   readonly jobs: readonly TakenJob[]
   /** For who takes batches, instead of jobs: what is its own in them. */
-  readonly leased?: DecidedAnswer['leased']
+  readonly leased?: WorkerResponse['leased']
   readonly batches?: readonly Buffer[]
   /** Of the records. */
   readonly bytes: number
@@ -147,7 +147,7 @@ class Call implements Deadline {
 }
 
 const NOTHING: JobAnswer = { jobs: [], bytes: 0, lost: [], waitedMs: 0 }
-const NO_JOBS: Wanted = { max: 0, leaseMs: 0, attemptsMax: 0 }
+const NO_JOBS: LeaseRequest = { max: 0, leaseMs: 0, attemptsMax: 0 }
 
 export class PartitionQueue {
   readonly #parts: PartitionQueueParts
@@ -429,7 +429,7 @@ export class PartitionQueue {
     }
   }
 
-  #asLeader(): Leader {
+  #asLeader(): LeaderInfo {
     const before = this.#known?.leaderEpoch
     if (before === undefined || this.#isHeard) return { epoch: this.#leaderEpoch }
     return { epoch: this.#leaderEpoch, inherited: { epoch: before, upTo: this.#parts.partition.log.epochEnd(before).endOffset } }
@@ -505,14 +505,14 @@ export class PartitionQueue {
   }
 
   /** Not many more jobs than the worker has room for, by the size of those before. None while the group is paused. */
-  #wantedOf({ wanted, maxBytes }: JobRequest): Wanted {
+  #wantedOf({ wanted, maxBytes }: JobRequest): LeaseRequest {
     if (this.#isPaused) return { ...wanted, max: 0 }
     const fitting = this.#recordBytes === 0 ? wanted.max : Math.ceil(maxBytes / this.#recordBytes)
     return fitting < wanted.max ? { ...wanted, max: Math.max(1, fitting) } : wanted
   }
 
   /** What was looked at for nobody else ends with a batch. */
-  #withRest(request: JobRequest, { length }: readonly Call[], { jobs }: ScannedRange): Wanted {
+  #withRest(request: JobRequest, { length }: readonly Call[], { jobs }: ScannedRange): LeaseRequest {
     const wanted = this.#wantedOf(request)
     const isAlone = length === 1 && request.takesRest === true && wanted.max > 0
     return isAlone ? { ...wanted, max: Math.max(wanted.max, jobs.length) } : wanted
@@ -526,7 +526,7 @@ export class PartitionQueue {
   }
 
   /** `askedMs`: when the coordinator was asked. No lease began before that. */
-  async #deliver(calls: readonly Call[], answers: readonly DecidedAnswer[], askedMs: number): Promise<void> {
+  async #deliver(calls: readonly Call[], answers: readonly WorkerResponse[], askedMs: number): Promise<void> {
     const offsetsFor = (takesBatches: boolean): number[] =>
       calls
         .flatMap(({ request }, at) => ((request.takesBatches ?? false) === takesBatches ? (answers[at]?.leased ?? []) : []))
@@ -548,7 +548,7 @@ export class PartitionQueue {
     const nowMs = this.#parts.clock.monotonic()
     const warning = this.#hasMixedOrdering ? this.#parts.mixedOrdering : undefined
     calls.forEach((call, at) => {
-      const { leased, lost } = answers[at] as DecidedAnswer
+      const { leased, lost } = answers[at] as WorkerResponse
       const { worker, settlements, wanted, maxBytes } = call.request
       if (call.isOver) {
         this.giveBack(worker, leased)
@@ -622,13 +622,13 @@ export function changesQueue({ settlements, retryNow }: WorkerCall): boolean {
 
 export interface Packed extends Omit<JobAnswer, 'lost' | 'waitedMs'> {
   /** They do not fit into the answer, or into the read memory of the node. */
-  readonly tooMany: DecidedAnswer['leased']
+  readonly tooMany: WorkerResponse['leased']
   /** Their records were deleted meanwhile. */
   readonly gone: readonly Settlement[]
 }
 
 /** `spentMs`: of the leases. */
-function pack(leased: DecidedAnswer['leased'], { records, upTo }: Found, maxBytes: number, spentMs: number): Packed {
+function pack(leased: WorkerResponse['leased'], { records, upTo }: Found, maxBytes: number, spentMs: number): Packed {
   const jobs: TakenJob[] = []
   const gone: Settlement[] = []
   let bytes = 0

@@ -1,4 +1,4 @@
-/** The records of queues as keys and values of `__queue_state`. Pure. */
+/** Encodes and decodes the records of `__queue_state`. Pure. */
 import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
@@ -34,17 +34,17 @@ const NAMES = Object.keys(STATES) as StoredState[]
 const SUSPECT = 1
 const ISOLATION_BITS: Readonly<Record<Job['isolation'], number>> = { shared: 0, pending: 2, alone: 4 }
 
-/** Stands for a queue among others: its group and partition. */
+/** The key of a queue in maps and shards. */
 export function queueKey({ group, topicId, partition }: QueuePlace): string {
   return `${topicId} ${partition} ${group}`
 }
 
-export function placeOfKey(key: string): QueuePlace {
+export function parseQueueKey(key: string): QueuePlace {
   const [topicId = '', partition = ''] = key.split(' ', 2)
   return { topicId, partition: Number(partition), group: key.slice(topicId.length + partition.length + 2) }
 }
 
-/** A null value: what the key names is gone. */
+/** A null value is a tombstone. */
 export function encodeRecord(record: QueueRecord): { readonly key: Buffer; readonly value: Buffer | null } {
   const { group, topicId, partition } = record
   const subject: QueueRecordKey['subject'] =
@@ -52,7 +52,7 @@ export function encodeRecord(record: QueueRecord): { readonly key: Buffer; reado
   return { key: asBuffer(QueueRecordKey.encode({ group, topicId, partition, subject }).finish()), value: valueOf(record) }
 }
 
-/** Throws `CORRUPT_LOG` for what no version of this code can have written. */
+/** Throws `CORRUPT_LOG` if the record is malformed or of an unknown kind. */
 export function decodeRecord(key: Buffer | null, value: Buffer | null): QueueRecord {
   try {
     const { subject, ...place } = QueueRecordKey.decode(key ?? Buffer.alloc(0))
@@ -60,9 +60,9 @@ export function decodeRecord(key: Buffer | null, value: Buffer | null): QueueRec
     if (subject?.$case === 'block')
       return { kind: 'block', ...place, block: subject.value, value: value && blockOfValue(QueueBlockValue.decode(value)) }
   } catch (error) {
-    throw new TidemarkError('CORRUPT_LOG', `a record of a queue cannot be read: ${String(error)}`, { cause: error })
+    throw new TidemarkError('CORRUPT_LOG', `cannot decode a queue state record: ${String(error)}`, { cause: error })
   }
-  throw new TidemarkError('CORRUPT_LOG', 'a record of a queue is of a kind this version does not know')
+  throw new TidemarkError('CORRUPT_LOG', 'cannot decode a queue state record: its kind is unknown to this version')
 }
 
 function valueOf(record: QueueRecord): Buffer | null {
@@ -71,7 +71,7 @@ function valueOf(record: QueueRecord): Buffer | null {
   return asBuffer(QueueBlockValue.encode(valueOfBlock(record.value)).finish())
 }
 
-/** A version that does not know backlogs reads a `nextOffset` below them: it delivers some jobs again, and loses none. */
+/** A version without backlog support reads a `nextOffset` below the backlogs, so it redelivers some jobs but loses none. */
 function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProgress): QueueProgressValue {
   const answers = round?.answers.map(({ lost, leased }) => ({ lost: [...lost], leased: [...leased] })) ?? []
   return {
@@ -84,7 +84,7 @@ function valueOfProgress({ round, backlogs, nextOffset, ...progress }: QueueProg
 }
 
 function progressOfValue({ nextOffset, scannedOffset = nextOffset, totals = NO_TOTALS, ...value }: QueueProgressValue): QueueProgress {
-  // The decoded bytes are a view of the batch that was read.
+  // Copy `intent`, because the decoded bytes are a view of the batch that was read.
   return { ...value, nextOffset: scannedOffset, totals, intent: value.intent && Buffer.from(value.intent) }
 }
 
@@ -127,7 +127,7 @@ function blockOfValue(value: QueueBlockValue): Block {
   for (const [place, offset] of value.offsets.entries()) {
     const state = NAMES.find((name) => STATES[name] === value.states[place])
     if (state === undefined || offset >= BLOCK_OFFSETS)
-      throw new TidemarkError('CORRUPT_LOG', `record ${offset} of a queue's block is in a state this version does not know`)
+      throw new TidemarkError('CORRUPT_LOG', `cannot decode a queue state block: the state of entry ${offset} is unknown to this version`)
     const flags = value.extras?.flags[place] ?? 0
     block[offset] = {
       state,

@@ -1,22 +1,21 @@
 /**
- * How far one group has come with the records of one partition, which its workers take as jobs: who has which, how often each was handed
- * out, which wait to be tried again. Pure.
+ * The state of one group's queue on one partition: its progress, and the lease, delivery count and backoff of each unfinished job. Pure.
  *
  * ```
  * ready ──leased──> leased ──acknowledged──────────────> done
- *   ^                 │ given back, tried again, lease over
+ *   ^                 │ released, retried, lease expired
  *   └─────────────────┤
- *                     └──handed out too often, rejected──> dead ──set aside──> done
+ *                     └──out of attempts, rejected──> dead ──dead-lettered──> done
  * ```
- * The offsets of a partition fall into blocks. A block is a record of the log, and is written whole when something in it changes. Blocks in
- * which everything is done are forgotten: what is kept follows from what is unfinished, not from how long the partition is.
+ * Offsets are grouped into blocks. Each block is one record of the state log, and is rewritten whenever one of its jobs changes. A block
+ * without unfinished jobs is deleted, so the size of the state depends on the unfinished jobs and not on the length of the partition.
  */
 import { TimeQueue } from './time-queue.ts'
 
-/** Offsets in a block. What workers take and settle together lies in one or two of them. */
+/** Offsets per block. Jobs that a worker leases and settles together usually fall into one or two blocks. */
 export const BLOCK_OFFSETS = 64
 
-/** Where the work is: a group and a partition of a topic. */
+/** Identifies the queue of a group on one partition. */
 export interface QueuePlace {
   readonly group: string
   readonly topicId: string
@@ -27,25 +26,27 @@ export interface QueuePlace {
 export interface Job {
   /** `finished` marks a record at or beyond `nextOffset` that must not become a job: see `finishJobs`. */
   readonly state: 'ready' | 'leased' | 'dead' | 'finished'
-  /** How often it was handed out. */
+  /** The delivery count. */
   readonly attempts: number
-  /** Ready: not before. Leased: until then. Dead: since. In milliseconds since 1970; 0: no such time. */
+  /**
+   * Ready: the end of the backoff. Leased: the lease expiry. Dead: when it became dead. In milliseconds since 1970; 0 if not applicable.
+   */
   readonly timeMs: number
-  /** Of two jobs with the same key only the older is handed out. 0: order does not matter. */
+  /** The hash of the record key. Only the oldest job of each key is delivered. 0: the job is not ordered. */
   readonly key: number
-  /** Who has it; empty: nobody. */
+  /** The lease holder. Empty if the job is not leased. */
   readonly worker: string
-  /** For how long; 0: nobody has it. */
+  /** The lease duration. 0 if the job is not leased. */
   readonly leaseMs: number
-  /** It is dead when it was handed out so often in vain. */
+  /** The number of failed attempts after which the job is dead-lettered. */
   readonly attemptsMax: number
-  /** Why it is dead. */
+  /** The failure reason of a dead job. */
   readonly reason: string
   /** Leases that expired while the worker may have had other jobs: see `attempts.ts`. */
   readonly excusedCount: number
-  /** The job may be what crashes its workers, so it is delivered alone. */
+  /** The job may be crashing its workers, so it is delivered alone. */
   readonly isSuspect: boolean
-  /** Of the current lease. `pending`: the worker has not started the suspect yet. `alone`: an expiry counts against the job. */
+  /** Applies to the current lease. `pending`: the worker has not started the suspect yet. `alone`: an expiry counts against the job. */
   readonly isolation: 'shared' | 'pending' | 'alone'
 }
 
@@ -82,7 +83,7 @@ export interface QueueTotals {
   readonly expired: number
   readonly compacted: number
   readonly purged: number
-  /** Attempts, not jobs. */
+  /** Counts attempts, not jobs. */
   readonly failed: number
   readonly lastCompletedMs: number
   readonly lastDeadLetterMs: number
@@ -101,24 +102,24 @@ export const NO_TOTALS: QueueTotals = {
   lastExpiredMs: 0,
 }
 
-/** The jobs of a block by their place in it. Undefined: done. Beyond `nextOffset`: not looked at. */
+/** The jobs of a block, indexed by relative offset. An undefined entry is finished or, from `nextOffset` on, not scanned yet. */
 export type Block = readonly (Job | undefined)[]
 
 export interface QueueProgress {
-  /** Every record below is done. */
+  /** All records below this offset are finished. */
   readonly startOffset: number
   /**
-   * No record from here on was handed out or looked at. Beyond it are only jobs whose records the partition has lost, and whose workers do not
-   * know yet.
+   * The first offset that has not been scanned. A leased job can be at or beyond it only if the partition has lost its record and its
+   * worker has not been notified yet.
    */
   readonly nextOffset: number
-  /** Of the leader of the partition that told of `nextOffset`. Undefined: unknown, as of earlier versions. */
+  /** The epoch of the partition leader that reported `nextOffset`. Undefined if unknown, as in the state of earlier versions. */
   readonly leaderEpoch?: number | undefined
-  /** The last one that changed something, in case that its answer was lost. */
+  /** The last round that changed the state, kept in case its response was lost. */
   readonly round?: Round | undefined
   /** How many partitions the topic had when the queue was created. Undefined: unknown. */
   readonly initialPartitionCount?: number | undefined
-  /** Whether the worker that created the queue asked to start at the latest offset. Undefined: unknown. */
+  /** Whether the worker that created the queue requested to start at the latest offset. Undefined: unknown. */
   readonly fromEnd?: boolean | undefined
   /** A write that the caller of `finishJobs` has begun and must complete after a failover. Opaque to the queue. */
   readonly intent?: Buffer | undefined
@@ -126,11 +127,11 @@ export interface QueueProgress {
   readonly backlogs: readonly KeyBacklog[]
 }
 
-/** A decision for all workers that asked at the same time. */
+/** The stored result of a round, from which the response to a retry is rebuilt. */
 export interface Round {
-  /** Chosen by who asked. */
+  /** The idempotency key that the partition leader chose. */
   readonly id: number
-  /** One for each worker, in order: which of its settlements came too late, by their place, and which offsets it was given. */
+  /** One entry per worker call, in order: the indexes of the settlements that had no effect, and the leased offsets. */
   readonly answers: readonly { readonly lost: readonly number[]; readonly leased: readonly number[] }[]
 }
 
@@ -142,7 +143,7 @@ export type QueueRecord = QueuePlace &
 
 export interface QueueCounts {
   readonly ready: number
-  /** Ready, and not to be tried again yet. */
+  /** Waiting for a retry backoff to end. */
   readonly delayed: number
   readonly leased: number
   readonly dead: number
@@ -152,11 +153,11 @@ export class QueueState {
   readonly place: QueuePlace
   #progress: QueueProgress | undefined
   readonly #blocks = new Map<number, Block>()
-  /** Jobs that can be handed out, the oldest first; and those whose time has to come. */
+  /** `#ready` orders the deliverable jobs by offset. `#timed` orders leased and delayed jobs by their expiry time. */
   readonly #ready = new TimeQueue()
   readonly #timed = new TimeQueue()
-  /** Unfinished jobs with a key, the oldest first. */
-  readonly #ofKey = new Map<number, number[]>()
+  /** The offsets of the unfinished jobs of each key, oldest first. */
+  readonly #offsetsByKey = new Map<number, number[]>()
   readonly #dead = new Set<number>()
   #readyCount = 0
   #delayedCount = 0
@@ -170,7 +171,7 @@ export class QueueState {
     return this.#progress === undefined
   }
 
-  /** Undefined: nobody has taken a job yet. */
+  /** Undefined if the queue does not exist yet. */
   get progress(): QueueProgress | undefined {
     return this.#progress
   }
@@ -189,7 +190,7 @@ export class QueueState {
   }
 
   trackedCountOf(key: number): number {
-    return this.#ofKey.get(key)?.length ?? 0
+    return this.#offsetsByKey.get(key)?.length ?? 0
   }
 
   /** Whether the record, if the log has one at that offset, still has to be processed. Does not consider the backlogs of keys. */
@@ -198,43 +199,43 @@ export class QueueState {
     return job === undefined ? offset >= (this.#progress?.nextOffset ?? 0) : isUnfinished(job)
   }
 
-  /** Offsets of jobs that were given up and not set aside yet. */
+  /** Offsets of dead jobs that have not been copied to the dead-letter topic yet. */
   get dead(): ReadonlySet<number> {
     return this.#dead
   }
 
-  /** When the next job has to be looked at (milliseconds since 1970): a lease runs out, or a pause is over. Undefined: none. */
+  /** When the next lease or backoff expires, in milliseconds since 1970. Undefined if there is none. */
   get nextTimeMs(): number | undefined {
     return this.#timed.first((offset, timeMs) => this.#waitsUntil(offset, timeMs))?.order
   }
 
-  /** Undefined: done, or not looked at. */
+  /** Undefined if the record is finished or not scanned yet. */
   job(offset: number): Job | undefined {
     return this.#blocks.get(blockOf(offset))?.[offset % BLOCK_OFFSETS]
   }
 
   /** The oldest unfinished job with the key. */
   oldestOfKey(key: number): number | undefined {
-    return this.#ofKey.get(key)?.[0]
+    return this.#offsetsByKey.get(key)?.[0]
   }
 
   block(number: number): Block {
-    return this.#blocks.get(number) ?? NOTHING
+    return this.#blocks.get(number) ?? EMPTY_BLOCK
   }
 
-  /** Of blocks with something unfinished. */
+  /** The numbers of the blocks that contain jobs. */
   blockNumbers(): Iterable<number> {
     return this.#blocks.keys()
   }
 
   apply(record: QueueRecord): void {
     if (record.kind === 'progress') this.#progress = record.value ?? undefined
-    else this.#setBlock(record.block, record.value ?? NOTHING)
+    else this.#setBlock(record.block, record.value ?? EMPTY_BLOCK)
   }
 
   /**
-   * Offsets of jobs that can be handed out, the oldest first, at most `max`. Each is the oldest of its key. They stay where they are until a
-   * record says otherwise.
+   * Returns the offsets of at most `max` deliverable jobs, oldest first. Each is the oldest of its key. They stay available until a state
+   * record changes them.
    */
   available(max: number): number[] {
     const offsets: number[] = []
@@ -243,7 +244,7 @@ export class QueueState {
       (offset) => {
         const job = this.job(offset)
         if (job?.state !== 'ready' || job.timeMs > 0) return 'forget'
-        if (job.key !== 0 && this.#ofKey.get(job.key)?.[0] !== offset) return 'forget'
+        if (job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'
         offsets.push(offset)
         return 'keep'
       },
@@ -251,7 +252,7 @@ export class QueueState {
     return offsets
   }
 
-  /** Offsets of jobs whose lease or pause is over at `nowMs`, at most `max`. */
+  /** Returns the offsets of at most `max` jobs whose lease or backoff has expired at `nowMs`. */
   due(nowMs: number, max: number): number[] {
     const offsets = new Set<number>()
     this.#timed.take(
@@ -266,10 +267,10 @@ export class QueueState {
   }
 
   /**
-   * Another node keeps the queue from now on. Clocks of nodes differ, and workers could not be heard while nobody kept it: so all leases run
-   * anew.
+   * Restarts all leases after a coordinator failover, because node clocks differ and workers could not extend their leases while the queue
+   * had no coordinator.
    */
-  takenOver(nowMs: number): void {
+  restartLeases(nowMs: number): void {
     for (const [number, block] of this.#blocks)
       if (block.some((job) => job?.state === 'leased'))
         this.#setBlock(
@@ -278,36 +279,39 @@ export class QueueState {
         )
   }
 
-  /** A job that dies at the very moment at which its lease expires keeps that time. */
+  /**
+   * Whether a heap entry is still current. Checks the state too, because a job that becomes dead exactly at its lease expiry keeps the same
+   * `timeMs`.
+   */
   #waitsUntil(offset: number, timeMs: number): boolean {
     const job = this.job(offset)
     return job?.timeMs === timeMs && job.state !== 'dead'
   }
 
   #setBlock(number: number, block: Block): void {
-    const before = this.#blocks.get(number) ?? NOTHING
+    const before = this.#blocks.get(number) ?? EMPTY_BLOCK
     const isEmpty = block.every((job) => job === undefined)
     if (isEmpty) this.#blocks.delete(number)
     else this.#blocks.set(number, block)
     for (let place = 0; place < BLOCK_OFFSETS; place++) {
-      const was = before[place]
-      const is = block[place]
-      if (was !== is) this.#changed(number * BLOCK_OFFSETS + place, was, is)
+      const previous = before[place]
+      const after = block[place]
+      if (previous !== after) this.#changed(number * BLOCK_OFFSETS + place, previous, after)
     }
   }
 
-  #changed(offset: number, was: Job | undefined, is: Job | undefined): void {
-    if (was !== undefined) this.#count(was, -1)
-    if (is !== undefined) this.#count(is, 1)
-    if (is?.state === 'dead') this.#dead.add(offset)
+  #changed(offset: number, previous: Job | undefined, after: Job | undefined): void {
+    if (previous !== undefined) this.#count(previous, -1)
+    if (after !== undefined) this.#count(after, 1)
+    if (after?.state === 'dead') this.#dead.add(offset)
     else this.#dead.delete(offset)
-    const oldKey = was?.key ?? 0
-    const key = is?.key ?? 0
+    const oldKey = previous?.key ?? 0
+    const key = after?.key ?? 0
     if (oldKey !== key && oldKey !== 0) this.#removeFromKey(oldKey, offset)
     if (oldKey !== key && key !== 0) this.#addToKey(key, offset)
-    if (is === undefined) return
-    if (is.state !== 'dead' && is.timeMs > 0) this.#timed.add(offset, is.timeMs)
-    if (is.state === 'ready' && is.timeMs === 0) this.#ready.add(offset, offset)
+    if (after === undefined) return
+    if (after.state !== 'dead' && after.timeMs > 0) this.#timed.add(offset, after.timeMs)
+    if (after.state === 'ready' && after.timeMs === 0) this.#ready.add(offset, offset)
   }
 
   #count({ state, timeMs }: Job, by: number): void {
@@ -317,20 +321,20 @@ export class QueueState {
   }
 
   #addToKey(key: number, offset: number): void {
-    const offsets = this.#ofKey.get(key) ?? []
-    this.#ofKey.set(key, offsets)
-    // Jobs come in order, save when a log is read again.
+    const offsets = this.#offsetsByKey.get(key) ?? []
+    this.#offsetsByKey.set(key, offsets)
+    // Jobs are added in offset order, except when the state log is replayed.
     const at = offsets.findLastIndex((other) => other < offset)
     offsets.splice(at + 1, 0, offset)
   }
 
-  /** The next of the same key can be handed out now. */
+  /** Removing the oldest job of a key makes the next one deliverable. */
   #removeFromKey(key: number, offset: number): void {
-    const offsets = this.#ofKey.get(key) ?? []
+    const offsets = this.#offsetsByKey.get(key) ?? []
     const at = offsets.indexOf(offset)
     if (at >= 0) offsets.splice(at, 1)
     const [next] = offsets
-    if (next === undefined) this.#ofKey.delete(key)
+    if (next === undefined) this.#offsetsByKey.delete(key)
     else if (at === 0) this.#ready.add(next, next)
   }
 }
@@ -339,4 +343,4 @@ export function blockOf(offset: number): number {
   return Math.floor(offset / BLOCK_OFFSETS)
 }
 
-const NOTHING: Block = Object.freeze(Array.from<undefined>({ length: BLOCK_OFFSETS }))
+const EMPTY_BLOCK: Block = Object.freeze(Array.from<undefined>({ length: BLOCK_OFFSETS }))

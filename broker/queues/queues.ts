@@ -1,10 +1,12 @@
-/** The queues of a node: of those whose state it keeps the coordinator, and the workers of partitions that it leads. */
+/**
+ * The queue subsystem of a node: the coordinator for the queue state that it stores, and a `PartitionQueue` for each group with workers on
+ * a partition that it leads.
+ */
 import { allNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
-import type { Broker } from '../broker.ts'
 import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
 import { Deadlines } from '../limits/deadlines.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
@@ -18,24 +20,33 @@ import type { QueuePlace } from './queue-state.ts'
 import { RetentionGuard } from './retention-guard.ts'
 import { mixedOrderingMessage } from './warnings.ts'
 import type { WorkRequest } from './work.ts'
+import type { Router } from '../records/router.ts'
+import type { RemoteQueues } from './remote-queues.ts'
+import type { DeadLettersDeps } from './dead-letters.ts'
+import type { RetentionGuardDeps } from './retention-guard.ts'
+import type { PartitionServices } from '../partitions/services.ts'
 
-/** What is known of a queue is forgotten when no worker has asked for so long. */
+export type QueuesDeps = { readonly router: Router<RemoteQueues> } & Pick<PartitionServices, 'purgatory'> &
+  DeadLettersDeps &
+  RetentionGuardDeps
+
+/** A `PartitionQueue` is dropped after this long without a request. */
 const IDLE_MS = 10_000
 
-/** How long to wait for the node that keeps the state of a queue. It answers when the change is committed, or says that it is not. */
+/** Timeout of a coordinator request. The coordinator responds once the change is committed or has failed. */
 const DECIDE_TIMEOUT_MS = 15_000
 
 export class Queues {
   readonly coordinator: QueueCoordinator
   readonly retentionGuard: RetentionGuard
-  readonly #broker: Broker
+  readonly #broker: QueuesDeps
   readonly #deadlines: Deadlines
   readonly #queues = new Map<string, { readonly group: string; readonly partition: Partition; readonly queue: PartitionQueue }>()
   readonly #unsubscribe: () => void
   /** Runs only while there are queues. */
-  #review: Timer | undefined
+  #idleTimer: Timer | undefined
 
-  constructor(broker: Broker, { isUpToDate, graceMs }: { readonly isUpToDate: () => boolean; readonly graceMs: () => number }) {
+  constructor(broker: QueuesDeps, { isUpToDate, graceMs }: { readonly isUpToDate: () => boolean; readonly graceMs: () => number }) {
     const { config, view, controller, runtime, time, catchUp, partitions } = broker
     const { nodeId, queues: settings } = config
     this.#broker = broker
@@ -57,7 +68,7 @@ export class Queues {
     })
   }
 
-  /** The workers of a group at a partition that this node leads. Throws `BUSY` when too many wait on this node. */
+  /** Returns the group's queue on a partition that this node leads, creating it if necessary. */
   at(group: string, partition: Partition): PartitionQueue {
     const place = { group, topicId: partition.topicId, partition: partition.partition }
     const key = queueKey(place)
@@ -80,11 +91,14 @@ export class Queues {
       log: runtime.log,
     })
     this.#queues.set(key, { group, partition, queue })
-    this.#review ??= runtime.timers.every(IDLE_MS, () => this.#forgetIdle())
+    this.#idleTimer ??= runtime.timers.every(IDLE_MS, () => this.#dropIdle())
     return queue
   }
 
-  /** The queue was reset or deleted, or is about to be. Returns how many requests wait here. Throws unless this node leads the partition. */
+  /**
+   * Drops the cached position of a queue around a reset or deletion, and returns the number of waiting requests. Throws unless this node
+   * leads the partition.
+   */
   refresh(topic: string, place: QueuePlace): number {
     this.#broker.partitions.find(topic, place.partition, place.topicId).checkLeadership(undefined)
     const queue = this.#queues.get(queueKey(place))?.queue
@@ -92,17 +106,21 @@ export class Queues {
     return queue?.waitingCount ?? 0
   }
 
-  /** Throws `BUSY` when as many workers wait as fetches may. */
-  checkRoom(): void {
+  /** Throws `BUSY` when the number of waiting worker requests has reached `limits.fetch_parked`. */
+  checkParkedLimit(): void {
     const max = this.#broker.config.limits.fetchParkedMax
     if (this.#deadlines.size >= max)
-      throw new TidemarkError('BUSY', `${this.#deadlines.size} workers wait, the node allows no more`, { retryAfterMs: 1000 })
+      throw new TidemarkError(
+        'BUSY',
+        `${this.#deadlines.size} worker requests are waiting on this node, which is the limit (limits.fetch_parked)`,
+        { retryAfterMs: 1000 },
+      )
   }
 
   close(reason: TidemarkError): void {
     this.#unsubscribe()
-    this.#review?.cancel()
-    this.#review = undefined
+    this.#idleTimer?.cancel()
+    this.#idleTimer = undefined
     for (const { queue } of this.#queues.values()) queue.close(reason)
     this.#queues.clear()
     this.#deadlines.close()
@@ -125,12 +143,15 @@ export class Queues {
     })
   }
 
-  /** Whether the queue does not exist yet although its group began before the topic had this partition. Partition 0 knows when that was. */
+  /**
+   * Whether the queue does not exist yet and its partition was added after the group started. The queue of partition 0 stores the original
+   * partition count.
+   */
   async #isAddedLater(place: QueuePlace): Promise<boolean> {
     if (place.partition === 0 || (await this.#peek(place)).nextOffset !== undefined) return false
     const { nextOffset, initialPartitionCount } = await this.#peek({ ...place, partition: 0 })
     if (initialPartitionCount !== undefined) return place.partition >= initialPartitionCount
-    // An earlier version created that queue. Unless such a version is still running, the group began before the upgrade.
+    // An earlier version created the queue of partition 0. Unless such a version is still running, the group started before the upgrade.
     return nextOffset !== undefined && allNodesSupport(this.#broker.view.image, 'queue-origin')
   }
 
@@ -145,7 +166,7 @@ export class Queues {
     })
   }
 
-  #forgetIdle(): void {
+  #dropIdle(): void {
     const nowMs = this.#broker.runtime.clock.monotonic()
     for (const [key, { queue }] of this.#queues) {
       if (queue.waitingCount > 0 || nowMs - queue.usedMs <= IDLE_MS) continue
@@ -153,7 +174,7 @@ export class Queues {
       this.#queues.delete(key)
     }
     if (this.#queues.size > 0) return
-    this.#review?.cancel()
-    this.#review = undefined
+    this.#idleTimer?.cancel()
+    this.#idleTimer = undefined
   }
 }

@@ -1,8 +1,8 @@
 /**
- * Reads the records of one partition for its workers: the next ones in the log, and single ones that are redelivered.
+ * Reads the records of one partition for its workers: the next records in the log, and individual records for redelivery.
  *
- * Records that were decoded ahead are kept, because workers take a few records of a batch at a time. The results count in the node's read
- * memory until `idle` or `close`. One call may be in progress at a time.
+ * Records that were decoded ahead are cached, because workers lease only a few records of a batch at a time. The results count against the
+ * node's read memory budget until `idle` or `close`. Only one call may be in progress at a time.
  */
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
@@ -16,7 +16,7 @@ import { type Decoded, decodeRecords, type Selection, WINDOW_BYTES } from '../re
 const STEP_BYTES = 256 * 1024
 
 /** All records between two offsets. Some offsets may have none. */
-export interface Ahead {
+export interface RecordRange {
   readonly from: number
   /** Exclusive. */
   readonly upTo: number
@@ -25,54 +25,57 @@ export interface Ahead {
 
 export interface Found {
   readonly records: ReadonlyMap<number, RecordView>
-  /** Offsets from here on were not read, for lack of memory. An earlier one that has no record was deleted. */
+  /** Offsets from here on were not read, for lack of memory. A lower offset without a record was deleted. */
   readonly upTo: number
 }
 
-const NOTHING: Ahead = { from: 0, upTo: 0, records: [] }
+const EMPTY_RANGE: RecordRange = { from: 0, upTo: 0, records: [] }
 
 export class RecordReader {
   readonly #partition: Partition
-  #kept: Ahead = NOTHING
-  /** The memory of `#kept`, and of the other records that `at` has read. */
-  readonly #keptLease: ReadLease
+  #cached: RecordRange = EMPTY_RANGE
+  /** The memory reserved for `#cached`, and for the other records that `at` has read. */
+  readonly #cacheLease: ReadLease
   readonly #foundLease: ReadLease
   #waiting: AbortController | undefined
 
   constructor(partition: Partition, memory: ReadMemory) {
     this.#partition = partition
-    this.#keptLease = new ReadLease(memory)
+    this.#cacheLease = new ReadLease(memory)
     this.#foundLease = new ReadLease(memory)
   }
 
   /**
-   * `count` records from `from` on, or as many as are committed or fit into memory. With `mayWait` it waits for memory for the first
-   * one, and rejects with `BUSY` if there is none.
+   * Returns `count` records starting at `from`, or fewer at the high watermark or when memory runs out. With `mayWait` it waits for memory
+   * for the first record, and rejects with `BUSY` if none becomes available.
    */
-  async ahead(from: number, count: number, mayWait: boolean): Promise<Ahead> {
-    const lease = this.#keptLease
-    const isKept = from >= this.#kept.from && from <= this.#kept.upTo
-    const dropped = isKept ? this.#kept.records.slice(0, indexOf(this.#kept.records, from)) : this.#kept.records
-    let records = this.#kept.records.slice(dropped.length)
-    let upTo = isKept ? this.#kept.upTo : from
-    this.#kept = { from, upTo, records }
+  async ahead(from: number, count: number, mayWait: boolean): Promise<RecordRange> {
+    const lease = this.#cacheLease
+    const isCached = from >= this.#cached.from && from <= this.#cached.upTo
+    const dropped = isCached ? this.#cached.records.slice(0, indexOf(this.#cached.records, from)) : this.#cached.records
+    let records = this.#cached.records.slice(dropped.length)
+    let upTo = isCached ? this.#cached.upTo : from
+    this.#cached = { from, upTo, records }
     lease.resize(records.length === 0 ? 0 : lease.bytes - dropped.reduce((sum, record) => sum + memoryOf(record), 0))
     const windowBytes = WINDOW_BYTES + count * RECORD_OVERHEAD_BYTES
     const endOffset = this.#partition.highWatermark
     while (records.length < count && upTo < endOffset) {
       const selection = { from: upTo, maxBytes: windowBytes - lease.bytes, needsFirst: records.length === 0 }
-      const decoded = await this.#read(lease, STEP_BYTES, endOffset, selection).catch(unlessAfter(records.length))
+      const decoded = await this.#read(lease, STEP_BYTES, endOffset, selection).catch(ignoreIfPartial(records.length))
       if (decoded === undefined) break
       records = records.concat(decoded.records)
       upTo = decoded.nextOffset
-      this.#kept = { from, upTo, records }
-      if (decoded.stoppedAtMs !== undefined && !(records.length === 0 && mayWait && (await this.#waitForRoom(lease)))) break
+      this.#cached = { from, upTo, records }
+      if (decoded.stoppedAtMs !== undefined && !(records.length === 0 && mayWait && (await this.#waitForMemory(lease)))) break
     }
     const next = records[count]
     return next === undefined ? { from, upTo, records } : { from, upTo: next.offset, records: records.slice(0, count) }
   }
 
-  /** The records at `offsets`, which are in order. Reads about `maxBytes` in addition to the kept records. `mayWait` is as for `ahead`. */
+  /**
+   * Returns the records at `offsets`, which must be sorted. Reads about `maxBytes` in addition to the cached records. See `ahead` for
+   * `mayWait`.
+   */
   async at(offsets: readonly number[], maxBytes: number, mayWait: boolean): Promise<Found> {
     const lease = this.#foundLease
     const { log, highWatermark } = this.#partition
@@ -82,46 +85,46 @@ export class RecordReader {
     lease.resize(0)
     let readUpTo = 0
     for (const offset of offsets) {
-      const kept = this.#kept.records[indexOf(this.#kept.records, offset)]
-      if (kept?.offset === offset) records.set(offset, kept)
+      const cached = this.#cached.records[indexOf(this.#cached.records, offset)]
+      if (cached?.offset === offset) records.set(offset, cached)
       while (!records.has(offset) && offset >= readUpTo && offset >= log.logStartOffset) {
         const limits = { maxBytes: windowBytes - lease.bytes, needsFirst: records.size === 0 }
         const decoded = await this.#read(lease, 1, highWatermark, { ...selection, ...limits, from: offset }).catch(
-          unlessAfter(records.size),
+          ignoreIfPartial(records.size),
         )
         for (const record of decoded?.records ?? []) records.set(record.offset, record)
         readUpTo = decoded?.nextOffset ?? offset
         if (readUpTo > offset) break
         if (records.size > 0 || !mayWait) return { records, upTo: offset }
-        this.#forget()
-        if (!(await this.#waitForRoom(lease))) return { records, upTo: offset }
+        this.#clearCache()
+        if (!(await this.#waitForMemory(lease))) return { records, upTo: offset }
       }
     }
     return { records, upTo: Number.POSITIVE_INFINITY }
   }
 
-  /** A call that is waiting for memory returns without records. */
+  /** Makes a call that is waiting for memory return without records. */
   stopWaiting(): void {
     this.#waiting?.abort()
   }
 
-  /** The caller no longer uses the results. The node may take back the memory of the kept records. */
+  /** Signals that the results are no longer used. The node may then evict the cached records. */
   idle(): void {
     this.#foundLease.resize(0)
-    this.#keptLease.cache(() => this.#forget())
+    this.#cacheLease.cache(() => this.#clearCache())
   }
 
   close(): void {
     this.#foundLease.resize(0)
-    this.#forget()
+    this.#clearCache()
   }
 
-  #forget(): void {
-    this.#kept = NOTHING
-    this.#keptLease.resize(0)
+  #clearCache(): void {
+    this.#cached = EMPTY_RANGE
+    this.#cacheLease.resize(0)
   }
 
-  #waitForRoom(lease: ReadLease): Promise<boolean> {
+  #waitForMemory(lease: ReadLease): Promise<boolean> {
     this.#waiting = new AbortController()
     return lease.waitForRoom(this.#waiting.signal)
   }
@@ -136,7 +139,8 @@ export class RecordReader {
       // Compaction has removed all records from there on.
       if (last === undefined) return { records: [], nextOffset: Math.max(endOffset, selection.from + 1), stoppedAtMs: undefined }
       return await decodeRecords(lease, batches, selection).catch(async (error: unknown) => {
-        // Reading again with checksums makes the log find the damage. This replica is then given up, so that a sound one leads.
+        // Reading again with checksums makes the log detect the corruption. This replica then goes offline, so that a healthy one becomes
+        // leader.
         if (TidemarkError.from(error).code === 'CORRUPT_BATCH') await log.read(selection.from, stepBytes, readLastOffset(last) + 1, true)
         throw TidemarkError.from(error)
       })
@@ -146,8 +150,11 @@ export class RecordReader {
   }
 }
 
-/** An error ends a read that has found `count` records without failing it. The next read begins there, and fails. */
-function unlessAfter(count: number): (error: unknown) => undefined {
+/**
+ * An error handler that ignores the error if the read has already found records (`count` > 0). The next read starts at the same position
+ * and reports it.
+ */
+function ignoreIfPartial(count: number): (error: unknown) => undefined {
   return (error) => {
     if (count === 0) throw error
     return undefined

@@ -1,20 +1,26 @@
 /**
- * Keeps retention from deleting unfinished jobs unnoticed. Runs on the leader of a partition, around each retention check: it holds
- * retention back where the topic says so, warns elsewhere, and has the coordinator count the jobs that were deleted.
+ * Prevents retention from deleting unfinished jobs unnoticed. Runs on the partition leader with each retention check. It holds retention
+ * back if the topic sets `retention.hold.unfinished`, warns otherwise, and reports deleted jobs to the coordinator.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { RetentionReport } from './coordinator.ts'
 import { listQueues } from './list-queues.ts'
 import { type PartitionSummary, unstartedPartitions } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
+import type { Router } from '../records/router.ts'
+import type { RemoteQueues } from './remote-queues.ts'
+import type { ListQueuesDeps } from './list-queues.ts'
+import type { NodeServices } from '../membership/services.ts'
 
-/** Jobs are at risk when retention would delete them if its limits were this share of what they are. */
+export type RetentionGuardDeps = { readonly router: Router<RemoteQueues> } & Pick<NodeServices, 'config' | 'runtime' | 'view'> &
+  ListQueuesDeps
+
+/** Jobs are at risk once they reach this fraction of a retention limit. */
 const RISK_SHARE = 0.75
 
-/** A warning outlasts a check that is late or fails. */
+/** A warning stays valid for this many check intervals, so that it outlasts a late or failed check. */
 const VALID_CHECKS = 3
 
 /** A condition that persists is logged again after this time. */
@@ -23,18 +29,18 @@ const LOG_AGAIN_MS = 3_600_000
 const TIMEOUT_MS = 5000
 
 /** By `partitionKey`. Undefined: some coordinator did not respond. */
-type Listed = ReadonlyMap<string, readonly PartitionSummary[]> | undefined
+type QueuesByPartition = ReadonlyMap<string, readonly PartitionSummary[]> | undefined
 
 export class RetentionGuard {
-  readonly #broker: Broker
-  /** The start of the log that the coordinators know of. */
+  readonly #broker: RetentionGuardDeps
+  /** The log start offset that was last reported to the coordinators. */
   readonly #reportedStart = new WeakMap<Partition, number>()
   /** When (monotonic) each condition was logged. */
   readonly #loggedMs = new Map<string, number>()
   /** Fetched at most once per pass, and only if needed. */
-  #listed: Promise<Listed> | undefined
+  #listed: Promise<QueuesByPartition> | undefined
 
-  constructor(broker: Broker) {
+  constructor(broker: RetentionGuardDeps) {
     this.#broker = broker
   }
 
@@ -53,7 +59,7 @@ export class RetentionGuard {
     const isHeld = log.config.holdsUnfinished
     this.#listed ??= this.#list()
     const listed = await this.#listed
-    // A follower takes the start of its log from the leader.
+    // Leadership may have changed meanwhile, and a follower takes its log start offset from the leader.
     if (!partition.isLeader || partition.log !== log) return 0
     const queues = listed?.get(partitionKey(partition)) ?? []
     if (!isHeld) for (const queue of queues) if (queue.startOffset < atRiskOffset) this.#warn(partition, queue)
@@ -70,7 +76,7 @@ export class RetentionGuard {
     return deletedCount
   }
 
-  async #list(): Promise<Listed> {
+  async #list(): Promise<QueuesByPartition> {
     try {
       const started = await listQueues(this.#broker, {}, 0)
       return Map.groupBy([...started, ...unstartedPartitions(this.#broker.view.image, started)], partitionKey)
@@ -80,28 +86,28 @@ export class RetentionGuard {
     }
   }
 
-  /** The oldest unfinished job. Without a queue, or if the queues are unknown, nothing counts as finished. */
+  /** The offset of the oldest unfinished job. If there is no queue, or the queues are unknown, no record counts as finished. */
   #holdOffset({ topic, partition, name, log }: Partition, queues: readonly PartitionSummary[] | undefined, atRiskOffset: number): number {
     const { group, startOffset = 0 } = queues?.toSorted((a, b) => a.startOffset - b.startOffset)[0] ?? {}
     const offset = Math.max(startOffset, log.logStartOffset)
-    if (queues !== undefined && offset < atRiskOffset && this.#isNew(`held ${name} ${group}`))
+    if (queues !== undefined && offset < atRiskOffset && this.#shouldLog(`held ${name} ${group}`))
       this.#broker.runtime.log.info('retention.held', { topic, partition, group, offset })
     return offset
   }
 
   #warn({ topic, partition, name, log }: Partition, { group, startOffset }: PartitionSummary): void {
-    if (!this.#isNew(`risk ${name} ${group}`)) return
+    if (!this.#shouldLog(`risk ${name} ${group}`)) return
     const hint = retentionRiskMessage({ group, partition: name }, Math.max(startOffset, log.logStartOffset))
     this.#broker.runtime.log.warn('queue.retention-risk', { group, topic, partition, hint })
   }
 
-  #isNew(condition: string): boolean {
+  #shouldLog(condition: string): boolean {
     if (this.#loggedMs.has(condition)) return false
     this.#loggedMs.set(condition, this.#broker.runtime.clock.monotonic())
     return true
   }
 
-  /** False if it failed: the next check repeats it. */
+  /** Returns false on failure. The next check repeats the report. */
   async #report({ group, topicId, partition }: PartitionSummary, report: RetentionReport): Promise<boolean> {
     const { router, queues } = this.#broker
     const place = { group, topicId, partition }

@@ -1,27 +1,28 @@
 /**
- * Offsets in an order of their own, as by time: a binary heap. What changes is added again; whoever looks says what is out of date. Pure.
+ * A binary min-heap of offsets, sorted by `order`, such as an expiry time. Entries are never updated: a changed entry is added again, and
+ * the caller identifies stale entries when it reads them. Pure.
  */
-export interface Queued {
+export interface HeapEntry {
   readonly offset: number
   readonly order: number
 }
 
 export class TimeQueue {
-  readonly #heap: Queued[] = []
+  readonly #heap: HeapEntry[] = []
 
   add(offset: number, order: number): void {
     const heap = this.#heap
     let at = heap.push({ offset, order }) - 1
     while (at > 0) {
       const parent = (at - 1) >> 1
-      if ((heap[parent] as Queued).order <= (heap[at] as Queued).order) break
+      if ((heap[parent] as HeapEntry).order <= (heap[at] as HeapEntry).order) break
       this.#swap(at, parent)
       at = parent
     }
   }
 
-  /** The first that `isCurrent`; those before it are forgotten. */
-  first(isCurrent: (offset: number, order: number) => boolean): Queued | undefined {
+  /** Returns the first entry for which `isCurrent` is true, and removes the stale entries before it. */
+  first(isCurrent: (offset: number, order: number) => boolean): HeapEntry | undefined {
     for (;;) {
       const first = this.#heap[0]
       if (first === undefined || isCurrent(first.offset, first.order)) return first
@@ -29,14 +30,14 @@ export class TimeQueue {
     }
   }
 
-  /** Shows the first to `look` as long as `goOn` says so. Those that it keeps are still there afterwards. */
-  take(goOn: (order: number) => boolean, look: (offset: number, order: number) => 'keep' | 'forget'): void {
-    const kept: Queued[] = []
-    for (let first = this.#heap[0]; first !== undefined && goOn(first.order); first = this.#heap[0]) {
+  /** Passes entries to `visit` in order while `shouldContinue` is true. Entries for which it returns `keep` stay in the heap. */
+  take(shouldContinue: (order: number) => boolean, visit: (offset: number, order: number) => 'keep' | 'forget'): void {
+    const kept: HeapEntry[] = []
+    for (let first = this.#heap[0]; first !== undefined && shouldContinue(first.order); first = this.#heap[0]) {
       this.#removeFirst()
       // The same offset may have been added twice.
       const isRepeated = kept.at(-1)?.offset === first.offset && kept.at(-1)?.order === first.order
-      if (!isRepeated && look(first.offset, first.order) === 'keep') kept.push(first)
+      if (!isRepeated && visit(first.offset, first.order) === 'keep') kept.push(first)
     }
     for (const { offset, order } of kept) this.add(offset, order)
   }
@@ -50,8 +51,8 @@ export class TimeQueue {
       const left = 2 * at + 1
       const right = left + 1
       let least = at
-      if (left < heap.length && (heap[left] as Queued).order < (heap[least] as Queued).order) least = left
-      if (right < heap.length && (heap[right] as Queued).order < (heap[least] as Queued).order) least = right
+      if (left < heap.length && (heap[left] as HeapEntry).order < (heap[least] as HeapEntry).order) least = left
+      if (right < heap.length && (heap[right] as HeapEntry).order < (heap[least] as HeapEntry).order) least = right
       if (least === at) return
       this.#swap(at, least)
       at = least
@@ -60,8 +61,8 @@ export class TimeQueue {
 
   #swap(one: number, other: number): void {
     const heap = this.#heap
-    const kept = heap[one] as Queued
-    heap[one] = heap[other] as Queued
+    const kept = heap[one] as HeapEntry
+    heap[one] = heap[other] as HeapEntry
     heap[other] = kept
   }
 }

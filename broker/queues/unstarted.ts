@@ -1,6 +1,6 @@
 /**
- * The partitions of a queue that no worker has requested yet. They have no state, but their records are waiting jobs like any others, so
- * stats and retention have to know of them. Pure.
+ * The partitions of a queue that no worker has requested yet. They have no state, but their records are waiting jobs, so stats and
+ * retention must include them. Pure.
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'

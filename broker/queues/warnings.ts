@@ -3,19 +3,19 @@ import { isoOf } from '../../protocol/times.ts'
 import type { QueueSettings } from '../config/config.ts'
 import type { LiveQueue } from './live-queue.ts'
 
-/** How long the loss of jobs stays a warning. The totals keep it for good. */
+/** How long the warning about expired jobs is shown. The totals keep the count permanently. */
 const EXPIRED_WARNING_MS = 24 * 3_600_000
 
-/** Workers whose requests are this close in time count as working together. Longer than a long poll of the library. */
+/** Requests with different orderings within this window are a mismatch. Longer than the library's long poll. */
 export const MIXED_ORDERING_WINDOW_MS = 60_000
 
 export interface QueueWarning {
-  /** Stable, for programs. */
+  /** A stable, machine-readable identifier. */
   readonly code: string
   readonly message: string
 }
 
-/** `partition`: such as `orders-0`. */
+/** Names a queue in messages. `partition` includes the topic, as in `orders-0`. */
 export interface QueueLabel {
   readonly group: string
   readonly partition: string

@@ -29,7 +29,7 @@ export interface Settlement {
   readonly outcome: Outcome
 }
 
-export interface Wanted {
+export interface LeaseRequest {
   /** 0: no jobs are wanted. */
   readonly max: number
   readonly leaseMs: number
@@ -45,11 +45,11 @@ export interface WorkerCall {
   readonly retryNow?: boolean
   readonly worker: string
   readonly settlements: readonly Settlement[]
-  readonly wanted: Wanted
+  readonly wanted: LeaseRequest
 }
 
 /** The node that asks for workers, as the leader of the partition. */
-export interface Leader {
+export interface LeaderInfo {
   readonly epoch: number
   /**
    * Its log is the one that the leader of an earlier epoch had, up to an offset. All that was committed is below that, unless an unclean
@@ -61,7 +61,7 @@ export interface Leader {
 /** Workers that ask at the same time are answered by one decision, and share its commit. */
 export interface WorkRequest {
   /** Undefined: of an earlier version, or one that only settles and may lead no more. */
-  readonly leader?: Leader | undefined
+  readonly leader?: LeaderInfo | undefined
   readonly calls: readonly WorkerCall[]
   readonly seen: ScannedRange
   /** The records from the offset that `rescanOffset` has asked for. */
@@ -76,7 +76,7 @@ export interface WorkRequest {
   readonly round?: number | undefined
 }
 
-export interface WorkContext extends IntakeLimits {
+export interface RoundContext extends IntakeLimits {
   /** In milliseconds since 1970. */
   readonly nowMs: number
   /** Jobs that workers may have at the same time. */
@@ -99,7 +99,7 @@ export interface WorkerAnswer {
   readonly leased: readonly Leased[]
 }
 
-export interface Worked {
+export interface RoundResult {
   readonly records: readonly QueueRecord[]
   /** One for each call, in order. */
   readonly answers: readonly WorkerAnswer[]
@@ -109,7 +109,7 @@ export interface Worked {
 const DUE_MAX = 1000
 
 /** Throws `FENCED_LEADER_EPOCH` when a later leader was heard: what this one has may not be in the partition. */
-export function work(state: QueueState, request: WorkRequest, context: WorkContext): Worked {
+export function work(state: QueueState, request: WorkRequest, context: RoundContext): RoundResult {
   const { leader, round } = request
   const last = state.progress?.round
   if (last !== undefined && last.id === round) return { records: [], answers: tellAgain(state, request.calls, last) }
@@ -169,7 +169,7 @@ export function passTime(state: QueueState, nowMs: number): readonly QueueRecord
 }
 
 /** False: it has to say first how much it has of what an earlier leader told of. */
-function succeed(draft: Draft, { epoch, inherited }: Leader): boolean {
+function succeed(draft: Draft, { epoch, inherited }: LeaderInfo): boolean {
   const { leaderEpoch } = draft
   if (leaderEpoch === undefined || leaderEpoch === epoch) return true
   if (leaderEpoch > epoch)
@@ -177,7 +177,7 @@ function succeed(draft: Draft, { epoch, inherited }: Leader): boolean {
       outcome: 'failed',
     })
   if (inherited?.epoch !== leaderEpoch) return false
-  draft.cut(inherited.upTo, epoch)
+  draft.truncate(inherited.upTo, epoch)
   return true
 }
 
@@ -243,7 +243,7 @@ function settle(
 }
 
 /** The oldest jobs go to the worker that asked first. A suspect is the only job in its response. */
-function lease(state: QueueState, draft: Draft, calls: readonly WorkerCall[], { nowMs, leasesMax }: WorkContext): Leased[][] {
+function lease(state: QueueState, draft: Draft, calls: readonly WorkerCall[], { nowMs, leasesMax }: RoundContext): Leased[][] {
   const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
   const max = Math.min(wantedCount, leasesMax - state.counts.leased)
   const offsets = max > 0 ? draft.available(max) : []
@@ -277,7 +277,7 @@ function lease(state: QueueState, draft: Draft, calls: readonly WorkerCall[], { 
 }
 
 /** A worker that does not report starts is taken to work on one response at a time. */
-function isolationOf({ isSuspect }: Job, { max, reportsStart }: Wanted): Job['isolation'] {
+function isolationOf({ isSuspect }: Job, { max, reportsStart }: LeaseRequest): Job['isolation'] {
   if (reportsStart === true) return isSuspect ? 'pending' : 'shared'
   return isSuspect || max === 1 ? 'alone' : 'shared'
 }

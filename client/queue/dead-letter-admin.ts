@@ -3,7 +3,7 @@ import { SKIP_REASONS, type SkipReason } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type * as wire from '../../protocol/gen/tidemark/v1/dead_letters.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
-import { pause } from '../../protocol/retry.ts'
+import { sleep } from '../../protocol/retry.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -147,7 +147,7 @@ class Pager {
       }
       onProgress?.(this.#result())
       if (nextPageToken === '') break
-      if (nextPageToken === token) await pause(STALLED_BACKOFF_MS, this.#client.runtime.timers, signal)
+      if (nextPageToken === token) await sleep(STALLED_BACKOFF_MS, this.#client.runtime.timers, signal)
       token = nextPageToken
     }
     return this.#result()
@@ -162,7 +162,7 @@ class Pager {
     if (dryRun || !preview.samePageToken) return preview
     const { clock, timers } = this.#client.runtime
     const waitMs = this.#nextMs - clock.monotonic()
-    if (preview.count > 0 && waitMs > 0) await pause(waitMs, timers, signal)
+    if (preview.count > 0 && waitMs > 0) await sleep(waitMs, timers, signal)
     const startedMs = clock.monotonic()
     const page = await this.#request(preview.samePageToken, pageSize, false)
     if (rate !== undefined) this.#nextMs = Math.max(this.#nextMs, startedMs) + (1000 * page.count) / rate

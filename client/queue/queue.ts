@@ -51,7 +51,7 @@ export class Queue<K, V> {
   async work(handler: JobHandler<K, V>, options: WorkOptions<K, V> = {}): Promise<void> {
     // Otherwise every job would fail and end up as a dead letter.
     if (typeof handler !== 'function') throw new TidemarkError('USAGE', 'work requires a handler function as its first argument')
-    const settings = { ...workSettings(options), ...this.#common(options), patienceMs: START_TIMEOUT_MS }
+    const settings = { ...workSettings(options), ...this.#common(options), startTimeoutMs: START_TIMEOUT_MS }
     const { signal, onError } = options
     const session = new WorkSession(this.#client, this.#ref, handler, { settings, onError })
     this.#host.opened(session)

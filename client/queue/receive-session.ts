@@ -3,7 +3,7 @@ import { JobOutcome } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { decodeRecord } from '../consumer/messages.ts'
 import { reasonOf } from '../reason.ts'
-import { atMost } from '../../protocol/retry.ts'
+import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Lease } from './lease.ts'
 import { leaseMs, retryDelayMs, type ReceiveSettings } from './settings.ts'
@@ -105,7 +105,7 @@ export class ReceiveSession<K, V> {
     this.#worker.stop()
     this.#wakeUp?.resolve()
     void this.#worker.drained(true).then(() => this.end())
-    await atMost(this.#client.runtime.timers, LAST_SETTLEMENTS_MS, this.#worker.drained())
+    await waitAtMost(this.#client.runtime.timers, LAST_SETTLEMENTS_MS, this.#worker.drained())
   }
 
   #jobMethods(lease: Lease): Pick<ReceivedJob<K, V>, 'attempt' | 'ack' | 'retry' | 'reject' | 'extend'> {

@@ -6,7 +6,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { decodeRecord, StoredMessage } from '../consumer/messages.ts'
 import { HandlerPool } from '../group/handler-pool.ts'
 import { reasonOf } from '../reason.ts'
-import { atMost } from '../../protocol/retry.ts'
+import { waitAtMost } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Lease } from './lease.ts'
 import { Reject } from './reject.ts'
@@ -51,7 +51,7 @@ export class WorkSession<K, V> {
     this.#settings = settings
     this.#onError = onError
     this.#worker = new Worker(client, settings, {
-      capacity: () => (this.#suspects.length > 0 ? 0 : settings.concurrency + this.#prefetchCount() - this.#pool.laneCount),
+      capacity: () => (this.#suspects.length > 0 ? 0 : settings.concurrency + this.#prefetchCount() - this.#pool.keyCount),
       onJob: (lease) => this.#onJob(lease),
       onFatalError: (error) => this.#fail(error),
     })
@@ -84,11 +84,11 @@ export class WorkSession<K, V> {
     const { closeTimeoutMs } = this.#settings
     this.#worker.stop()
     this.#pool.clear()
-    await atMost(timers, closeTimeoutMs, Promise.all([this.#pool.idle(), this.#isolated]))
+    await waitAtMost(timers, closeTimeoutMs, Promise.all([this.#pool.idle(), this.#isolated]))
     this.#worker.abortAll(new TidemarkError('CLOSED', 'the worker was stopped before the handler finished'))
     // Handlers that observe the signal finish in this event loop turn.
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
-    await atMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#worker.drained())
+    await waitAtMost(timers, Math.max(LAST_SETTLEMENTS_MS, closeTimeoutMs / 2), this.#worker.drained())
     this.#worker.end()
     this.#ended.resolve()
   }

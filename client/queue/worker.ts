@@ -146,7 +146,7 @@ export class Worker {
     const { promise, resolve, reject } = createDeferred<void>()
     const nowMs = this.#client.runtime.clock.monotonic()
     const deadlineMs = Math.max(nowMs + this.#client.requestTimeoutMs, lease.untilMs)
-    const settlement = { lease, outcome, afterMs, reason, isStart, deadlineMs, mayBeDone: false, resolve, reject }
+    const settlement = { lease, outcome, afterMs, reason, isStart, deadlineMs, mayBeApplied: false, resolve, reject }
     this.#partitions.find(({ partition }) => partition === lease.partition)?.unsent.push(settlement)
     this.schedule()
     return promise
@@ -198,7 +198,7 @@ export class Worker {
   #sendRequests(): void {
     const isRunning = this.#state === 'running'
     let capacity = isRunning ? Math.max(0, this.#events.capacity() - this.#expectedCount) : 0
-    const free = this.#partitions.filter(({ isSuspended: isWaiting, immediate: asked }) => !isWaiting && asked === undefined)
+    const free = this.#partitions.filter(({ isSuspended, immediate }) => !isSuspended && immediate === undefined)
     const eager = free.filter((one) => one.unsent.length > 0 || one.mustLeave || (one.hasMore && capacity > 0))
     const idle = free.filter((one) => !eager.includes(one) && one.parked === undefined)
     // A partition with a long poll in flight receives its jobs through that poll.
@@ -314,12 +314,12 @@ export class Worker {
   }
 
   #completeSettlement(settlement: PendingSettlement, isLost: boolean, sentMs: number): void {
-    const { lease, outcome, afterMs, mayBeApplied: mayBeDone } = settlement
+    const { lease, outcome, afterMs, mayBeApplied } = settlement
     const isExtension = outcome === JobOutcome.EXTEND
     if (isExtension) lease.isExtending = false
     // If an earlier request got no response and the lease has not expired, that request must have settled the job: no other worker can have
     // leased it.
-    const wasSettled = mayBeDone && !isExtension && lease.untilMs > this.#client.runtime.clock.monotonic()
+    const wasSettled = mayBeApplied && !isExtension && lease.untilMs > this.#client.runtime.clock.monotonic()
     if (!isLost || wasSettled) {
       if (isExtension) lease.untilMs = sentMs + afterMs
       settlement.resolve()
@@ -417,21 +417,21 @@ export class Worker {
       const late = partition.unsent.filter(({ deadlineMs }) => deadlineMs <= nowMs)
       if (late.length === 0) continue
       partition.unsent = partition.unsent.filter((one) => !late.includes(one))
-      for (const { lease, reject, lastError: obstacle, mayBeApplied: mayBeDone } of late) {
-        const why = obstacle === undefined ? 'no node accepted the settlement in time' : obstacle.message
-        const outcome = mayBeDone ? 'indeterminate' : 'failed'
-        reject(new TidemarkError('REQUEST_TIMED_OUT', `${this.#nameOf(lease)} could not be settled: ${why}`, { cause: obstacle, outcome }))
+      for (const { lease, reject, lastError, mayBeApplied } of late) {
+        const why = lastError === undefined ? 'no node accepted the settlement in time' : lastError.message
+        const outcome = mayBeApplied ? 'indeterminate' : 'failed'
+        reject(new TidemarkError('REQUEST_TIMED_OUT', `${this.#nameOf(lease)} could not be settled: ${why}`, { cause: lastError, outcome }))
       }
     }
     this.#checkDrained()
   }
 
   #checkLease(lease: Lease, nowMs: number): void {
-    const { leaseMs, startTimeoutMs: patienceMs } = this.#settings
+    const { leaseMs, startTimeoutMs } = this.#settings
     const leftMs = lease.untilMs - nowMs
     // If the application extends the lease itself, the node decides whether it has expired, so wait slightly past the expiry.
     if (leftMs <= (lease.isAutoExtended ? leaseMs / 10 : -leaseMs / 10)) this.#lose(lease, 'expired')
-    else if (lease.state === 'waiting' && !lease.isSuspect && nowMs - lease.arrivedMs > patienceMs) this.release(lease)
+    else if (lease.state === 'waiting' && !lease.isSuspect && nowMs - lease.arrivedMs > startTimeoutMs) this.release(lease)
     else if (lease.isAutoExtended && !lease.isExtending && leftMs < (leaseMs * 2) / 3) {
       lease.isExtending = true
       this.settle(lease, JobOutcome.EXTEND, { afterMs: leaseMs }).catch(() => (lease.isExtending = false))

@@ -14,7 +14,7 @@ import { decodablePortions, READ_STEP_BYTES, readLocalBatches } from '../../reco
 /** Keys per window, which take 30 bytes each. */
 const WINDOW_KEYS = 500_000
 
-/** For all indexes of a node. The least recently used are dropped first. */
+/** The memory budget for all indexes of a node. The least recently used are dropped first. */
 const MEMORY_BYTES = 64 * 1024 * 1024
 
 /** How many full windows fit into that memory. */
@@ -54,17 +54,17 @@ export class KeyIndex {
     return this.#keys.memoryBytes
   }
 
-  /** Whether it has reached the end of the log once. */
+  /** Whether the index has reached the end of the log at least once. */
   get isBuilt(): boolean {
     return this.#isBuilt
   }
 
-  /** Whether it has seen every record of the log, including those that are not committed yet. */
+  /** Whether the index includes every record of the log, even uncommitted ones. */
   get isCurrent(): boolean {
     return this.#next >= this.#partition.log.logEndOffset
   }
 
-  /** False after a change of the leader, which may have truncated the log. */
+  /** Also false after a leader change, which may have truncated the log. */
   covers(offset: number): boolean {
     return offset >= this.#from && offset < this.#windowEnd && this.#partition.leaderEpoch === this.#leaderEpoch
   }
@@ -73,7 +73,7 @@ export class KeyIndex {
     return this.#keys.newestOf(key, 0, key.length)
   }
 
-  /** Reads to the end of the log. False if it has not got there by `deadlineMs` (monotonic); the next call continues. */
+  /** Reads to the end of the log. Returns false if `deadlineMs` (monotonic) passes first; the next call continues. */
   async catchUp(deadlineMs: number): Promise<boolean> {
     const { clock, timers } = this.#runtime
     const { log } = this.#partition
@@ -96,7 +96,7 @@ export class KeyIndex {
       for (const { key, offset } of records) {
         // A concurrent call may have added the record meanwhile.
         if (key === null || offset < this.#next) continue
-        if (!this.#keys.note(key, 0, key.length, offset)) this.#windowEnd = Math.min(this.#windowEnd, offset)
+        if (!this.#keys.put(key, 0, key.length, offset)) this.#windowEnd = Math.min(this.#windowEnd, offset)
         this.#next = offset + 1
       }
     }
@@ -122,7 +122,9 @@ export class KeyIndexes {
     this.#windowKeys = windowKeys
   }
 
-  /** An index whose window includes `offset`, as far as it has read the log. Undefined: there is no memory for it at the moment. */
+  /**
+   * Returns an index whose window includes `offset`. It may not have caught up yet. Undefined if there is no memory for it at the moment.
+   */
   covering(partition: Partition, offset: number): KeyIndex | undefined {
     const nowMs = this.#runtime.clock.monotonic()
     const known = this.#indexes.get(partition)

@@ -10,18 +10,22 @@ import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { asBuffer } from '../../../protocol/buffers.ts'
 import { deadLetterTopics, originOf } from '../../../protocol/dead-letters.ts'
 import { RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
-import type { Broker } from '../../broker.ts'
 import { finishJobs } from '../finish-jobs.ts'
 import type { QueuePlace, QueueState } from '../queue-state.ts'
 import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../../records/read-batches.ts'
 import type { Target } from '../../records/router.ts'
 import { type Letter, sizeOf } from './page.ts'
+import type { Queues } from '../queues.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import type { NodeServices } from '../../membership/services.ts'
 
-/** One scan ends after so many offsets, or with the record with which it has decoded so many bytes. */
+export type LetterQueueDeps = Pick<NodeServices, 'readMemory'> & LogPositionsDeps & { readonly queues: Queues }
+
+/** A scan ends after this many offsets, or once it has decoded this many bytes. */
 const SCANNED_OFFSETS_MAX = 10_000
 const SCANNED_BYTES_MAX = 8 * 1024 * 1024
 
-/** Requests whose retries are recognized. */
+/** The number of recent requests whose retries are recognized. */
 const RECEIPTS_MAX = 8
 
 export interface LetterQueueName {
@@ -36,15 +40,15 @@ export interface ScanRequest {
   readonly from: number
   readonly upTo: number
   readonly maxLetters: number
-  /** The first letter may be larger. */
+  /** The first letter may exceed it. */
   readonly maxBytes: number
   readonly isWanted: (letter: Letter) => boolean
 }
 
 export interface Scan {
-  /** The unresolved letters that are wanted, in order. */
+  /** The unresolved letters that match `isWanted`, in order. */
   readonly letters: readonly Letter[]
-  /** The offsets of all letters of the queue, wanted or not. */
+  /** The offsets of all letters of the queue, whether they match or not. */
   readonly own: ReadonlySet<number>
   readonly from: number
   /** The first offset that was not scanned. */
@@ -60,10 +64,10 @@ export interface Resolution {
 export class LetterQueue {
   readonly name: LetterQueueName
   readonly log: LogRange
-  readonly #broker: Broker
+  readonly #broker: LetterQueueDeps
   #state: QueueState
 
-  private constructor(broker: Broker, name: LetterQueueName, log: LogRange, state: QueueState) {
+  private constructor(broker: LetterQueueDeps, name: LetterQueueName, log: LogRange, state: QueueState) {
     this.#broker = broker
     this.name = name
     this.log = log
@@ -71,7 +75,7 @@ export class LetterQueue {
   }
 
   /** Rejects unless this node is the coordinator and has loaded the state. Creates nothing. */
-  static async open(broker: Broker, name: LetterQueueName): Promise<LetterQueue> {
+  static async open(broker: LetterQueueDeps, name: LetterQueueName): Promise<LetterQueue> {
     const [state, log] = await Promise.all([
       broker.queues.coordinator.change(name.deadTopic.name, placeOf(name), (present) => ({ records: [], answer: () => present })),
       logRangeOf(broker, targetOf(name)),
@@ -120,7 +124,7 @@ export class LetterQueue {
     return { letters, own, from, upTo: next }
   }
 
-  /** Changes the state atomically. `decide` gets the present journal, and may throw. */
+  /** Changes the state atomically. `decide` receives the current journal, and may throw. */
   async commit(decide: (journal: RedriveJournal, isUnresolved: (offset: number) => boolean) => Resolution): Promise<void> {
     const { logStartOffset } = this.log
     this.#state = await this.#broker.queues.coordinator.change(this.name.deadTopic.name, placeOf(this.name), (state) => {

@@ -10,15 +10,18 @@ import { readLastOffset } from '../../../protocol/batch-header.ts'
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { applicationHeaders, verifiedHistory } from '../../../protocol/dead-letters.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { pause } from '../../../protocol/retry.ts'
+import { sleep } from '../../../protocol/retry.ts'
 import { isCompacted } from '../../../protocol/topic-config.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { produceLocally } from '../../records/append.ts'
 import { presentTopic } from '../../records/current-topic.ts'
 import { decodablePortions, ledPartition, readLocalBatches } from '../../records/read-batches.ts'
 import { type KeyIndex, KeyIndexes } from './key-index.ts'
+import type { AppendDeps } from '../../records/append.ts'
+import type { NodeServices } from '../../membership/services.ts'
+
+export type OriginalsDeps = Pick<NodeServices, 'onStop' | 'readMemory'> & AppendDeps
 
 /** The operations of this file on another node. */
 export interface RemoteOriginals {
@@ -53,7 +56,7 @@ export interface Original {
 
 export interface Inspection {
   readonly highWatermark: number
-  /** For the first claims, in order. The others need another call. */
+  /** Results for the first claims, in order. The remaining claims need another call. */
   readonly originals: readonly Original[]
 }
 
@@ -71,10 +74,10 @@ export function digestOf({ key, value, headers }: RecordView): Buffer {
 }
 
 export class Originals {
-  readonly #broker: Broker
+  readonly #broker: OriginalsDeps
   readonly #indexes: KeyIndexes
 
-  constructor(broker: Broker) {
+  constructor(broker: OriginalsDeps) {
     this.#broker = broker
     this.#indexes = new KeyIndexes({ ...broker.runtime, readMemory: broker.readMemory })
     broker.onStop(() => this.#indexes.clear())
@@ -119,7 +122,7 @@ export class Originals {
         const keys = await this.#read(partition, originOffsets, Number.POSITIVE_INFINITY, ({ key }) => key && Buffer.from(key))
         const deadlineMs = this.#deadline()
         while (!index.isCurrent) if (!(await index.catchUp(deadlineMs))) throw keysChanged(request)
-        // Nothing is awaited from here until the append, so no producer can get in between.
+        // Nothing is awaited between here and the append, so no producer can write in between.
         for (const [offset, key] of keys) if (!key || !index.covers(offset) || index.newestOf(key) !== offset) throw keysChanged(request)
       }
     } catch (error) {
@@ -129,14 +132,16 @@ export class Originals {
     await produceLocally(context, this.#broker, { acks: 'all', timeoutMs: APPEND_TIMEOUT_MS, isFromNode: true, partitions })
   }
 
-  /** An index that covers the first offset and has reached the end of the log. Undefined: not within `STEP_MS`. */
+  /** Returns an index that covers the first offset and has reached the end of the log, or undefined if that takes longer than `STEP_MS`. */
   async #currentIndex(partition: Partition, [first = 0]: readonly number[]): Promise<KeyIndex | undefined> {
     const index = this.#indexes.covering(partition, first)
-    if (index === undefined) await pause(STEP_MS, this.#broker.runtime.timers, undefined)
+    if (index === undefined) await sleep(STEP_MS, this.#broker.runtime.timers, undefined)
     return (await index?.catchUp(this.#deadline())) === true ? index : undefined
   }
 
-  /** Reads the offsets in the given order, at least one and then until the deadline. Undefined in the result: the log has no such record. */
+  /**
+   * Reads the offsets in the given order until the deadline, but at least one. An offset maps to undefined if the log has no such record.
+   */
   async #read<Result>(
     partition: Partition,
     offsets: readonly number[],

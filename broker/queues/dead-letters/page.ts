@@ -19,15 +19,15 @@ export interface PageRequest {
   readonly topic: string
   readonly group: string
   readonly filter: LetterFilter
-  /** Empty: the first page. */
+  /** Empty for the first page. */
   readonly pageToken: string
-  /** 0: `PAGE_SIZE_MAX`. */
+  /** 0 means `PAGE_SIZE_MAX`. */
   readonly pageSize: number
   /** Always true for `list`. */
   readonly isDryRun: boolean
   /** How much of each letter the page returns. */
   readonly detail: 'none' | 'keys' | 'full'
-  /** Idempotency key. Empty: the caller never retries. */
+  /** Idempotency key. Empty if the caller never retries. */
   readonly requestId: string
 }
 
@@ -70,13 +70,13 @@ export const EMPTY_PAGE: Page = { letters: [], count: 0, reasons: [], skipped: [
 
 /** Where a page starts. A page covers one partition of one dead-letter topic. */
 export interface Cursor {
-  /** Of the dead-letter topic. */
+  /** The id of the dead-letter topic. */
   readonly topicId: string
   readonly partition: number
   readonly offset: number
   /** The high watermark at the first page of the partition. Letters that fail again arrive after it, so a redrive terminates. */
   readonly endOffset?: number | undefined
-  /** The page ends here at the latest. */
+  /** An upper bound for the end of the page. */
   readonly stopOffset?: number | undefined
 }
 

@@ -1,7 +1,6 @@
 /** Runs pages on the coordinator of a dead-letter partition. Pages that change the same partition run one after the other. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { queueKey } from '../queue-records.ts'
 import { LetterQueue, type LetterQueueName, placeOf, resolvedBy, type Scan, withReceipt } from './letter-queue.ts'
@@ -9,14 +8,18 @@ import { Originals } from './originals.ts'
 import { type Cursor, type Letter, type ListedLetter, matches, type Page, PAGE_SIZE_MAX, type PageRequest, sizeOf } from './page.ts'
 import { type AcceptedLetter, type Plan, planRedrive, planSelection } from './plan.ts'
 import { Redrive } from './redrive.ts'
+import type { LetterQueueDeps } from './letter-queue.ts'
+import type { PlanDeps } from './plan.ts'
 
-/** Pages that run or wait on one node. Each holds its letters in memory. */
+export type PagesDeps = PlanDeps & LetterQueueDeps
+
+/** Maximum number of running and waiting pages on one node. Each holds its letters in memory. */
 const PAGES_MAX = 32
 
 /** Bytes of letters per page: well below the 4 MiB that any gRPC client accepts. */
 const PAGE_BYTES = 2 * 1024 * 1024
 
-/** A small page still looks at so many letters, so that it gets past those that it skips. */
+/** Even a small page scans this many letters, so that it gets past skipped ones. */
 const LOOKAHEAD_MIN = 100
 
 export interface PageResult extends Pick<Page, 'letters' | 'count' | 'reasons' | 'skipped'> {
@@ -26,22 +29,22 @@ export interface PageResult extends Pick<Page, 'letters' | 'count' | 'reasons' |
   readonly endOffset: number
 }
 
-const instances = new WeakMap<Broker, DeadLetterPages>()
+const instances = new WeakMap<PagesDeps, DeadLetterPages>()
 
 export class DeadLetterPages {
-  readonly broker: Broker
+  readonly broker: PagesDeps
   readonly originals: Originals
-  /** By queue: settles when the last page that waits for it is done. */
-  readonly #turns = new Map<string, Promise<unknown>>()
+  /** For each queue, a promise that settles when its last queued page is done. */
+  readonly #lastPage = new Map<string, Promise<unknown>>()
   #pageCount = 0
 
-  private constructor(broker: Broker) {
+  private constructor(broker: PagesDeps) {
     this.broker = broker
     this.originals = new Originals(broker)
   }
 
   /** One instance per node, shared by its gRPC and HTTP listeners. */
-  static of(broker: Broker): DeadLetterPages {
+  static of(broker: PagesDeps): DeadLetterPages {
     const pages = instances.get(broker) ?? new DeadLetterPages(broker)
     instances.set(broker, pages)
     return pages
@@ -53,26 +56,26 @@ export class DeadLetterPages {
     const run = (): Promise<PageResult> => this.#run(context, name, cursor, request)
     this.#pageCount++
     try {
-      return await (request.isDryRun ? run() : this.#inTurn(queueKey(placeOf(name)), run))
+      return await (request.isDryRun ? run() : this.#runSerially(queueKey(placeOf(name)), run))
     } finally {
       this.#pageCount--
     }
   }
 
-  async #inTurn<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
-    const turn = (this.#turns.get(key) ?? Promise.resolve()).then(run, run)
-    this.#turns.set(key, turn)
+  async #runSerially<Result>(key: string, run: () => Promise<Result>): Promise<Result> {
+    const turn = (this.#lastPage.get(key) ?? Promise.resolve()).then(run, run)
+    this.#lastPage.set(key, turn)
     try {
       return await turn
     } finally {
-      if (this.#turns.get(key) === turn) this.#turns.delete(key)
+      if (this.#lastPage.get(key) === turn) this.#lastPage.delete(key)
     }
   }
 
   async #run(context: RequestContext, name: LetterQueueName, cursor: Cursor, request: PageRequest): Promise<PageResult> {
     const { quotas } = this.broker
     const { action, isDryRun, detail, requestId } = request
-    if (context.signal.aborted) throw new TidemarkError('CANCELLED', 'the caller has cancelled the request', { outcome: 'failed' })
+    if (context.signal.aborted) throw new TidemarkError('CANCELLED', 'the caller cancelled the request', { outcome: 'failed' })
     const overQuota = detail === 'none' ? undefined : quotas.refusal(context, 'consumer_byte_rate')
     if (overQuota !== undefined) throw overQuota
     const queue = await LetterQueue.open(this.broker, name)
@@ -125,7 +128,7 @@ export class DeadLetterPages {
       if (offsets.length > 0) await queue.commit((journal) => ({ offsets, journal: withReceipt(journal, requestId, dropped.length) }))
     } catch (error) {
       if (!hasChanged) throw error
-      // Any other node would take a refusal to mean that nothing has changed. The retry reports the refusal itself.
+      // A forwarding node would treat the original error as proof that nothing changed. The retry reports the original error.
       const { message, retryAfterMs } = TidemarkError.from(error)
       throw new TidemarkError('UNAVAILABLE', `the page was redriven only in part: ${message}`, { retryAfterMs, outcome: 'indeterminate' })
     }

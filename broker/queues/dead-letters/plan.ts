@@ -4,28 +4,33 @@ import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import { compressToFit } from '../../../protocol/batch-rewrite.ts'
 import { NO_HISTORY, type RedriveHistory, redrivenHeaders, type SkipReason } from '../../../protocol/dead-letters.ts'
 import { isCompacted } from '../../../protocol/topic-config.ts'
-import type { Broker } from '../../broker.ts'
 import { THIS_NODE } from '../../records/router.ts'
 import { WINDOWS_MAX } from './key-index.ts'
 import { digestOf, type InspectRequest, type Original, type Originals } from './originals.ts'
 import type { Letter, SkippedLetter } from './page.ts'
+import type { Router } from '../../records/router.ts'
+import type { RemoteOriginals } from './originals.ts'
+import type { OriginalsDeps } from './originals.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
 
-/** A record that was redriven so often is skipped: it needs a person to look at it. */
+export type PlanDeps = { readonly router: Router<RemoteOriginals> } & OriginalsDeps & LogPositionsDeps
+
+/** A record that was redriven this many times is skipped, because it needs manual attention. */
 const REDRIVES_MAX = 3
 
-/** Batches per page, which also bounds the partitions that a page calls. */
+/** Maximum number of batches per page, which also limits the partitions that a page writes to. */
 const BATCHES_MAX = 16
 const BATCH_BYTES = 1024 * 1024
 
 const INSPECT_TIMEOUT_MS = 10_000
 
 export interface PlanParts {
-  readonly broker: Broker
+  readonly broker: PlanDeps
   readonly originals: Originals
 }
 
 export interface AcceptedLetter extends Letter {
-  /** Verified, unlike that of the origin. */
+  /** The verified history, unlike `origin.history`. */
   readonly history: RedriveHistory
 }
 
@@ -34,7 +39,7 @@ export interface PlannedBatch {
   /** The high watermark of the partition before the batch is sent. */
   readonly searchFrom: number
   readonly letters: readonly Letter[]
-  /** Without a producer stamp. */
+  /** The producer id and sequence are not set yet. */
   readonly batch: Buffer
 }
 
@@ -63,7 +68,7 @@ export async function planSelection(parts: PlanParts, source: TopicMetadata | un
   for (const letter of request.letters) {
     const original = inspected?.originals.get(letter)
     if (request.isLeased(letter)) plan.skipped.push(skip(letter, 'leased'))
-    else if (plan.accepted.length >= request.limit || (needsOriginal(letter) && original === undefined)) return cut(plan, letter)
+    else if (plan.accepted.length >= request.limit || (needsOriginal(letter) && original === undefined)) return endPageAt(plan, letter)
     else plan.accepted.push({ ...letter, history: historyOf(letter, original, source) })
   }
   return plan
@@ -95,7 +100,7 @@ export async function planRedrive(parts: PlanParts, source: TopicMetadata, reque
   for (const letter of request.letters) {
     const decision = await decide(letter)
     if (decision === 'cut') {
-      cut(plan, letter)
+      endPageAt(plan, letter)
       break
     }
     if (decision !== 'accepted') plan.skipped.push(skip(letter, decision))
@@ -109,7 +114,7 @@ interface OpenBatch {
   readonly searchFrom: number
   readonly letters: Letter[]
   readonly builder: BatchBuilder
-  /** Of a batch whose only record is too large otherwise. */
+  /** Set if the batch's only record is too large uncompressed. */
   readonly compressed: Buffer | undefined
 }
 
@@ -151,7 +156,7 @@ class Packer {
 }
 
 interface Inspected {
-  /** Without the letters that need no original, and those that the leaders had no time for. */
+  /** Omits the letters that need no original, and those that the leaders did not reach within their time limit. */
   readonly originals: ReadonlyMap<Letter, Original>
   readonly highWatermarks: ReadonlyMap<number, number>
 }
@@ -182,10 +187,12 @@ async function inspect(
   return inspected
 }
 
-/** The headers count only in a letter that a node wrote. For any other, the history comes from the original record, if that matches. */
+/**
+ * The headers are trusted only in a letter that a node wrote. For other letters, the history comes from the original record, if it matches.
+ */
 function historyOf({ record, origin }: Letter, original: Original | undefined, source: TopicMetadata | undefined): RedriveHistory {
   if (record.isFromNode !== true) return original === undefined ? NO_HISTORY : { first: original.first, redriven: original.redriven }
-  // In a topic that was created again, the same offset belongs to another record.
+  // In a recreated topic, the same offset belongs to another record.
   return origin.topicId === source?.topicId ? origin.history : { ...origin.history, first: undefined }
 }
 
@@ -193,7 +200,7 @@ function skip({ origin }: Letter, reason: SkipReason): SkippedLetter {
   return { originPartition: origin.partition, originOffset: origin.offset, reason }
 }
 
-function cut(plan: Plan, { record }: Letter): Plan {
+function endPageAt(plan: Plan, { record }: Letter): Plan {
   plan.cutOffset = record.offset
   return plan
 }

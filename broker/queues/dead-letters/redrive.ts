@@ -29,7 +29,9 @@ const SEARCH_MS = 2000
 /** The leader's additional time for checking keys and responding. */
 const RESPONSE_MS = 5000
 
-/** The destination has changed since the batch was planned, and does not have the batch. Planning it again helps. */
+/**
+ * Errors which mean that the destination has changed since the batch was planned, and does not contain it. The batch must be planned again.
+ */
 const OUTDATED: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'OUT_OF_ORDER_SEQUENCE'])
 
 export class Redrive {
@@ -46,25 +48,25 @@ export class Redrive {
     const { partition, searchFrom, letters } = planned
     const { topicId } = source
     const offsets = letters.map(({ record }) => record.offset)
-    let refusal: TidemarkError | undefined
+    let appendError: TidemarkError | undefined
     await withNodeStamp(this.#parts.broker, { topicId, partition }, letters.length, async ({ id: producerId, baseSequence }) => {
       const pending = { requestId, topicId, partition, producerId, baseSequence, searchFrom, offsets }
       try {
         await this.#begin(pending)
         const error = await this.#append(context, source, pending, planned)
         await this.#resolve(pending, error === undefined ? offsets.length : 0)
-        refusal = error
+        appendError = error
         if (error !== undefined) throw error
       } catch (error) {
-        // The stamp has been in the journal, so the pool must not use it for another batch.
+        // The producer id and sequence may be in the journal, so the producer pool must not reuse them for another batch.
         throw withOutcome(TidemarkError.from(error), 'indeterminate')
       }
     }).catch((error: unknown) => {
-      throw refusal === undefined ? error : retriableIfOutdated(refusal)
+      throw appendError === undefined ? error : retriableIfOutdated(appendError)
     })
   }
 
-  /** Completes the pending batch of the journal, if there is one. False: that needs another call. */
+  /** Completes the pending batch of the journal, if there is one. Returns false if that needs another call. */
   async recover(): Promise<boolean> {
     const { pending } = this.#queue.journal
     if (pending === undefined) return true
@@ -76,7 +78,7 @@ export class Redrive {
     return count !== undefined
   }
 
-  /** Another coordinator may have worked on the queue since the batch was planned. */
+  /** Journals the batch, after checking that no other coordinator has changed its letters since it was planned. */
   #begin(pending: PendingRedrive): Promise<void> {
     return this.#queue.commit((journal, isUnresolved) => {
       if (journal.pending !== undefined || !pending.offsets.every(isUnresolved))
@@ -124,7 +126,9 @@ export class Redrive {
     }
   }
 
-  /** How many letters of the batch the destination has. Undefined: the search has run out of time, and its position is stored. */
+  /**
+   * Returns how many letters of the batch the destination contains. If the search times out, it stores its position and returns undefined.
+   */
   async #search(source: TopicMetadata, pending: PendingRedrive): Promise<number | undefined> {
     const { broker } = this.#parts
     const { clock } = broker.runtime
@@ -153,8 +157,9 @@ export class Redrive {
   }
 
   /**
-   * Sends the batch again, or a prefix of it, and resolves with the number of letters. 0: it cannot be rebuilt, for example because a key has
-   * changed. Undefined: the leader needs more time. The node uses its own permissions: the batch was authorized before it entered the journal.
+   * Resends the batch, or a prefix of it, and resolves with the number of letters written. Resolves with 0 if the batch cannot be rebuilt,
+   * for example because a key has changed, and with undefined if the leader needs more time. Uses the node's own permissions, because the
+   * batch was authorized before it was journaled.
    */
   async #resend(source: TopicMetadata, pending: PendingRedrive): Promise<number | undefined> {
     const { offsets } = pending
@@ -170,17 +175,17 @@ export class Redrive {
     if (plan.cutOffset === offsets[0]) return undefined
     const [planned] = plan.batches
     if (planned === undefined || planned.letters.some(({ record }, at) => record.offset !== offsets[at])) return 0
-    const refusal = await this.#append(nodeContext(this.#parts.broker, 'redriven records'), source, pending, planned)
-    if (refusal === undefined) return planned.letters.length
-    if (OUTDATED.has(refusal.code)) return 0
-    throw refusal
+    const appendError = await this.#append(nodeContext(this.#parts.broker, 'redriven records'), source, pending, planned)
+    if (appendError === undefined) return planned.letters.length
+    if (OUTDATED.has(appendError.code)) return 0
+    throw appendError
   }
 
-  /** Undefined: it was deleted. */
+  /** Undefined if the topic was deleted. */
   async #destinationOf({ topicId }: PendingRedrive): Promise<TopicMetadata | undefined> {
     const { view, catchUp } = this.#parts.broker
     if (topicById(view.image, topicId) === undefined && !(await catchUp.present()))
-      throw new TidemarkError('UNAVAILABLE', `cannot tell whether topic ${topicId} still exists: no controller responds`)
+      throw new TidemarkError('UNAVAILABLE', `cannot determine whether topic ${topicId} still exists: no controller is reachable`)
     return topicById(view.image, topicId)
   }
 }

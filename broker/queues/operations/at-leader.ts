@@ -5,13 +5,20 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
-import type { Broker } from '../../broker.ts'
 import type { JobAnswer } from '../partition-queue.ts'
 import { type PeekedJob, peekJobs } from './describe-queues.ts'
 import { releaseJobs, routeWork } from './jobs.ts'
 import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from '../../records/operations/logs.ts'
 import { workPermissions, type WorkRequest } from './queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Queues } from '../queues.ts'
+import type { Router } from '../../records/router.ts'
+import type { DescribeQueuesDeps } from './describe-queues.ts'
+import type { JobsDeps } from './jobs.ts'
+
+export type AtLeaderDeps = { readonly lazyQueues: LazyCoordinator<Queues>; readonly router: Router<RemotePeek> } & DescribeQueuesDeps &
+  JobsDeps
 
 export interface PeekRequest {
   readonly group: string
@@ -25,13 +32,13 @@ export interface RemotePeek {
   peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]>
 }
 
-/** For one attempt on another node. */
+/** Timeout of one attempt on another node. */
 const TIMEOUT_MS = 10_000
 
-/** A leader that responds sooner without jobs has ended the long poll itself. */
+/** An empty response within this time means that the leader ended the long poll itself. */
 const WAITED_MIN_MS = 1000
 
-export async function peekJobsAtLeader(context: RequestContext, broker: Broker, request: PeekRequest): Promise<readonly PeekedJob[]> {
+export async function peekJobsAtLeader(context: RequestContext, broker: AtLeaderDeps, request: PeekRequest): Promise<readonly PeekedJob[]> {
   const permissions: readonly Permission[] = [
     ['describe', 'group', request.group],
     ['read', 'topic', request.topic],
@@ -47,29 +54,29 @@ export async function peekJobsAtLeader(context: RequestContext, broker: Broker, 
   })
 }
 
-export async function workAtLeader(context: RequestContext, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
+export async function workAtLeader(context: RequestContext, broker: AtLeaderDeps, request: WorkRequest): Promise<JobAnswer> {
   await prepareQueueCall(context, broker, request.topic, workPermissions(request))
   const { clock } = broker.runtime
   const startedMs = clock.monotonic()
   const isLongPoll = request.maxJobs > 0 && request.settlements.length === 0 && !request.retryNow
   const untilMs = startedMs + (isLongPoll ? Math.min(request.maxWaitMs, broker.config.limits.fetchMaxWaitMs) : 0)
   let sentMs = startedMs
-  let answer = await routeWork(context, broker, request)
-  // A forwarded request waits only for a short time, so a long poll takes several.
+  let response = await routeWork(context, broker, request)
+  // A forwarded request waits only briefly, so one long poll takes several of them.
   const hasWaited = (): boolean => clock.monotonic() - sentMs >= WAITED_MIN_MS
-  while (answer.jobs.length === 0 && hasWaited() && !context.signal.aborted && clock.monotonic() < untilMs) {
+  while (response.jobs.length === 0 && hasWaited() && !context.signal.aborted && clock.monotonic() < untilMs) {
     sentMs = clock.monotonic()
     const next = await routeWork(context, broker, { ...request, maxWaitMs: Math.max(0, Math.ceil(untilMs - sentMs)) })
-    answer = { ...next, waitedMs: next.waitedMs + sentMs - startedMs }
+    response = { ...next, waitedMs: next.waitedMs + sentMs - startedMs }
   }
-  if (context.signal.aborted) await releaseJobs(broker, request, request.partition, answer.jobs)
-  return answer
+  if (context.signal.aborted) await releaseJobs(broker, request, request.partition, response.jobs)
+  return response
 }
 
 /** One result per entry, in order. */
 export function listOffsetsAtLeaders(
   context: RequestContext,
-  broker: Broker,
+  broker: AtLeaderDeps,
   partitions: readonly ListOffsetsPartition[],
 ): Promise<readonly ListOffsetsResult[]> {
   return onlyAllowed(
@@ -80,18 +87,21 @@ export function listOffsetsAtLeaders(
   )
 }
 
-/** This node answers first, which also validates the request. Partitions that are led elsewhere get a retriable error from it. */
+/**
+ * Looks up the offsets on this node first, which also validates the request. Partitions with another leader get a retriable error there,
+ * and are then forwarded.
+ */
 async function findOffsetsAtLeaders(
   context: RequestContext,
-  broker: Broker,
+  broker: AtLeaderDeps,
   partitions: readonly ListOffsetsPartition[],
 ): Promise<ListOffsetsResult[]> {
   const { router } = broker
   const results = (await findOffsets(broker, partitions)).map((result) => withExactError(broker, result))
   const unresolved = (): (ListOffsetsPartition & { readonly index: number; readonly error: TidemarkError })[] =>
     partitions.flatMap((entry, index) => {
-      const refusal = results[index]?.error
-      const error = refusal && router.explain(entry, refusal)
+      const lookupError = results[index]?.error
+      const error = lookupError && router.explain(entry, lookupError)
       return error?.retriable === true && error.code !== 'FENCED_LEADER_EPOCH' ? [{ ...entry, index, error }] : []
     })
   const attempt = async (): Promise<void> => {
@@ -117,7 +127,7 @@ async function findOffsetsAtLeaders(
 }
 
 /** A node that has no replica of a topic reports a partition that does not exist as an unknown topic. */
-function withExactError({ view }: Broker, result: ListOffsetsResult): ListOffsetsResult {
+function withExactError({ view }: AtLeaderDeps, result: ListOffsetsResult): ListOffsetsResult {
   const { topic, partition, error } = result
   const known = view.image.topics.get(topic)?.partitions
   if (error?.code !== 'UNKNOWN_TOPIC' || known === undefined || known[partition] !== undefined) return result
@@ -131,7 +141,7 @@ function failedLookup({ topic, partition }: ListOffsetsPartition, error: Tidemar
 /** Authorization comes first, so that an error does not reveal whether the topic exists. */
 async function prepareQueueCall(
   { access }: RequestContext,
-  broker: Broker,
+  broker: AtLeaderDeps,
   topic: string,
   permissions: readonly Permission[],
 ): Promise<void> {

@@ -6,24 +6,27 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
-import type { Broker } from '../../broker.ts'
 import { placeOf } from '../dead-letters/letter-queue.ts'
 import { type Cursor, decodeCursor, EMPTY_PAGE, encodeCursor, type Page, type PageRequest } from '../dead-letters/page.ts'
 import { DeadLetterPages } from '../dead-letters/pages.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { checkLength } from '../../limits/request-checks.ts'
+import { checkLength, invalidRequest } from '../../limits/request-checks.ts'
+import type { Router } from '../../records/router.ts'
+import type { PagesDeps } from '../dead-letters/pages.ts'
+
+export type DeadLetterOperationDeps = { readonly router: Router<RemoteDeadLetters> } & PagesDeps
 
 /** The dead-letter operations of another node. */
 export interface RemoteDeadLetters {
   deadLetterPage(request: PageRequest): Promise<Page>
 }
 
-/** For one attempt on another node. */
+/** Timeout of one attempt on another node. */
 const TIMEOUT_MS = 20_000
 
 const REQUEST_ID_LENGTH_MAX = 64
 
-export async function deadLetterPage(context: RequestContext, broker: Broker, given: PageRequest): Promise<Page> {
+export async function deadLetterPage(context: RequestContext, broker: DeadLetterOperationDeps, given: PageRequest): Promise<Page> {
   broker.checkServing()
   const { topic, group, isDryRun } = given
   const onQueue = queuePermissions(given)
@@ -37,7 +40,7 @@ export async function deadLetterPage(context: RequestContext, broker: Broker, gi
   checkAllNodesSupport(broker.view.image, 'dead-letter-pages')
   const deadTopic = start === undefined ? deadTopics[0] : deadTopics.find(({ topicId }) => topicId === start.topicId)
   if (start !== undefined && deadTopic?.partitions[start.partition] === undefined)
-    throw invalid(`page_token is not for the dead letters of ${topic} and group ${group}, or their topic was deleted`)
+    throw invalidRequest(`page_token is not for the dead letters of ${topic} and group ${group}, or their topic was deleted`)
   if (deadTopic === undefined) {
     if (broker.view.image.topics.has(topic) || !context.access.allows('describe', 'topic', topic)) return EMPTY_PAGE
     throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
@@ -71,21 +74,23 @@ function queuePermissions({ action, topic, group, isDryRun }: PageRequest): Perm
 function validate({ topic, group, requestId, isDryRun, detail }: PageRequest): void {
   validateTopicName(topic)
   validateGroupId(group)
-  if (isInternalTopic(topic)) throw invalid(`topic ${topic} is internal and has no dead letters`)
+  if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and has no dead letters`)
   checkLength('request_id', requestId, REQUEST_ID_LENGTH_MAX)
-  if (!isDryRun && detail !== 'none') throw invalid('include_letters requires dry_run')
+  if (!isDryRun && detail !== 'none') throw invalidRequest('include_letters requires dry_run')
 }
 
 /** The dead-letter topics of the queue that exist. The first page updates the metadata, because a topic may just have been created. */
 async function findDeadTopics(
-  { view, catchUp }: Broker,
+  { view, catchUp }: DeadLetterOperationDeps,
   { topic, group }: PageRequest,
   start: Cursor | undefined,
 ): Promise<TopicMetadata[]> {
   const find = (): TopicMetadata[] => deadLetterTopics(topic, group).flatMap((name) => view.image.topics.get(name) ?? [])
   const isKnown = find().some(({ topicId, partitions }) => topicId === start?.topicId && start.partition < partitions.length)
   if (isKnown || (await catchUp.present()) || (start === undefined && find().length > 0)) return find()
-  throw new TidemarkError('UNAVAILABLE', `cannot tell whether ${topic} has dead letters: no controller responds`, { outcome: 'failed' })
+  throw new TidemarkError('UNAVAILABLE', `cannot determine whether topic ${topic} has dead letters: no controller is reachable`, {
+    outcome: 'failed',
+  })
 }
 
 function nextPartition(deadTopics: readonly TopicMetadata[], { topicId, partition }: Cursor): Cursor | undefined {
@@ -93,8 +98,4 @@ function nextPartition(deadTopics: readonly TopicMetadata[], { topicId, partitio
   if (partition + 1 < (deadTopics[at]?.partitions.length ?? 0)) return { topicId, partition: partition + 1, offset: 0 }
   const next = deadTopics[at + 1]
   return next && { topicId: next.topicId, partition: 0, offset: 0 }
-}
-
-function invalid(message: string): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
 }

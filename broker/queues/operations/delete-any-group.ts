@@ -1,12 +1,24 @@
-/** Kafka's DeleteGroups, which does not say whether it means a consumer group or a share group. */
+/** Kafka's DeleteGroups, whose request does not distinguish consumer groups from share groups. */
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
-import type { Broker } from '../../broker.ts'
 import { deleteGroups, GROUPS_PER_REQUEST_MAX, type GroupResult } from '../../groups/operations/groups.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount } from '../../limits/request-checks.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Queues } from '../queues.ts'
+import type { ShareGroups } from '../shares/share-groups.ts'
+import type { ShareAdminDeps } from './share-admin.ts'
 
-/** One result per distinct name. A name that both kinds of group have is refused: see `deleteShareGroups`. */
-export async function deleteGroupsOfAnyType(context: RequestContext, broker: Broker, names: readonly string[]): Promise<GroupResult[]> {
+export type DeleteAnyGroupDeps = ShareAdminDeps & {
+  readonly lazyQueues: LazyCoordinator<Queues>
+  readonly lazyShares: LazyCoordinator<ShareGroups>
+}
+
+/** Returns one result per distinct name. A name that both a consumer group and a share group have is rejected: see `deleteShareGroups`. */
+export async function deleteGroupsOfAnyType(
+  context: RequestContext,
+  broker: DeleteAnyGroupDeps,
+  names: readonly string[],
+): Promise<GroupResult[]> {
   broker.checkServing()
   checkCount('groups', names.length, GROUPS_PER_REQUEST_MAX)
   const groups = [...new Set(names)]
@@ -16,8 +28,12 @@ export async function deleteGroupsOfAnyType(context: RequestContext, broker: Bro
   return [...shareResults, ...(await deleteGroups(context, broker, others))]
 }
 
-/** Loads the code of share groups and queues only in a cluster that has some. */
-async function deleteAnyShareGroups(context: RequestContext, broker: Broker, groups: readonly string[]): Promise<GroupResult[]> {
+/** Loads the share group and queue modules only if the cluster uses them. */
+async function deleteAnyShareGroups(
+  context: RequestContext,
+  broker: DeleteAnyGroupDeps,
+  groups: readonly string[],
+): Promise<GroupResult[]> {
   const { catchUp, view, lazyQueues, lazyShares } = broker
   await catchUp.knowing([QUEUE_STATE_TOPIC])
   if (!view.image.topics.has(QUEUE_STATE_TOPIC) && lazyShares.present === undefined) return []

@@ -1,8 +1,9 @@
-/** Looking at queues, and emptying them. Whichever node is asked finds those that know: who keeps their state, and who has the records. */
+/**
+ * Describes, peeks at and purges queues, combining the state from the coordinators with the offsets and records from the partition leaders.
+ */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
 import type { KeptJob, QueueSummary } from '../coordinator.ts'
 import { listQueues } from '../list-queues.ts'
@@ -10,38 +11,52 @@ import { RecordReader } from '../record-reader.ts'
 import { type PartitionSummary, unstartedPartitions } from '../unstarted.ts'
 import { askPositions } from '../../records/log-positions.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Router } from '../../records/router.ts'
+import type { RemoteQueues } from '../remote-queues.ts'
+import type { ListQueuesDeps } from '../list-queues.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import type { AccessServices } from '../../access/services.ts'
+
+export type DescribeQueuesDeps = { readonly router: Router<RemoteQueues> } & Pick<
+  AccessServices,
+  'quotas' | 'readMemory' | 'time' | 'view'
+> &
+  ListQueuesDeps &
+  LogPositionsDeps
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 5000
 
 const PEEKED_MAX = 1000
 
-/** How many bytes of records are shown: what any gRPC client takes. */
+/** Maximum size of the peeked records. Fits into the default message limit of gRPC clients. */
 const PEEKED_BYTES = 3 * 1024 * 1024
 
 export interface QueueDescription extends Pick<QueueSummary, 'totals' | 'warnings'> {
   readonly group: string
   readonly topic: string
   readonly partition: number
-  /** The leader of the partition did not answer: what nobody has looked at is not counted. */
+  /** Set if the partition leader did not respond. `ready` then excludes the records that have not been scanned. */
   readonly error: TidemarkError | undefined
   readonly ready: number
   readonly delayed: number
   readonly leased: number
   readonly dead: number
   readonly startOffset: number
-  /** Of the oldest unfinished job; 0: there is none. */
+  /** The age of the oldest unfinished job, or 0 if there is none. */
   readonly oldestAgeMs: number
-  /** The workers of the group get no jobs for now. */
   readonly isPaused: boolean
   /** False: no worker has requested jobs of this partition yet. */
   readonly isStarted: boolean
 }
 
-/** Empty names: all that the caller may see. Rejects with a retriable error while a coordinator is down or loading. */
+/**
+ * An empty name matches all queues that the caller is authorized to describe. Rejects with a retriable error while a coordinator is down or
+ * loading.
+ */
 export async function describeQueues(
   { access }: RequestContext,
-  broker: Broker,
+  broker: DescribeQueuesDeps,
   { group, topic }: { readonly group: string; readonly topic: string },
 ): Promise<QueueDescription[]> {
   broker.checkServing()
@@ -57,8 +72,8 @@ export async function describeQueues(
   return (await describe(broker, allowed)).filter((queue) => isVisible(queue.topic))
 }
 
-/** With what the leaders of the partitions know. Queues of topics that are gone are left out. */
-export async function describe(broker: Broker, queues: readonly PartitionSummary[]): Promise<QueueDescription[]> {
+/** Adds the offsets and timestamps from the partition leaders. Omits the queues of deleted topics. */
+export async function describe(broker: DescribeQueuesDeps, queues: readonly PartitionSummary[]): Promise<QueueDescription[]> {
   const { topicNamesById } = broker.view.image
   const named = queues.flatMap((queue) => {
     const topic = topicNamesById.get(queue.topicId)
@@ -100,10 +115,10 @@ export interface PeekedJob extends KeptJob {
   readonly record: RecordView
 }
 
-/** The leader of the partition answers: it has the records. */
+/** Must run on the partition leader, which has the records. */
 export async function peekJobs(
   context: RequestContext,
-  broker: Broker,
+  broker: DescribeQueuesDeps,
   request: { readonly group: string; readonly topic: string; readonly partition: number; readonly maxJobs: number },
 ): Promise<PeekedJob[]> {
   broker.checkServing()
@@ -164,7 +179,7 @@ export interface PurgeResult {
 
 export async function purgeQueues(
   { access }: RequestContext,
-  broker: Broker,
+  broker: DescribeQueuesDeps,
   { group, topic, partitions }: { readonly group: string; readonly topic: string; readonly partitions: readonly number[] },
 ): Promise<PurgeResult[]> {
   broker.checkServing()

@@ -1,45 +1,45 @@
 /**
  * Leases jobs from whichever partitions of a topic have some, for one request of a worker that does not know the leaders.
  *
- * A lease starts at the leader, not when the worker gets its response. So a slow or silent leader must not delay jobs that other partitions
- * have already delivered, and the lease that the worker is told is what remains of it.
+ * A lease starts at the leader, not when the worker receives its response. So a slow or unresponsive leader must not delay jobs that other
+ * partitions have already returned, and the worker is given the remaining lease time.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { memoryOf } from '../../../protocol/record-scanner.ts'
-import { atMost } from '../../../protocol/retry.ts'
+import { waitAtMost } from '../../../protocol/retry.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import type { JobAnswer, TakenJob } from '../partition-queue.ts'
 
-/** A partition that has not responded by then no longer holds up the next one. */
+/** If a partition has not responded within this time, the search continues with the next one. */
 const SLOW_MS = 250
 
-/** Leased jobs wait for those of other partitions for at most this long, and for at most this share of their lease. */
+/** Leased jobs wait for those of other partitions for at most `HOLD_MAX_MS`, and for at most `HOLD_SHARE` of their lease. */
 const HOLD_MAX_MS = 1000
 const HOLD_SHARE = 0.1
 
-/** No further partition is asked once the jobs take this much memory. */
+/** The search ends once the jobs take this much memory. */
 const HELD_BYTES_MAX = 8 * 1024 * 1024
 
 export interface ReceivedJob extends TakenJob {
   readonly partition: number
-  /** Of the answer that it came in. */
+  /** The warning of the response that contained the job. */
   readonly warning?: string | undefined
 }
 
 export interface JobSource {
   /**
-   * One request to the leader. With `retry`, it is repeated through a failover. `sentMs` (monotonic): when the attempt began that was
-   * answered.
+   * Sends one request to the leader. With `retry`, it is retried through a failover. `sentMs` (monotonic) is the start of the attempt that
+   * got the response.
    */
   lease(partition: number, request: LeaseAttempt): Promise<{ readonly answer: JobAnswer; readonly sentMs: number }>
-  /** Returns jobs that the worker will never see. Never rejects. */
+  /** Releases jobs that will not be delivered to the worker. Never rejects. */
   release(partition: number, jobs: readonly TakenJob[]): Promise<void>
 }
 
 export interface LeaseAttempt {
   readonly max: number
-  /** Until when (monotonic) to wait for jobs. */
+  /** The deadline (monotonic) of the long poll. */
   readonly untilMs: number
   readonly retry: boolean
   /** Aborts when the search is over. */
@@ -83,7 +83,7 @@ export class JobSearch {
         error.retriable ? void failed.push(partition) : this.#fail(error),
       )
       requests.push(request)
-      await atMost(this.#runtime.timers, SLOW_MS, Promise.race([request, this.#ended.promise]))
+      await waitAtMost(this.#runtime.timers, SLOW_MS, Promise.race([request, this.#ended.promise]))
     }
     await Promise.race([Promise.all(requests), this.#ended.promise])
     if (this.#held.length > 0) this.end()
@@ -119,14 +119,14 @@ export class JobSearch {
   }
 
   async #lease(partition: number, untilMs: number, retry: boolean): Promise<void> {
-    // A request for one job tells the coordinator that the worker has no other.
+    // The coordinator treats a request for one job as isolated, so request at least two unless the worker wants only one.
     const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, 2))
     const { answer, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
     const nowMs = this.#runtime.clock.monotonic()
     const live = answer.jobs
       .map((job) => ({ ...job, partition, warning: answer.warning, expiresMs: sentMs + answer.waitedMs + job.leaseMs }))
       .filter(({ expiresMs }) => expiresMs > nowMs)
-    // A suspect is the only job in its answer, and has to be the only one in the result.
+    // A suspect is the only job in its response, and must be the only one in the result.
     const isSuspect = !this.isOver && live[0]?.isSuspect === true
     if (isSuspect)
       for (const [from, jobs] of Map.groupBy(this.#held.splice(0), (job) => job.partition)) void this.#source.release(from, jobs)

@@ -1,10 +1,9 @@
 /**
- * Working on the jobs of a topic for clients that know no leaders: takes jobs from whichever partition has some, and settles them where they
- * came from.
+ * Queue operations for clients that do not know the partition leaders: leases jobs from whichever partition has some, and routes
+ * settlements to the leader of their partition.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { authorize, NODE_ACCESS } from '../../access/access.ts'
-import type { Broker } from '../../broker.ts'
 import type { JobAnswer, TakenJob } from '../partition-queue.ts'
 import type { Settlement } from '../work.ts'
 import { ReadLease } from '../../limits/read-memory.ts'
@@ -13,6 +12,12 @@ import { ResponseShare } from '../../limits/response-memory.ts'
 import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job-search.ts'
 import { work, workPermissions, type WorkRequest } from './queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Router } from '../../records/router.ts'
+import type { QueueOperationDeps } from './queues.ts'
+import type { NodeServices } from '../../membership/services.ts'
+
+export type JobsDeps = { readonly router: Router<RemoteJobs> } & Pick<NodeServices, 'catchUp' | 'readMemory' | 'responseMemory' | 'view'> &
+  QueueOperationDeps
 
 /** The job operations of a partition leader on another node. */
 export interface RemoteJobs {
@@ -23,16 +28,16 @@ export interface RemoteJobs {
 export type { ReceivedJob }
 
 /**
- * How long one long poll on another node lasts. It is not cancelled when jobs are found elsewhere: a job in its response would be lost until
- * the lease expires. Whatever it still finds is released.
+ * Maximum duration of a long poll on another node. The poll is not cancelled when jobs are found elsewhere, because a job in its response
+ * would then be stuck until the lease expires. Any jobs that it still returns are released.
  */
 const REMOTE_WAIT_MS = 2000
 
-/** Who works in which group on which topic. */
+/** Identifies a worker and its queue. */
 export interface Worker {
   readonly topic: string
   readonly group: string
-  /** An id of its own. */
+  /** The unique id of the worker. */
   readonly worker: string
 }
 
@@ -42,25 +47,25 @@ export interface JobsWanted {
   readonly attemptsMax: number
   readonly isOrdered: boolean
   readonly fromEnd: boolean
-  /** Jobs that wait to be tried again can be taken at once. */
+  /** Ends the backoff of all delayed jobs. */
   readonly retryNow?: boolean
-  /** Undefined: all. */
+  /** Default: all partitions. */
   readonly partitions?: readonly number[]
 }
 
-export interface Settled {
+export interface SettleResult {
   /** Settlements whose lease the worker no longer holds. */
   readonly lost: readonly Settlement[]
-  /** An earlier attempt, whose response was lost, may have applied them: that ends a lease too. */
+  /** An earlier attempt whose response was lost may have applied the `lost` settlements, which also ends a lease. */
   readonly isIndeterminate: boolean
 }
 
-const NOTHING: JobsWanted = { max: 0, leaseMs: 0, attemptsMax: 0, isOrdered: false, fromEnd: false }
+const NO_JOBS: JobsWanted = { max: 0, leaseMs: 0, attemptsMax: 0, isOrdered: false, fromEnd: false }
 
-/** At most `wanted.max` jobs. Waits up to `maxWaitMs` while there are none. Nothing if the caller's signal aborts. */
+/** Leases at most `wanted.max` jobs, waiting up to `maxWaitMs` if there are none. Returns no jobs if the caller's signal aborts. */
 export async function receiveJobs(
   context: RequestContext,
-  broker: Broker,
+  broker: JobsDeps,
   worker: Worker,
   wanted: JobsWanted,
   maxWaitMs: number,
@@ -99,10 +104,10 @@ export async function receiveJobs(
 }
 
 /**
- * Counts received jobs in the read memory while they are sent to the worker. Another node may have decoded them, so the budget of this one
- * may be exhausted. Then it releases the jobs and throws `BUSY`.
+ * Counts received jobs against the read memory budget while they are sent to the worker. Another node may have decoded them, so this node's
+ * budget may be exhausted. In that case the jobs are released and `BUSY` is thrown.
  */
-export function reserveJobs(broker: Broker, worker: Worker, jobs: readonly ReceivedJob[]): ReadLease {
+export function reserveJobs(broker: JobsDeps, worker: Worker, jobs: readonly ReceivedJob[]): ReadLease {
   const { readMemory } = broker
   const lease = new ReadLease(readMemory)
   const bytes = memoryOfJobs(jobs)
@@ -114,7 +119,7 @@ export function reserveJobs(broker: Broker, worker: Worker, jobs: readonly Recei
   throw readMemory.budget.refuse(bytes)
 }
 
-function jobSource({ access, clientId }: Caller, broker: Broker, worker: Worker, wanted: JobsWanted): JobSource {
+function jobSource({ access, clientId }: Caller, broker: JobsDeps, worker: Worker, wanted: JobsWanted): JobSource {
   const { clock } = broker.runtime
   return {
     lease: async (partition, { max, untilMs, retry, signal }) => {
@@ -133,14 +138,14 @@ function jobSource({ access, clientId }: Caller, broker: Broker, worker: Worker,
 
 export async function settleJobs(
   context: RequestContext,
-  broker: Broker,
+  broker: JobsDeps,
   worker: Worker,
   partition: number,
   settlements: readonly Settlement[],
-): Promise<Settled> {
+): Promise<SettleResult> {
   await partitionsOf(context, broker, worker)
   let isIndeterminate = false
-  const request = { ...requestOf(worker, partition, NOTHING, 0), settlements }
+  const request = { ...requestOf(worker, partition, NO_JOBS, 0), settlements }
   const onIndeterminate = (): void => {
     isIndeterminate = true
   }
@@ -148,27 +153,27 @@ export async function settleJobs(
   return { lost, isIndeterminate }
 }
 
-/** Jobs of all partitions that wait to be tried again can be taken at once. */
-export async function retryNow(context: RequestContext, broker: Broker, worker: Worker): Promise<void> {
+/** Ends the backoff of the delayed jobs in all partitions. */
+export async function retryNow(context: RequestContext, broker: JobsDeps, worker: Worker): Promise<void> {
   const partitions = await partitionsOf(context, broker, worker)
   await Promise.all(
-    partitions.map((partition) => routeWork(context, broker, requestOf(worker, partition, { ...NOTHING, retryNow: true }, 0))),
+    partitions.map((partition) => routeWork(context, broker, requestOf(worker, partition, { ...NO_JOBS, retryNow: true }, 0))),
   )
 }
 
-/** A group that has not worked on the topic yet begins here, and leaves out what was written before. */
-export async function beginAtEnd(context: RequestContext, broker: Broker, worker: Worker): Promise<void> {
-  const wanted = { ...NOTHING, max: 1, isOrdered: true, fromEnd: true }
+/** Creates the group's queues at the end of the log, unless they exist, so that the existing records are skipped. */
+export async function beginAtEnd(context: RequestContext, broker: JobsDeps, worker: Worker): Promise<void> {
+  const wanted = { ...NO_JOBS, max: 1, isOrdered: true, fromEnd: true }
   const begun = (await partitionsOf(context, broker, worker)).map(async (partition) => {
-    // As the node: a caller that is over its quota would not get as far as the queue.
+    // Runs as the node, because the request of a throttled caller would not reach the queue.
     const { jobs } = await routeWork({ access: NODE_ACCESS, signal: context.signal }, broker, requestOf(worker, partition, wanted, 0))
     await releaseJobs(broker, worker, partition, jobs)
   })
   await Promise.all(begun)
 }
 
-/** Another one is asked first each time. */
-async function partitionsOf({ access }: RequestContext, broker: Broker, worker: Worker): Promise<readonly number[]> {
+/** Authorizes the worker and returns the topic's partitions, starting at a random one so that none is favoured. */
+async function partitionsOf({ access }: RequestContext, broker: JobsDeps, worker: Worker): Promise<readonly number[]> {
   const { topic } = worker
   broker.checkServing()
   authorize(access, workPermissions(worker))
@@ -186,22 +191,25 @@ function requestOf(worker: Worker, partition: number, wanted: JobsWanted, maxWai
   return { ...worker, partition, leaseMs, attemptsMax, ...order, maxJobs: max, maxBytes: 0, maxWaitMs, settlements: [] }
 }
 
-/** Returns jobs that no worker has seen, without counting an attempt. The node does it: the caller may have lost its permission. */
-export async function releaseJobs(broker: Broker, worker: Worker, partition: number, jobs: readonly TakenJob[]): Promise<void> {
+/**
+ * Releases jobs that no worker has seen, without counting an attempt. Runs as the node, because the caller's permission may have been
+ * revoked.
+ */
+export async function releaseJobs(broker: JobsDeps, worker: Worker, partition: number, jobs: readonly TakenJob[]): Promise<void> {
   if (jobs.length === 0) return
   const settlements = jobs.map(({ attempt, record }) => ({ offset: record.offset, attempt, outcome: { kind: 'return' as const } }))
-  await routeWork({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NOTHING, 0), settlements })
+  await routeWork({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NO_JOBS, 0), settlements })
 }
 
 /** Sends one request to the leader of its partition, and retries it through a failover. */
-export function routeWork(caller: Caller, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
+export function routeWork(caller: Caller, broker: JobsDeps, request: WorkRequest): Promise<JobAnswer> {
   return route(caller, broker, request, () => request, { retryMs: broker.router.failoverMs })
 }
 
-/** `request` makes the request of each attempt. */
+/** `request` builds the request for each attempt. */
 function route(
   caller: Caller,
-  broker: Broker,
+  broker: JobsDeps,
   target: Pick<WorkRequest, 'group' | 'topic' | 'partition'>,
   request: () => WorkRequest,
   retries: { readonly retryMs: number; readonly onIndeterminate?: () => void },
@@ -219,8 +227,8 @@ function route(
   })
 }
 
-/** A request that only waits for jobs ends with the caller's signal. */
-function workLocally(caller: Caller, broker: Broker, request: WorkRequest): Promise<JobAnswer> {
+/** The caller's signal cancels the request only if it has no settlements. */
+function workLocally(caller: Caller, broker: JobsDeps, request: WorkRequest): Promise<JobAnswer> {
   const signal = request.settlements.length === 0 ? caller.signal : undefined
   return new Promise((resolve, reject) => {
     const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)

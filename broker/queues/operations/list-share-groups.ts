@@ -1,15 +1,23 @@
-/** Share groups in lists. Apart from `share-groups.ts`, whose code only nodes with such groups load. */
+/** Lists share groups. Separate from `share-groups.ts`, which is loaded only on nodes that have share groups. */
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Queues } from '../queues.ts'
+import type { ShareGroups } from '../shares/share-groups.ts'
+import type { NodeServices } from '../../membership/services.ts'
+
+export type ListShareGroupsDeps = Pick<NodeServices, 'config' | 'view'> & {
+  readonly lazyQueues: LazyCoordinator<Queues>
+  readonly lazyShares: LazyCoordinator<ShareGroups>
+}
 
 export interface ShareGroupSummary {
   readonly group: string
   readonly memberCount: number
 }
 
-/** Groups that have members here, or whose queues this node keeps: all nodes together know all. */
-export function listShareGroups({ access }: RequestContext, { lazyShares, lazyQueues }: Broker): ShareGroupSummary[] {
+/** The groups that have members on this node, or whose queues it coordinates. The union over all nodes is complete. */
+export function listShareGroups({ access }: RequestContext, { lazyShares, lazyQueues }: ListShareGroupsDeps): ShareGroupSummary[] {
   const counts = new Map<string, number>()
   for (const { group } of lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []) counts.set(group, 0)
   for (const { group, members } of lazyShares.present?.all() ?? []) counts.set(group, members.size)
@@ -17,7 +25,7 @@ export function listShareGroups({ access }: RequestContext, { lazyShares, lazyQu
 }
 
 /** Whether `listShareGroups` may be incomplete, because this node has not loaded all queues that it coordinates. */
-export function isLoadingQueues({ view, config, lazyQueues }: Broker): boolean {
+export function isLoadingQueues({ view, config, lazyQueues }: ListShareGroupsDeps): boolean {
   const led = view.image.topics.get(QUEUE_STATE_TOPIC)?.partitions.filter(({ leader }) => leader === config.nodeId) ?? []
   return (lazyQueues.present?.coordinator.shards().length ?? 0) < led.length
 }

@@ -1,14 +1,21 @@
-/** Working on the records of a partition as jobs, each with one worker of a group at a time. */
+/**
+ * The Work operation on a partition leader: validates and authorizes a worker's request, applies its quota, and submits it to the queue.
+ */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
-import type { Broker } from '../../broker.ts'
 import { changesQueue, type JobAnswer, type JobRequest, type PartitionQueue } from '../partition-queue.ts'
 import type { Outcome, Settlement } from '../work.ts'
 import type { Caller } from '../../records/router.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
-import { checkLength, checkRange } from '../../limits/request-checks.ts'
+import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
+import type { Queues } from '../queues.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+
+export type QueueOperationDeps = Pick<PartitionServices, 'checkServing' | 'config' | 'partitions' | 'purgatory' | 'quotas' | 'runtime'> & {
+  readonly queues: Queues
+}
 
 const WORKER_ID_LENGTH_MAX = 64
 const JOBS_MAX = 1000
@@ -17,13 +24,13 @@ const LEASE_DEFAULT_MS = 30_000
 const LEASE_MIN_MS = 1000
 const LEASE_MAX_MS = 12 * 3_600_000
 const ATTEMPTS_DEFAULT = 5
-const PAUSE_MAX_MS = 366 * 86_400_000
+const DELAY_MAX_MS = 366 * 86_400_000
 
-/** What a job is given up for is kept to this length. */
+/** Failure reasons are truncated to this length. */
 const REASON_LENGTH_MAX = 500
 
-/** How many bytes of records a worker gets that does not say how much it takes: what any gRPC client does. */
-const PLAIN_ANSWER_BYTES = 3 * 1024 * 1024
+/** The response size limit if the worker sets none. Fits into the default message limit of gRPC clients. */
+const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
 
 export interface WorkRequest {
   readonly group: string
@@ -32,76 +39,79 @@ export interface WorkRequest {
   readonly worker: string
   readonly settlements: readonly Settlement[]
   readonly maxJobs: number
-  /** 0, as in the next two: what is usual. */
+  /** For this and the next two fields, 0 selects the default. */
   readonly maxBytes: number
   readonly leaseMs: number
   readonly attemptsMax: number
   readonly maxWaitMs: number
   readonly isOrdered: boolean
   readonly fromEnd: boolean
-  /** Jobs that wait to be tried again can be taken at once. */
+  /** Ends the backoff of all delayed jobs. */
   readonly retryNow: boolean
-  /** See `Wanted`. */
+  /** See `LeaseRequest`. */
   readonly reportsStart?: boolean
   /** See `JobRequest`. */
   readonly isLeaving?: boolean
 }
 
-/** A request under way. */
+/** A request in progress. */
 export interface PendingWork {
-  /** Forgets the request. Jobs that it would have got go to others. */
+  /** Cancels the request. Jobs that were leased for it are released. */
   cancel(): void
 }
 
 /**
- * Settles jobs and takes others; calls `done` once, perhaps before it returns. Throws what is wrong with the request. The bytes of the answer
- * are taken from `memory`; whoever sends the answer releases them.
+ * Settles jobs and leases others. Calls `done` once, possibly before it returns. Throws if the request is invalid or unauthorized. The
+ * bytes of the response are reserved in `memory`, and the caller must release them after sending it.
  */
 export function work(
   caller: Caller,
-  broker: Broker,
+  broker: QueueOperationDeps,
   memory: ResponseShare,
   request: WorkRequest,
-  done: (answer: JobAnswer | TidemarkError) => void,
+  done: (response: JobAnswer | TidemarkError) => void,
 ): PendingWork {
   broker.checkServing()
   const { quotas, purgatory, runtime } = broker
   const check = (): void => authorize(caller.access, workPermissions(request))
   check()
-  const wanted = wantedOf(broker, request)
+  const jobRequest = toJobRequest(broker, request)
   const startedMs = runtime.clock.monotonic()
   const findQueue = (): PartitionQueue => {
     const partition = broker.partitions.find(request.topic, request.partition, undefined)
     partition.checkLeadership(undefined)
     return broker.queues.at(request.group, partition)
   }
-  let isOver = false
+  let isCancelled = false
   let pending: PendingWork | undefined
-  const ask = (queue: PartitionQueue): void => {
-    if (isOver) return
+  const submit = (queue: PartitionQueue): void => {
+    if (isCancelled) return
     const nowMs = runtime.clock.monotonic()
     const quotaBytes = quotas.readableBytes(caller)
-    // Settlements never wait for the quota. Their request only gets no jobs.
-    if (quotaBytes === 0 && wanted.wanted.max > 0 && !changesQueue(wanted) && nowMs < wanted.deadlineMs) {
+    // Settlements never wait for the quota: a throttled request is applied, but gets no jobs.
+    if (quotaBytes === 0 && jobRequest.wanted.max > 0 && !changesQueue(jobRequest) && nowMs < jobRequest.deadlineMs) {
       quotas.heldUp()
       if (purgatory.isFull) return done(new TidemarkError('BUSY', 'too many requests are parked on this node', { retryAfterMs: 1000 }))
-      const untilMs = Math.min(nowMs + quotas.waitMs('consumer_byte_rate', caller), wanted.deadlineMs)
+      const untilMs = Math.min(nowMs + quotas.waitMs('consumer_byte_rate', caller), jobRequest.deadlineMs)
       const parked = purgatory.park([], Number.POSITIVE_INFINITY, untilMs, resume)
       pending = { cancel: () => void purgatory.remove(parked) }
       return
     }
-    const maxBytes = Math.min(wanted.maxBytes, memory.answerBytesMax, quotaBytes)
-    pending = queue.ask({ ...wanted, wanted: { ...wanted.wanted, ...(quotaBytes === 0 && { max: 0 }) }, maxBytes, check }, (answer) => {
-      if (TidemarkError.is(answer)) return done(answer)
-      memory.take(answer.bytes)
-      quotas.count('consumer_byte_rate', caller, answer.bytes)
-      done({ ...answer, waitedMs: answer.waitedMs + nowMs - startedMs })
-    })
+    const maxBytes = Math.min(jobRequest.maxBytes, memory.answerBytesMax, quotaBytes)
+    pending = queue.ask(
+      { ...jobRequest, wanted: { ...jobRequest.wanted, ...(quotaBytes === 0 && { max: 0 }) }, maxBytes, check },
+      (response) => {
+        if (TidemarkError.is(response)) return done(response)
+        memory.take(response.bytes)
+        quotas.count('consumer_byte_rate', caller, response.bytes)
+        done({ ...response, waitedMs: response.waitedMs + nowMs - startedMs })
+      },
+    )
   }
   const begin = (): void => {
-    broker.queues.checkRoom()
+    broker.queues.checkParkedLimit()
     const queue = findQueue()
-    memory.whenRoom(() => ask(queue))
+    memory.whenRoom(() => submit(queue))
   }
   const resume = (): void => {
     try {
@@ -115,7 +125,7 @@ export function work(
   begin()
   return {
     cancel: () => {
-      isOver = true
+      isCancelled = true
       pending?.cancel()
     },
   }
@@ -128,14 +138,15 @@ export function workPermissions({ group, topic }: Pick<WorkRequest, 'group' | 't
   ]
 }
 
-/** Throws an error that says what is wrong with the request. */
-function wantedOf({ config, runtime }: Broker, request: WorkRequest): Omit<JobRequest, 'check'> {
+/** Validates the request and applies the defaults. Throws `INVALID_REQUEST`. */
+function toJobRequest({ config, runtime }: QueueOperationDeps, request: WorkRequest): Omit<JobRequest, 'check'> {
   const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow } = request
   validateGroupId(group)
-  if (isInternalTopic(topic)) throw wrong(`topic ${topic} is internal: its records are no jobs`)
-  if (worker === '') throw wrong('a worker needs an id')
+  if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and cannot be read as a queue`)
+  if (worker === '') throw invalidRequest('the worker id is empty')
   checkLength('worker', worker, WORKER_ID_LENGTH_MAX)
-  if (settlements.length > JOBS_MAX) throw wrong(`${settlements.length} settlements in one request, at most ${JOBS_MAX} are allowed`)
+  if (settlements.length > JOBS_MAX)
+    throw invalidRequest(`${settlements.length} settlements in one request, at most ${JOBS_MAX} are allowed`)
   const leaseMs = request.leaseMs || LEASE_DEFAULT_MS
   checkRange('max_jobs', maxJobs, 0, JOBS_MAX)
   checkRange('lease_ms', leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
@@ -145,7 +156,7 @@ function wantedOf({ config, runtime }: Broker, request: WorkRequest): Omit<JobRe
     worker,
     settlements: settlements.map((settlement) => ({ ...settlement, outcome: boundedOutcome(settlement.outcome) })),
     wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart: request.reportsStart ?? false },
-    maxBytes: Math.min(request.maxBytes || PLAIN_ANSWER_BYTES, config.limits.fetchBytesMax),
+    maxBytes: Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, config.limits.fetchBytesMax),
     deadlineMs: runtime.clock.monotonic() + Math.min(request.maxWaitMs, config.limits.fetchMaxWaitMs),
     isOrdered,
     fromEnd,
@@ -155,13 +166,9 @@ function wantedOf({ config, runtime }: Broker, request: WorkRequest): Omit<JobRe
 }
 
 function boundedOutcome(outcome: Outcome): Outcome {
-  if (outcome.kind === 'gone') throw wrong('record_gone can only be set by a node')
-  if (outcome.kind === 'extend') checkRange('after_ms of a job that is extended', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
-  if (outcome.kind === 'retry') checkRange('after_ms of a job that is tried again', outcome.delayMs, 0, PAUSE_MAX_MS)
+  if (outcome.kind === 'gone') throw invalidRequest('record_gone can only be set by a node')
+  if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
+  if (outcome.kind === 'retry') checkRange('after_ms of a retry', outcome.delayMs, 0, DELAY_MAX_MS)
   if (outcome.kind !== 'retry' && outcome.kind !== 'reject') return outcome
   return { ...outcome, reason: outcome.reason.slice(0, REASON_LENGTH_MAX).toWellFormed() }
-}
-
-function wrong(problem: string): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }

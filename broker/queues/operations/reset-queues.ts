@@ -1,10 +1,9 @@
-/** Resets and deletes queues. Any node handles the request, and reaches the leaders of the partitions and their coordinators. */
+/** Resets and deletes queues. Any node handles the request, and calls the partition leaders and the coordinators. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
-import type { Broker } from '../../broker.ts'
 import type { QueueSummary } from '../coordinator.ts'
 import { listQueues } from '../list-queues.ts'
 import type { QueuePlace } from '../queue-state.ts'
@@ -12,14 +11,21 @@ import { THIS_NODE } from '../../records/router.ts'
 import { askPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Router } from '../../records/router.ts'
+import type { RemoteQueues } from '../remote-queues.ts'
+import type { ListQueuesDeps } from '../list-queues.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import type { NodeServices } from '../../membership/services.ts'
+
+export type ResetQueuesDeps = { readonly router: Router<RemoteQueues> } & Pick<NodeServices, 'view'> & ListQueuesDeps & LogPositionsDeps
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 5000
 
-/** Partitions that are changed at the same time. */
+/** Maximum number of partitions that are changed concurrently. */
 const CONCURRENCY = 100
 
-/** An explicit offset needs only the bounds of the log, which come with every answer. */
+/** An explicit offset needs only the bounds of the log, which every response includes. */
 const LATEST: OffsetTarget = { kind: 'latest' }
 
 export interface QueueName {
@@ -28,7 +34,7 @@ export interface QueueName {
 }
 
 export interface ResetQueueRequest extends QueueName {
-  /** Empty: all. */
+  /** Empty means all partitions. */
   readonly partitions: readonly number[]
   readonly target: OffsetTarget
   readonly isDryRun: boolean
@@ -44,12 +50,12 @@ export interface FoundQueue extends QueueName {
   readonly topicId: string
   /** One for each partition that has state. */
   readonly queues: readonly QueueSummary[]
-  /** Required of the caller for each change. */
+  /** The permissions that the caller needs for each change. */
   readonly permissions: readonly Permission[]
 }
 
 /** Creates the queue if it does not exist. If some partitions fail, the outcome is indeterminate and the request can be repeated. */
-export async function resetQueue(context: RequestContext, broker: Broker, request: ResetQueueRequest): Promise<QueuePosition[]> {
+export async function resetQueue(context: RequestContext, broker: ResetQueuesDeps, request: ResetQueueRequest): Promise<QueuePosition[]> {
   const { topic, target } = request
   const found = await findQueue(context, broker, request, permissionsOf(request))
   const partitions = request.partitions.length === 0 ? [...Array(partitionCountOf(broker, topic)).keys()] : [...new Set(request.partitions)]
@@ -64,7 +70,7 @@ export async function resetQueue(context: RequestContext, broker: Broker, reques
 
 export async function resetPartitions(
   context: RequestContext,
-  broker: Broker,
+  broker: ResetQueuesDeps,
   found: FoundQueue,
   positions: readonly QueuePosition[],
 ): Promise<void> {
@@ -76,7 +82,7 @@ export async function resetPartitions(
   await changeEach(positions, ({ partition, offset }) => change(context, broker, found, partition, offset))
 }
 
-export async function deleteQueue(context: RequestContext, broker: Broker, name: QueueName): Promise<void> {
+export async function deleteQueue(context: RequestContext, broker: ResetQueuesDeps, name: QueueName): Promise<void> {
   const found = await findQueue(context, broker, name, permissionsOf(name))
   if (found.queues.length === 0)
     throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${name.group} has no queue on topic ${name.topic}`, { outcome: 'failed' })
@@ -84,7 +90,7 @@ export async function deleteQueue(context: RequestContext, broker: Broker, name:
   await removeQueue(context, broker, found)
 }
 
-export async function checkDeletable(broker: Broker, found: FoundQueue): Promise<void> {
+export async function checkDeletable(broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
   const { group, topic, topicId, queues } = found
   checkAllNodesSupport(broker.view.image, 'queue-reset')
   // A worker would create the queue again, and process the whole topic once more.
@@ -97,7 +103,7 @@ export async function checkDeletable(broker: Broker, found: FoundQueue): Promise
 }
 
 /** Call `checkDeletable` first. */
-export function removeQueue(context: RequestContext, broker: Broker, found: FoundQueue): Promise<void> {
+export function removeQueue(context: RequestContext, broker: ResetQueuesDeps, found: FoundQueue): Promise<void> {
   return changeEach(found.queues, ({ partition }) => change(context, broker, found, partition, undefined))
 }
 
@@ -110,7 +116,7 @@ function permissionsOf({ group, topic }: QueueName): readonly Permission[] {
 
 export async function findQueue(
   { access }: RequestContext,
-  broker: Broker,
+  broker: ResetQueuesDeps,
   { group, topic }: QueueName,
   permissions: readonly Permission[],
 ): Promise<FoundQueue> {
@@ -130,19 +136,19 @@ export async function findQueue(
 /** One result per target, in order: an error for an unknown partition or an offset out of range. Rejects if a leader does not respond. */
 export async function resolveTargets(
   context: RequestContext,
-  broker: Broker,
+  broker: ResetQueuesDeps,
   topic: string,
   targets: readonly { readonly partition: number; readonly target: OffsetTarget }[],
 ): Promise<(QueuePosition | TidemarkError)[]> {
   const partitionCount = partitionCountOf(broker, topic)
   const known = targets.filter(({ partition }) => partition >= 0 && partition < partitionCount)
   const positions = await broker.router.retry(context, broker.router.failoverMs, async () => {
-    const questions = known.map(({ partition, target }) => ({ topic, partition, target: target.kind === 'offset' ? LATEST : target }))
-    const answers = (await askPositions(broker, questions)).map((position, at) => {
+    const lookups = known.map(({ partition, target }) => ({ topic, partition, target: target.kind === 'offset' ? LATEST : target }))
+    const results = (await askPositions(broker, lookups)).map((position, at) => {
       if (TidemarkError.is(position)) throw position
       return [known[at], position] as const
     })
-    return new Map(answers)
+    return new Map(results)
   })
   return targets.map((wanted) => {
     const { partition, target } = wanted
@@ -157,11 +163,11 @@ export async function resolveTargets(
   })
 }
 
-function partitionCountOf({ view }: Broker, topic: string): number {
+function partitionCountOf({ view }: ResetQueuesDeps, topic: string): number {
   return view.image.topics.get(topic)?.partitions.length ?? 0
 }
 
-/** Each coordinator checks again. Checking first keeps a refusal from leaving some partitions changed. */
+/** Each coordinator checks again. Checking all partitions first avoids a failure after some of them were changed. */
 function checkIdle(name: QueueName, queues: readonly QueueSummary[]): void {
   const count = queues.reduce((sum, { leased, dead }) => sum + leased + dead, 0)
   if (count > 0) throw inUse(name, `has ${count} jobs in progress; stop its workers or pause the group, and let the jobs finish`)
@@ -171,10 +177,10 @@ function inUse({ group, topic }: QueueName, why: string): TidemarkError {
   return new TidemarkError('NON_EMPTY_GROUP', `the queue of group ${group} on topic ${topic} ${why}`, { outcome: 'failed' })
 }
 
-/** `offset` undefined: deletes the queue. */
+/** Resets one partition to `offset`, or deletes its queue if `offset` is undefined. */
 async function change(
   context: RequestContext,
-  broker: Broker,
+  broker: ResetQueuesDeps,
   { group, topic, topicId, permissions }: FoundQueue,
   partition: number,
   offset: number | undefined,
@@ -194,8 +200,8 @@ async function change(
   })
 }
 
-/** Has the leader of the partition drop the position that it has cached. Resolves with the number of requests that wait there. */
-function refresh({ router, queues }: Broker, topic: string, place: QueuePlace): Promise<number> {
+/** Makes the partition leader drop its cached position. Resolves with the number of requests that are waiting there. */
+function refresh({ router, queues }: ResetQueuesDeps, topic: string, place: QueuePlace): Promise<number> {
   return router.toLeader(
     THIS_NODE,
     { topic, ...place },

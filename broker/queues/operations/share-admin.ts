@@ -1,13 +1,12 @@
 /**
  * Resets and deletes share groups for Kafka's admin clients, with the permissions that Kafka requires. The group's coordinator handles the
- * request, because only it knows the members. The state of a share group is one queue per topic (`reset-queues.ts`).
+ * request, because only it tracks the members. The state of a share group is one queue per topic (`reset-queues.ts`).
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import type { Permission } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
 import { QUEUE_DELETION, SHARE_OFFSET_RESET } from '../audit-changes.ts'
-import type { Broker } from '../../broker.ts'
 import type { GroupShard } from '../../groups/coordinator.ts'
 import type { QueueSummary } from '../coordinator.ts'
 import { listQueues } from '../list-queues.ts'
@@ -25,6 +24,11 @@ import {
   resolveTargets,
 } from './reset-queues.ts'
 import { GROUP_DELETION } from '../../groups/audit-changes.ts'
+import type { GroupCoordinator } from '../../groups/coordinator.ts'
+import type { ShareGroups } from '../shares/share-groups.ts'
+import type { ResetQueuesDeps } from './reset-queues.ts'
+
+export type ShareAdminDeps = ResetQueuesDeps & { readonly groups: GroupCoordinator; readonly shares: ShareGroups }
 
 export interface TopicPositions {
   readonly topic: string
@@ -45,7 +49,7 @@ interface TopicOutcome {
 /** Sets start offsets, and creates the queues that do not exist. Retriable errors reject the whole request, which may be repeated. */
 export async function alterShareOffsets(
   context: RequestContext,
-  broker: Broker,
+  broker: ShareAdminDeps,
   { group, topics }: { readonly group: string; readonly topics: readonly TopicPositions[] },
 ): Promise<(TopicOutcome & { readonly partitions: readonly PartitionOutcome[] })[]> {
   checkNoMembers(broker, group, await coordinatorShard(context, broker, ['read', 'group', group]))
@@ -61,7 +65,7 @@ export async function alterShareOffsets(
 }
 
 const resetTopic = audited(
-  async (context: RequestContext, broker: Broker, request: QueueName & TopicPositions): Promise<PartitionOutcome[]> => {
+  async (context: RequestContext, broker: ShareAdminDeps, request: QueueName & TopicPositions): Promise<PartitionOutcome[]> => {
     const { group, topic, positions } = request
     const queue = await findQueue(context, broker, request, [
       ['read', 'group', group],
@@ -81,7 +85,7 @@ const resetTopic = audited(
 /** Deletes the group's queue on each topic. Retriable errors reject the whole request. */
 export async function deleteShareOffsets(
   context: RequestContext,
-  broker: Broker,
+  broker: ShareAdminDeps,
   { group, topics }: { readonly group: string; readonly topics: readonly string[] },
 ): Promise<(TopicOutcome & { readonly error: TidemarkError | undefined })[]> {
   checkNoMembers(broker, group, await coordinatorShard(context, broker, ['delete', 'group', group]))
@@ -96,15 +100,19 @@ export async function deleteShareOffsets(
   return results.map((one) => (hasNoQueue(one) ? { ...one, error: noOffsets(group, one.topic) } : one))
 }
 
-const deleteOneQueue = audited<RequestContext, Broker, QueueName, void>(deleteQueue, QUEUE_DELETION)
+const deleteOneQueue = audited<RequestContext, ShareAdminDeps, QueueName, void>(deleteQueue, QUEUE_DELETION)
 
 /**
- * Deletes those of `groups` that are share groups. The other names have no result, and are left to the deletion of consumer groups.
+ * Deletes those of `groups` that are share groups. The other names get no result, and are left to the deletion of consumer groups.
  *
- * A name that a consumer group has too is refused. `kafka-share-groups.sh` and `kafka-consumer-groups.sh` send the same request, so either
+ * A name that is also a consumer group is rejected. `kafka-share-groups.sh` and `kafka-consumer-groups.sh` send the same request, so either
  * choice could destroy offsets that the caller meant to keep.
  */
-export async function deleteShareGroups(context: RequestContext, broker: Broker, groups: readonly string[]): Promise<GroupResult[]> {
+export async function deleteShareGroups(
+  context: RequestContext,
+  broker: ShareAdminDeps,
+  groups: readonly string[],
+): Promise<GroupResult[]> {
   let listing: Promise<Map<string, QueueSummary[]>> | undefined
   const queuesOf = async (group: string): Promise<readonly QueueSummary[]> => {
     listing ??= listByGroup(broker, groups.length === 1 ? group : undefined)
@@ -126,16 +134,20 @@ export async function deleteShareGroups(context: RequestContext, broker: Broker,
   return (await Promise.all(results)).flat()
 }
 
-async function listByGroup(broker: Broker, group: string | undefined): Promise<Map<string, QueueSummary[]>> {
+async function listByGroup(broker: ShareAdminDeps, group: string | undefined): Promise<Map<string, QueueSummary[]>> {
   const queues = await listQueues(broker, { group }, broker.router.failoverMs)
-  // With stale metadata, a queue on a new topic would be taken for that of a deleted topic.
+  // With stale metadata, a queue on a new topic would be mistaken for the queue of a deleted topic.
   if (queues.some(({ topicId }) => !broker.view.image.topicNamesById.has(topicId))) await broker.catchUp.requirePresent()
   return Map.groupBy(queues, (queue) => queue.group)
 }
 
-/** Checks every queue before it deletes one, so that a refusal leaves the group whole. */
+/** Checks every queue before it deletes any, so that a failed check leaves the group intact. */
 const deleteQueues = audited(
-  async (context: RequestContext, broker: Broker, { queues }: { readonly group: string; readonly queues: readonly FoundQueue[] }) => {
+  async (
+    context: RequestContext,
+    broker: ShareAdminDeps,
+    { queues }: { readonly group: string; readonly queues: readonly FoundQueue[] },
+  ) => {
     for (const queue of queues) await checkDeletable(broker, queue)
     for (const queue of queues) await removeQueue(context, broker, queue)
   },
@@ -143,7 +155,7 @@ const deleteQueues = audited(
 )
 
 /** Leaves out the queues of deleted topics, which their coordinators remove. */
-function byTopic({ view }: Broker, group: string, summaries: readonly QueueSummary[]): FoundQueue[] {
+function byTopic({ view }: ShareAdminDeps, group: string, summaries: readonly QueueSummary[]): FoundQueue[] {
   return [...Map.groupBy(summaries, ({ topicId }) => topicId)].flatMap(([topicId, queues]) => {
     const topic = view.image.topicNamesById.get(topicId)
     return topic === undefined ? [] : [{ group, topic, topicId, queues, permissions: [['delete', 'group', group]] }]
@@ -151,7 +163,7 @@ function byTopic({ view }: Broker, group: string, summaries: readonly QueueSumma
 }
 
 /** Authorizes the caller, and throws `NOT_COORDINATOR` unless this node coordinates the group. */
-async function coordinatorShard({ access }: RequestContext, broker: Broker, permission: Permission): Promise<GroupShard> {
+async function coordinatorShard({ access }: RequestContext, broker: ShareAdminDeps, permission: Permission): Promise<GroupShard> {
   const [, , group] = permission
   broker.checkServing()
   access.check(...permission)
@@ -161,21 +173,21 @@ async function coordinatorShard({ access }: RequestContext, broker: Broker, perm
   return shard
 }
 
-function checkNoMembers({ shares }: Broker, group: string, shard: GroupShard): void {
+function checkNoMembers({ shares }: ShareAdminDeps, group: string, shard: GroupShard): void {
   const count = shares.find(group, shard)?.members.size ?? 0
   if (count > 0)
     throw new TidemarkError('NON_EMPTY_GROUP', `share group ${group} has ${count} members; stop them first`, { outcome: 'failed' })
 }
 
-function checkNoConsumerGroup({ runtime }: Broker, group: string, shard: GroupShard): void {
+function checkNoConsumerGroup({ runtime }: ShareAdminDeps, group: string, shard: GroupShard): void {
   if (shard.entities.get(group)?.isGone !== false) return
   const message = `a consumer group and a share group are both named ${group}; delete one with \`tidemark group delete\` or \`kafka-share-groups.sh --delete-offsets\``
-  // The response has no room for a message, and clients refer to the broker's log for this code.
+  // The response has no message field, and Kafka's clients point users to the broker log for this error code.
   runtime.log.warn('group.deletion-ambiguous', { group, message })
   throw new TidemarkError('INVALID_REQUEST', message, { outcome: 'failed' })
 }
 
-async function checkExists(broker: Broker, group: string): Promise<void> {
+async function checkExists(broker: ShareAdminDeps, group: string): Promise<void> {
   if ((await listQueues(broker, { group }, broker.router.failoverMs)).length === 0)
     throw new TidemarkError('GROUP_ID_NOT_FOUND', `no share group named ${JSON.stringify(group)}`, { outcome: 'failed' })
 }
@@ -184,7 +196,7 @@ function noOffsets(group: string, topic: string): TidemarkError {
   return new TidemarkError('UNKNOWN_TOPIC', `share group ${group} has no offsets for topic ${topic}`, { outcome: 'failed' })
 }
 
-function topicOutcome({ access }: RequestContext, { view }: Broker, topic: string): TopicOutcome {
+function topicOutcome({ access }: RequestContext, { view }: ShareAdminDeps, topic: string): TopicOutcome {
   return { topic, topicId: access.allows('describe', 'topic', topic) ? view.image.topics.get(topic)?.topicId : undefined }
 }
 

@@ -1,42 +1,47 @@
 /**
- * Taking records of several partitions as jobs of a queue, and settling them, in one request. The answer has whole batches of the log, and
- * says which of their records are the member's.
+ * Kafka's ShareFetch: settles and leases records of several partitions in one request. The response contains whole batches from the log,
+ * and lists the records in them that are leased to the member.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
-import type { DecidedAnswer } from '../coordinator.ts'
+import type { WorkerResponse } from '../coordinator.ts'
 import type { JobAnswer, PartitionQueue } from '../partition-queue.ts'
 import type { Settlement } from '../work.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import { PARTITIONS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, checkLength } from '../../limits/request-checks.ts'
+import type { Queues } from '../queues.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+
+export type ShareFetchDeps = Pick<
+  PartitionServices,
+  'checkServing' | 'config' | 'counters' | 'partitions' | 'quotas' | 'runtime' | 'view'
+> & { readonly queues: Queues }
 
 const MEMBER_ID_LENGTH_MAX = 255
 
-/** How many records one request may get: who wants more asks again. */
+/** Maximum number of records per request. */
 const RECORDS_MAX = 2000
 
 export interface SharePartition {
   readonly topic: string
   readonly topicId: string
   readonly partition: number
-  /** Of records that the member has. */
   readonly settlements: readonly Settlement[]
-  /** False: it only settles. */
+  /** False if the request only settles records of this partition. */
   readonly isWanted: boolean
 }
 
 export interface ShareFetchRequest {
   readonly group: string
   readonly memberId: string
-  /** Where records come from first where not all can be had. */
+  /** In order of priority, in case the limits do not allow records from all of them. */
   readonly partitions: readonly SharePartition[]
   readonly maxRecords: number
-  /** Some more will do where they are in the same batch. */
+  /** Allows exceeding `maxRecords` to include the rest of a batch. */
   readonly takesRest: boolean
   readonly maxBytes: number
   readonly maxWaitMs: number
@@ -44,42 +49,47 @@ export interface ShareFetchRequest {
 
 export interface ShareResult {
   readonly error: TidemarkError | undefined
-  /** Settlements that came too late: the records are not with the member any more. */
+  /** Settlements that had no effect, because the member no longer holds the lease. */
   readonly lost: readonly Settlement[]
-  /** The records that are the member's now. */
-  readonly leased: DecidedAnswer['leased']
+  /** The records that are now leased to the member. */
+  readonly leased: WorkerResponse['leased']
   readonly batches: readonly Buffer[]
 }
 
 export interface ShareAnswer {
   /** One for each partition, in order. */
   readonly results: readonly ShareResult[]
-  /** Of the batches. They belong to the `ResponseShare` of the caller until the caller releases them. */
+  /** The size of the batches. It stays reserved in the caller's `ResponseShare` until the caller releases it. */
   readonly bytes: number
-  /** The member does not hear of its records: others get them. */
+  /** Releases the leased records. Call it if the response cannot be sent. */
   giveBack(): void
 }
 
 export interface PendingShareFetch {
   readonly answer: Promise<ShareAnswer>
-  /** Answers with what there is. */
+  /** Ends the long poll and responds with the records that are available. */
   hurry(): void
-  /** Nobody waits for the answer any more. What is to be settled is settled all the same. */
+  /** Abandons the response. The settlements are still applied. */
   cancel(): void
 }
 
-const NOTHING: ShareResult = { error: undefined, lost: [], leased: [], batches: [] }
+const EMPTY_RESULT: ShareResult = { error: undefined, lost: [], leased: [], batches: [] }
 
-/** Throws when the caller cannot be a member of the group. */
+/** Throws if the caller is not authorized for the group, or an id is invalid. */
 export function checkShareMember({ access }: RequestContext, group: string, memberId: string): void {
   access.check('read', 'group', group)
   validateGroupId(group)
-  if (memberId === '') throw new TidemarkError('INVALID_REQUEST', 'a member needs an id')
+  if (memberId === '') throw new TidemarkError('INVALID_REQUEST', 'the member id is empty')
   checkLength('MemberId', memberId, MEMBER_ID_LENGTH_MAX)
 }
 
-/** Throws what is wrong with the request. */
-export function shareFetch(context: RequestContext, broker: Broker, memory: ResponseShare, request: ShareFetchRequest): PendingShareFetch {
+/** Throws if the request is invalid or unauthorized. */
+export function shareFetch(
+  context: RequestContext,
+  broker: ShareFetchDeps,
+  memory: ResponseShare,
+  request: ShareFetchRequest,
+): PendingShareFetch {
   broker.checkServing()
   checkShareMember(context, request.group, request.memberId)
   checkCount('partitions', request.partitions.length, PARTITIONS_PER_REQUEST_MAX)
@@ -89,7 +99,7 @@ export function shareFetch(context: RequestContext, broker: Broker, memory: Resp
 class ShareFetch implements PendingShareFetch {
   readonly answer: Promise<ShareAnswer>
   readonly #context: RequestContext
-  readonly #broker: Broker
+  readonly #broker: ShareFetchDeps
   readonly #memory: ResponseShare
   readonly #request: ShareFetchRequest
   readonly #results: ShareResult[]
@@ -98,12 +108,12 @@ class ShareFetch implements PendingShareFetch {
   #isCancelled = false
   #stopWaiting: (() => void) | undefined
 
-  constructor(context: RequestContext, broker: Broker, memory: ResponseShare, request: ShareFetchRequest) {
+  constructor(context: RequestContext, broker: ShareFetchDeps, memory: ResponseShare, request: ShareFetchRequest) {
     this.#context = context
     this.#broker = broker
     this.#memory = memory
     this.#request = request
-    this.#results = request.partitions.map(() => NOTHING)
+    this.#results = request.partitions.map(() => EMPTY_RESULT)
     this.#deadlineMs = broker.runtime.clock.monotonic() + Math.min(request.maxWaitMs, broker.config.limits.fetchMaxWaitMs)
     this.answer = this.#run()
   }
@@ -124,31 +134,35 @@ class ShareFetch implements PendingShareFetch {
     const quotaBytes = this.#broker.quotas.readableBytes(this.#context)
     const wanted = quotaBytes === 0 ? [] : [...queues.keys()].filter((at) => queues[at] !== undefined && partitions[at]?.isWanted)
     if (wanted.length > 0) await new Promise<void>((resolve) => this.#memory.whenRoom(resolve))
-    const part = {
+    const limits = {
       maxRecords: Math.min(maxRecords, RECORDS_MAX),
       maxBytes: Math.min(maxBytes, quotaBytes, this.#broker.config.limits.fetchBytesMax, this.#memory.answerBytesMax),
     }
-    await this.#askOnce(queues, new Set(wanted.filter((at) => queues[at]?.mayHaveJobs).slice(0, maxRecords)), part)
+    await this.#fetchAvailable(queues, new Set(wanted.filter((at) => queues[at]?.mayHaveJobs).slice(0, maxRecords)), limits)
     const isDue = this.#isHurried || this.#results.some(({ error, leased }) => error !== undefined || leased.length > 0)
     if (!isDue && wanted.length > 0) {
-      this.#broker.queues.checkRoom()
-      await this.#wait(queues, wanted, part)
+      this.#broker.queues.checkParkedLimit()
+      await this.#wait(queues, wanted, limits)
     }
     return this.#finish(queues)
   }
 
-  /** Settles what is to be settled, and takes what is there at the `ready` partitions. */
-  async #askOnce(queues: Queues, ready: ReadonlySet<number>, { maxRecords, maxBytes }: Omit<Part, 'deadlineMs'>): Promise<void> {
-    const part = { maxRecords: Math.ceil(maxRecords / ready.size), maxBytes: Math.ceil(maxBytes / ready.size), deadlineMs: 0 }
-    const asked = queues.map(async (queue, at) => {
+  /** Applies the settlements, and leases the available records of the `ready` partitions without waiting. */
+  async #fetchAvailable(
+    queues: PartitionQueues,
+    ready: ReadonlySet<number>,
+    { maxRecords, maxBytes }: Omit<PartitionLimits, 'deadlineMs'>,
+  ): Promise<void> {
+    const limits = { maxRecords: Math.ceil(maxRecords / ready.size), maxBytes: Math.ceil(maxBytes / ready.size), deadlineMs: 0 }
+    const submitted = queues.map(async (queue, at) => {
       const isReady = ready.has(at) && !this.#isCancelled
       if (queue === undefined || (!isReady && this.#request.partitions[at]?.settlements.length === 0)) return
-      await new Promise<void>((resolve) => void this.#ask(queue, at, isReady ? part : ONLY_SETTLES, resolve))
+      await new Promise<void>((resolve) => void this.#submit(queue, at, isReady ? limits : SETTLE_ONLY, resolve))
     })
-    await Promise.all(asked)
+    await Promise.all(submitted)
   }
 
-  /** Undefined: its error is noted. */
+  /** On failure, stores the error as the partition's result and returns undefined. */
   #queueOf(at: number): PartitionQueue | undefined {
     const { group, partitions } = this.#request
     const { topic, topicId, partition } = partitions[at] as SharePartition
@@ -159,7 +173,7 @@ class ShareFetch implements PendingShareFetch {
       found.checkLeadership(undefined)
       return this.#broker.queues.at(group, found)
     } catch (error) {
-      this.#results[at] = { ...NOTHING, error: TidemarkError.from(error) }
+      this.#results[at] = { ...EMPTY_RESULT, error: TidemarkError.from(error) }
       return undefined
     }
   }
@@ -169,57 +183,57 @@ class ShareFetch implements PendingShareFetch {
     checkIndirect(this.#context.access, 'read', topic, `the topic with id ${topicId}`)
   }
 
-  #ask(queue: PartitionQueue, at: number, part: Part, answered: () => void): { cancel(): void } {
+  #submit(queue: PartitionQueue, at: number, limits: PartitionLimits, onDone: () => void): { cancel(): void } {
     const { group, memberId, takesRest, partitions } = this.#request
     const { settlements } = partitions[at] as SharePartition
-    const isWaiting = part.deadlineMs > 0
+    const isWaiting = limits.deadlineMs > 0
     const { shareLeaseMs: leaseMs, shareAttemptsMax: attemptsMax, shareOffsetReset } = groupConfigOf(this.#broker.view.image, group)
     return queue.ask(
       {
         worker: memberId,
         settlements: isWaiting ? [] : settlements,
-        wanted: { max: part.maxRecords, leaseMs, attemptsMax },
-        maxBytes: part.maxBytes,
-        deadlineMs: part.deadlineMs,
+        wanted: { max: limits.maxRecords, leaseMs, attemptsMax },
+        maxBytes: limits.maxBytes,
+        deadlineMs: limits.deadlineMs,
         isOrdered: false,
         fromEnd: shareOffsetReset === 'latest',
         takesBatches: true,
         takesRest,
         check: () => this.#authorize(at),
       },
-      (answer) => {
+      (response) => {
         const lost = this.#results[at]?.lost ?? []
-        this.#results[at] = resultOf(answer, lost)
-        answered()
+        this.#results[at] = resultOf(response, lost)
+        onDone()
       },
     )
   }
 
-  /** Resolves when one of the partitions has something, or time is up. */
-  #wait(queues: Queues, wanted: readonly number[], part: Omit<Part, 'deadlineMs'>): Promise<void> {
+  /** Resolves when a partition returns records or an error, or at the deadline. */
+  #wait(queues: PartitionQueues, wanted: readonly number[], limits: Omit<PartitionLimits, 'deadlineMs'>): Promise<void> {
     return new Promise<void>((resolve) => {
-      const asked: { cancel(): void }[] = []
+      const submitted: { cancel(): void }[] = []
       let openCount = wanted.length
       let isOver = false
       this.#stopWaiting = () => {
         isOver = true
-        for (const one of asked) one.cancel()
+        for (const one of submitted) one.cancel()
         resolve()
       }
       for (const at of wanted) {
-        const answered = (): void => {
+        const onDone = (): void => {
           openCount--
           const { error, leased } = this.#results[at] as ShareResult
           if (openCount === 0 || error !== undefined || leased.length > 0) this.#stopWaiting?.()
         }
-        asked.push(this.#ask(queues[at] as PartitionQueue, at, { ...part, deadlineMs: this.#deadlineMs }, answered))
-        // It may have been answered at once.
+        submitted.push(this.#submit(queues[at] as PartitionQueue, at, { ...limits, deadlineMs: this.#deadlineMs }, onDone))
+        // The request may have completed synchronously.
         if (isOver) return this.#stopWaiting()
       }
     })
   }
 
-  #finish(queues: Queues): ShareAnswer {
+  #finish(queues: PartitionQueues): ShareAnswer {
     const { memberId } = this.#request
     const results = this.#results
     const giveBack = (): void => queues.forEach((queue, at) => queue?.giveBack(memberId, results[at]?.leased ?? []))
@@ -235,19 +249,19 @@ class ShareFetch implements PendingShareFetch {
   }
 }
 
-interface Part {
+interface PartitionLimits {
   readonly maxRecords: number
   readonly maxBytes: number
-  /** 0: it does not wait. */
+  /** 0: do not wait. */
   readonly deadlineMs: number
 }
 
-const ONLY_SETTLES: Part = { maxRecords: 0, maxBytes: 0, deadlineMs: 0 }
+const SETTLE_ONLY: PartitionLimits = { maxRecords: 0, maxBytes: 0, deadlineMs: 0 }
 
-/** By the place of the partition in the request. Undefined: it cannot be worked on. */
-type Queues = readonly (PartitionQueue | undefined)[]
+/** Indexed like the partitions of the request. Undefined for a partition that has an error. */
+type PartitionQueues = readonly (PartitionQueue | undefined)[]
 
-function resultOf(answer: JobAnswer | TidemarkError, lost: readonly Settlement[]): ShareResult {
-  if (TidemarkError.is(answer)) return { ...NOTHING, lost, error: answer }
-  return { error: undefined, lost: [...lost, ...answer.lost], leased: answer.leased ?? [], batches: answer.batches ?? [] }
+function resultOf(response: JobAnswer | TidemarkError, lost: readonly Settlement[]): ShareResult {
+  if (TidemarkError.is(response)) return { ...EMPTY_RESULT, lost, error: response }
+  return { error: undefined, lost: [...lost, ...response.lost], leased: response.leased ?? [], batches: response.batches ?? [] }
 }

@@ -1,25 +1,29 @@
-/** Members of share groups, whose consumers take records as jobs of a queue: their heartbeats, and the groups as tools see them. */
+/** The heartbeat and describe operations of Kafka's share groups. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
 import { describeQueues } from './describe-queues.ts'
 import type { ShareGroup, ShareMember } from '../shares/share-groups.ts'
 import { type AssignedPartitions, bundlesOf, checkMember, CLIENT_ID_LENGTH_MAX, topicsOf } from '../../groups/operations/heartbeat.ts'
 import { GROUPS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, checkLength } from '../../limits/request-checks.ts'
+import type { GroupCoordinator } from '../../groups/coordinator.ts'
+import type { ShareGroups } from '../shares/share-groups.ts'
+import type { DescribeQueuesDeps } from './describe-queues.ts'
 
-/** Of the ids that Kafka's clients give themselves, and of what they say of the place where they run. */
+export type ShareGroupOperationDeps = DescribeQueuesDeps & { readonly groups: GroupCoordinator; readonly shares: ShareGroups }
+
+/** Maximum length of a member id or rack id. */
 const ID_LENGTH_MAX = 255
 
 export interface ShareHeartbeatRequest {
   readonly group: string
   readonly memberId: string
-  /** 0: the member joins. */
+  /** 0 when the member joins. */
   readonly memberEpoch: number
   readonly isLeaving: boolean
-  /** Undefined, as in the next: the same as before. */
+  /** For this field and the next, undefined means unchanged. */
   readonly rackId: string | undefined
   readonly topics: readonly string[] | undefined
 }
@@ -27,13 +31,13 @@ export interface ShareHeartbeatRequest {
 export interface ShareHeartbeatResult {
   readonly memberEpoch: number
   readonly heartbeatIntervalMs: number
-  /** All partitions that the member is to take records from. Undefined: the same as before. */
+  /** The member's full assignment. Undefined if it is unchanged. */
   readonly assignment: readonly AssignedPartitions[] | undefined
 }
 
 export async function shareHeartbeat(
   context: RequestContext,
-  broker: Broker,
+  broker: ShareGroupOperationDeps,
   request: ShareHeartbeatRequest,
 ): Promise<ShareHeartbeatResult> {
   broker.checkServing()
@@ -45,18 +49,18 @@ export async function shareHeartbeat(
     checkLength(field, id ?? '', ID_LENGTH_MAX)
   }
   if (memberEpoch === 0 && !isLeaving && topics === undefined)
-    throw new TidemarkError('INVALID_REQUEST', 'a member that joins says what it subscribes to')
-  // Who joins wants the partitions of topics that were made just now.
+    throw new TidemarkError('INVALID_REQUEST', 'a member that joins a share group must send its subscribed topics')
+  // Update the metadata, so that a joining member is assigned topics that were just created.
   if (memberEpoch === 0 && !isLeaving) await broker.catchUp.present()
   const shard = await broker.groups.shardOf(group)
-  // A new coordinator reads its log first. What members are told is not in it.
+  // Wait until a new coordinator has loaded its log. Share group assignments are not stored in it.
   await shard.change(group, () => ({ records: [], answer: () => undefined }))
-  // Most heartbeats omit the subscription, which has to be authorized all the same.
+  // Most heartbeats omit the subscription, but it must still be authorized.
   if (!isLeaving && topics === undefined)
     checkMember(context, { group, topics: broker.shares.find(group, shard)?.members.get(memberId)?.topics })
-  const said = { memberId, memberEpoch, isLeaving, rackId, topics: topics && topicsOf(topics) }
+  const heartbeat = { memberId, memberEpoch, isLeaving, rackId, topics: topics && topicsOf(topics) }
   const caller = { clientId: (context.clientId ?? '').slice(0, CLIENT_ID_LENGTH_MAX), peer: context.peer }
-  const member = broker.shares.beat(group, shard, { ...said, ...caller }, broker.groups.topics)
+  const member = broker.shares.heartbeat(group, shard, { ...heartbeat, ...caller }, broker.groups.topics)
   const isNew = member !== undefined && (member.epoch !== memberEpoch || topics !== undefined)
   return {
     memberEpoch: member?.epoch ?? memberEpoch,
@@ -77,10 +81,10 @@ export interface ShareGroupDescription {
   readonly members: readonly ShareMemberDescription[]
 }
 
-/** One description per group, in order. A queue on which only tidemark's workers have worked is a group without members. */
+/** Returns one description per group, in order. A queue that only tidemark's own workers use is a group without members. */
 export async function describeShareGroups(
   context: RequestContext,
-  broker: Broker,
+  broker: ShareGroupOperationDeps,
   groups: readonly string[],
 ): Promise<ShareGroupDescription[]> {
   broker.checkServing()
@@ -94,7 +98,7 @@ export async function describeShareGroups(
         const shard = await broker.groups.shardOf(group)
         shard.checkActive()
         const found = broker.shares.find(group, shard)
-        if (found === undefined) await checkWorkedOn(context, broker, group)
+        if (found === undefined) await checkHasQueue(context, broker, group)
         return { group, error: undefined, ...membersOf(broker, found, isVisible) }
       } catch (error) {
         return { group, error: TidemarkError.from(error), ...membersOf(broker, undefined, isVisible) }
@@ -103,14 +107,14 @@ export async function describeShareGroups(
   )
 }
 
-/** Throws `GROUP_ID_NOT_FOUND` when the group has done nothing yet. */
-async function checkWorkedOn(context: RequestContext, broker: Broker, group: string): Promise<void> {
+/** Throws `GROUP_ID_NOT_FOUND` if the group has no queue. */
+async function checkHasQueue(context: RequestContext, broker: ShareGroupOperationDeps, group: string): Promise<void> {
   if ((await describeQueues(context, broker, { group, topic: '' })).length > 0) return
   throw new TidemarkError('GROUP_ID_NOT_FOUND', `no share group named ${JSON.stringify(group)}`)
 }
 
 function membersOf(
-  broker: Broker,
+  broker: ShareGroupOperationDeps,
   found: ShareGroup | undefined,
   isVisible: TopicFilter,
 ): Pick<ShareGroupDescription, 'groupEpoch' | 'members'> {
@@ -122,7 +126,7 @@ function membersOf(
   return { groupEpoch: found?.epoch ?? 0, members }
 }
 
-function assignmentOf({ groups }: Broker, { assigned }: ShareMember): AssignedPartitions[] {
+function assignmentOf({ groups }: ShareGroupOperationDeps, { assigned }: ShareMember): AssignedPartitions[] {
   return bundlesOf(
     [...assigned].map((key) => [key, 0]),
     groups.topics,

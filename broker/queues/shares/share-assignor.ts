@@ -1,38 +1,39 @@
 /**
- * Which partitions the members of a share group take records from. Every partition has at least one member, and every member at least one
- * partition: where there are more members than partitions, some share one. Whoever had a partition keeps it where that is fair. Pure.
+ * Assigns partitions to the members of a share group. Every partition gets at least one member and every member at least one partition, so
+ * members share a partition if they outnumber the partitions. The assignment is sticky as far as balance allows. Pure.
  */
 import { type PartitionKey, partitionKey } from '../../groups/partition-keys.ts'
 import type { KnownTopic } from '../../groups/topic-view.ts'
 
 export interface Subscriber {
   readonly memberId: string
-  /** Those that exist. */
+  /** The subscribed topics that exist. */
   readonly topics: readonly KnownTopic[]
-  /** What it has now. */
+  /** The current assignment. */
   readonly assigned: ReadonlySet<PartitionKey>
 }
 
-interface Taker {
+interface Assignee {
   readonly subscriber: Subscriber
-  /** How many partitions are its fair part: not always a whole number. */
+  /** The member's fair share of partitions, which may be fractional. */
   part: number
   readonly partitions: Set<PartitionKey>
 }
 
-/** By member id. The order of the members decides where several would do. */
+/** Returns the assignment by member id. Ties are broken by the order of `subscribers`. */
 export function assignShares(subscribers: readonly Subscriber[]): Map<string, ReadonlySet<PartitionKey>> {
-  const takers = subscribers.map((subscriber): Taker => ({ subscriber, part: 0, partitions: new Set() }))
-  const topics = new Map<KnownTopic['topicId'], { readonly topic: KnownTopic; readonly takers: Taker[] }>()
-  for (const taker of takers)
-    for (const topic of taker.subscriber.topics) {
+  const takers = subscribers.map((subscriber): Assignee => ({ subscriber, part: 0, partitions: new Set() }))
+  const topics = new Map<KnownTopic['topicId'], { readonly topic: KnownTopic; readonly takers: Assignee[] }>()
+  for (const assignee of takers)
+    for (const topic of assignee.subscriber.topics) {
       const known = topics.get(topic.topicId) ?? { topic, takers: [] }
       topics.set(topic.topicId, known)
-      known.takers.push(taker)
+      known.takers.push(assignee)
     }
-  for (const { topic, takers: ofTopic } of topics.values()) for (const taker of ofTopic) taker.part += topic.partitionCount / ofTopic.length
-  for (const { topic, takers: ofTopic } of topics.values()) divide(partitionsOf(topic), ofTopic)
-  share(takers)
+  for (const { topic, takers: ofTopic } of topics.values())
+    for (const assignee of ofTopic) assignee.part += topic.partitionCount / ofTopic.length
+  for (const { topic, takers: ofTopic } of topics.values()) assignTopic(partitionsOf(topic), ofTopic)
+  assignIdleMembers(takers)
   return new Map(takers.map(({ subscriber, partitions }) => [subscriber.memberId, partitions]))
 }
 
@@ -40,29 +41,29 @@ function partitionsOf({ topicId, partitionCount }: KnownTopic): PartitionKey[] {
   return Array.from({ length: partitionCount }, (_, partition) => partitionKey(topicId, partition))
 }
 
-/** Gives each partition of a topic to one of those that subscribe to it. */
-function divide(partitions: readonly PartitionKey[], takers: readonly Taker[]): void {
+/** Assigns each partition of a topic to one of its subscribers. */
+function assignTopic(partitions: readonly PartitionKey[], takers: readonly Assignee[]): void {
   const left = new Set(partitions)
-  for (const taker of takers)
-    for (const key of taker.subscriber.assigned) if (!isServed(taker) && left.delete(key)) taker.partitions.add(key)
+  for (const assignee of takers)
+    for (const key of assignee.subscriber.assigned) if (!hasFairShare(assignee) && left.delete(key)) assignee.partitions.add(key)
   let next = 0
   for (const key of left) {
-    while (next < takers.length && isServed(takers[next] as Taker)) next++
-    // All have their part: the rest goes round.
-    const taker = takers[next] ?? (takers[left.size % takers.length] as Taker)
-    taker.partitions.add(key)
+    while (next < takers.length && hasFairShare(takers[next] as Assignee)) next++
+    // If all subscribers already have their fair share, one of them gets the remaining partitions.
+    const assignee = takers[next] ?? (takers[left.size % takers.length] as Assignee)
+    assignee.partitions.add(key)
   }
 }
 
-/** Parts are sums of fractions, which are a little off. */
+/** Tolerance for the floating-point error in sums of fractional shares. */
 const ROUNDING = 1e-6
 
-function isServed({ partitions, part }: Taker): boolean {
+function hasFairShare({ partitions, part }: Assignee): boolean {
   return partitions.size + ROUNDING >= part
 }
 
-/** Members without a partition join others at theirs, as few as possible at each. */
-function share(takers: readonly Taker[]): void {
+/** Gives each member without a partition one of those that have the fewest members. */
+function assignIdleMembers(takers: readonly Assignee[]): void {
   const idle = takers.filter(({ partitions, subscriber }) => partitions.size === 0 && subscriber.topics.length > 0)
   if (idle.length === 0) return
   const counts = new Map<PartitionKey, number>()

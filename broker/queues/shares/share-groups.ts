@@ -1,8 +1,8 @@
 /**
- * The members of share groups: Kafka's consumers that take records as jobs of a queue. Kept in memory by the coordinator of the group.
+ * The membership of Kafka's share groups, kept in memory by the group coordinator.
  *
- * Members say what they subscribe to and are told from which partitions to take records. Nothing more hangs on it: who has which record is
- * kept with the queue (`../queues/`), whose other workers need no group. So a new coordinator knows no members, and these join it again.
+ * Members send their subscriptions and receive an assignment. Nothing else depends on the membership: leases are stored in the queue state
+ * (`../queue-state.ts`), and other workers of the queue need no group. So a new coordinator starts without members, and they rejoin.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Clock, Runtime, Timer } from '../../../runtime/runtime.ts'
@@ -14,7 +14,7 @@ import { subscribedTopics, type TopicView } from '../../groups/topic-view.ts'
 import { assignShares } from './share-assignor.ts'
 import { ShareSessions } from './share-sessions.ts'
 
-/** How often members are looked for that were not heard of. */
+/** Interval of the check for expired sessions. */
 const TICK_MS = 1000
 
 export interface ShareMember {
@@ -23,22 +23,22 @@ export interface ShareMember {
   readonly peer: string
   readonly rackId: string | undefined
   readonly topics: readonly string[]
-  /** The epoch of the group that it was told last. */
+  /** The group epoch that was last sent to the member. */
   readonly epoch: number
   readonly assigned: ReadonlySet<PartitionKey>
 }
 
-export interface ShareBeat extends Pick<ShareMember, 'memberId' | 'clientId' | 'peer'> {
-  /** 0: the member joins. */
+export interface ShareHeartbeat extends Pick<ShareMember, 'memberId' | 'clientId' | 'peer'> {
+  /** 0 when the member joins. */
   readonly memberEpoch: number
   readonly isLeaving: boolean
-  /** Undefined: as before. */
+  /** For this field and the next, undefined means unchanged. */
   readonly rackId: string | undefined
   readonly topics: readonly string[] | undefined
 }
 
 export class ShareGroups {
-  /** Of members that take records from this node. */
+  /** The share sessions of the members that fetch from this node. */
   readonly sessions: ShareSessions = new ShareSessions()
   readonly #runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly #config: Pick<NodeConfig, 'limits' | 'groups'>
@@ -56,19 +56,19 @@ export class ShareGroups {
     return [...this.#groups.values()].filter(({ shard }) => shard.isActive)
   }
 
-  /** `shard`: that of the group's id. What another one knew is out of date. */
+  /** `shard` must be the group's current shard. Membership from an earlier shard instance is stale and ignored. */
   find(group: string, shard: GroupShard): ShareGroup | undefined {
     const known = this.#groups.get(group)
     return known?.shard === shard ? known : undefined
   }
 
-  /** Returns the member as it is afterwards. Throws why the heartbeat is refused. */
-  beat(group: string, shard: GroupShard, beat: ShareBeat, topics: TopicView): ShareMember | undefined {
+  /** Handles a heartbeat and returns the updated member, or undefined if it left. Throws if the heartbeat is rejected. */
+  heartbeat(group: string, shard: GroupShard, request: ShareHeartbeat, topics: TopicView): ShareMember | undefined {
     const known = this.find(group, shard)
-    if (known === undefined && (beat.isLeaving || beat.memberEpoch > 0)) throw unknownMember(group, beat.memberId)
+    if (known === undefined && (request.isLeaving || request.memberEpoch > 0)) throw unknownMember(group, request.memberId)
     const present = known ?? this.#add(group, shard)
     try {
-      return present.beat(beat, topics, this.#config.limits.groupMembersMax)
+      return present.heartbeat(request, topics, this.#config.limits.groupMembersMax)
     } finally {
       if (present.members.size === 0) this.#groups.delete(group)
     }
@@ -83,17 +83,17 @@ export class ShareGroups {
   #add(group: string, shard: GroupShard): ShareGroup {
     const { groupsMax } = this.#config.limits
     if (this.#groups.size >= groupsMax)
-      throw new TidemarkError('LIMIT_EXCEEDED', `this node coordinates ${groupsMax} share groups, no more are allowed`)
+      throw new TidemarkError('LIMIT_EXCEEDED', `this node coordinates ${groupsMax} share groups, which is the limit`)
     const added = new ShareGroup(group, shard, this.#runtime.clock)
     this.#groups.set(group, added)
-    this.#tick ??= this.#runtime.timers.every(TICK_MS, () => this.#endSessions())
+    this.#tick ??= this.#runtime.timers.every(TICK_MS, () => this.#expireSessions())
     return added
   }
 
-  #endSessions(): void {
+  #expireSessions(): void {
     const { sessionTimeoutMs } = this.#config.groups
     for (const [name, group] of this.#groups) {
-      for (const memberId of group.removeSilent(sessionTimeoutMs)) this.#runtime.log.info('member.removed', { group: name, memberId })
+      for (const memberId of group.removeExpired(sessionTimeoutMs)) this.#runtime.log.info('member.removed', { group: name, memberId })
       if (group.members.size === 0 || !group.shard.isActive) this.#groups.delete(name)
     }
     if (this.#groups.size > 0) return
@@ -105,14 +105,14 @@ export class ShareGroups {
 export class ShareGroup {
   readonly group: string
   readonly shard: GroupShard
-  /** Rises whenever members are to take records from other partitions. */
+  /** Incremented whenever the assignment changes. */
   epoch = 0
   readonly members: Map<string, ShareMember> = new Map()
   readonly #clock: Clock
-  /** When each member was heard (monotonic). */
-  readonly #heardMs = new Map<string, number>()
-  /** The version of the metadata by which the partitions are divided. Undefined: members or subscriptions have changed since. */
-  #dividedAt: number | undefined
+  /** The time (monotonic) of each member's last heartbeat. */
+  readonly #lastHeartbeatMs = new Map<string, number>()
+  /** The metadata version that the assignment was computed from. Undefined if members or subscriptions have changed since. */
+  #assignedVersion: number | undefined
 
   constructor(group: string, shard: GroupShard, clock: Clock) {
     this.group = group
@@ -120,10 +120,10 @@ export class ShareGroup {
     this.#clock = clock
   }
 
-  beat(beat: ShareBeat, topics: TopicView, membersMax: number): ShareMember | undefined {
-    const { memberId, memberEpoch, clientId, peer } = beat
+  heartbeat(request: ShareHeartbeat, topics: TopicView, membersMax: number): ShareMember | undefined {
+    const { memberId, memberEpoch, clientId, peer } = request
     const known = this.members.get(memberId)
-    if (beat.isLeaving) {
+    if (request.isLeaving) {
       if (known === undefined) throw unknownMember(this.group, memberId)
       this.#remove(memberId)
       return undefined
@@ -131,37 +131,39 @@ export class ShareGroup {
     if (known === undefined) {
       if (memberEpoch > 0) throw unknownMember(this.group, memberId)
       if (this.members.size >= membersMax)
-        throw new TidemarkError('GROUP_MAX_SIZE_REACHED', `share group ${this.group} has ${membersMax} members, no more are allowed`)
+        throw new TidemarkError('GROUP_MAX_SIZE_REACHED', `share group ${this.group} has ${membersMax} members, which is the limit`)
     }
     if (memberEpoch > this.epoch)
       throw new TidemarkError('FENCED_MEMBER_EPOCH', `share group ${this.group} is at epoch ${this.epoch}, not ${memberEpoch}`)
-    const wanted = beat.topics ?? known?.topics ?? []
-    if (known === undefined || String(wanted) !== String(known.topics)) this.#dividedAt = undefined
-    this.#heardMs.set(memberId, this.#clock.monotonic())
-    const rackId = beat.rackId ?? known?.rackId
+    const wanted = request.topics ?? known?.topics ?? []
+    if (known === undefined || String(wanted) !== String(known.topics)) this.#assignedVersion = undefined
+    this.#lastHeartbeatMs.set(memberId, this.#clock.monotonic())
+    const rackId = request.rackId ?? known?.rackId
     this.members.set(memberId, { memberId, clientId, peer, rackId, topics: wanted, epoch: 0, assigned: known?.assigned ?? new Set() })
-    this.#divide(topics)
+    this.#assign(topics)
     const member = { ...(this.members.get(memberId) as ShareMember), epoch: this.epoch }
     this.members.set(memberId, member)
     return member
   }
 
-  /** Returns the ids of members that were not heard of for so long, and are none any more. */
-  removeSilent(sessionTimeoutMs: number): string[] {
+  /** Removes the members whose session has timed out, and returns their ids. */
+  removeExpired(sessionTimeoutMs: number): string[] {
     const nowMs = this.#clock.monotonic()
-    const silent = [...this.#heardMs].flatMap(([memberId, heardMs]) => (nowMs - heardMs > sessionTimeoutMs ? [memberId] : []))
-    for (const memberId of silent) this.#remove(memberId)
-    return silent
+    const expired = [...this.#lastHeartbeatMs].flatMap(([memberId, heartbeatMs]) =>
+      nowMs - heartbeatMs > sessionTimeoutMs ? [memberId] : [],
+    )
+    for (const memberId of expired) this.#remove(memberId)
+    return expired
   }
 
   #remove(memberId: string): void {
     this.members.delete(memberId)
-    this.#heardMs.delete(memberId)
-    this.#dividedAt = undefined
+    this.#lastHeartbeatMs.delete(memberId)
+    this.#assignedVersion = undefined
   }
 
-  #divide(topics: TopicView): void {
-    if (this.#dividedAt === topics.version) return
+  #assign(topics: TopicView): void {
+    if (this.#assignedVersion === topics.version) return
     const subscribers = [...this.members.values()]
       .sort((a, b) => (a.memberId < b.memberId ? -1 : 1))
       .map(({ memberId, assigned, topics: names }) => ({
@@ -171,10 +173,10 @@ export class ShareGroup {
       }))
     const shares = assignShares(subscribers)
     const isSame = subscribers.every(({ memberId, assigned }) => assigned.symmetricDifference(shares.get(memberId) ?? new Set()).size === 0)
-    // A group begins with the first epoch, also when there is nothing to divide.
+    // A group starts at epoch 1, even if there is nothing to assign.
     if (!isSame || this.epoch === 0) this.epoch++
     for (const member of this.members.values())
       this.members.set(member.memberId, { ...member, assigned: shares.get(member.memberId) ?? new Set() })
-    this.#dividedAt = topics.version
+    this.#assignedVersion = topics.version
   }
 }

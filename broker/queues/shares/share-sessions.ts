@@ -1,6 +1,6 @@
 /**
- * What members of share groups take from the partitions that this node leads, from one request to the next. A session ends with the
- * connection that began it.
+ * Kafka's share sessions: the partitions that a member fetches from this node and the records that it holds, kept between requests. A
+ * session ends with the connection that opened it.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { PartitionKey } from '../../groups/partition-keys.ts'
@@ -8,11 +8,11 @@ import type { PartitionKey } from '../../groups/partition-keys.ts'
 const SESSIONS_MAX = 10_000
 
 export class ShareSession {
-  /** The next request has this number. */
+  /** The session epoch that the next request must have. */
   epoch = 1
-  /** Partitions from which the member wants records, those that it was given first in front. */
+  /** The partitions that the member fetches, in the order in which they were added. */
   readonly partitions: Set<PartitionKey> = new Set()
-  /** Offsets of the records that it has. */
+  /** The offsets of the records that are leased to the member. */
   readonly #held = new Map<PartitionKey, Set<number>>()
 
   take(partition: PartitionKey, offsets: Iterable<number>): void {
@@ -28,7 +28,7 @@ export class ShareSession {
     if (held.size === 0) this.#held.delete(partition)
   }
 
-  /** What it has not settled. */
+  /** The records that the member has not settled. */
   get held(): ReadonlyMap<PartitionKey, ReadonlySet<number>> {
     return this.#held
   }
@@ -42,11 +42,11 @@ export class ShareSessions {
     return this.#sessions.get(keyOf(group, memberId))?.session
   }
 
-  /** Takes the place of the one that the member had. Throws `BUSY`. */
+  /** Opens a session, replacing the member's previous one. Throws `BUSY` at the session limit. */
   open(group: string, memberId: string, connection: AbortSignal): ShareSession {
     const key = keyOf(group, memberId)
     if (this.#sessions.size >= SESSIONS_MAX && !this.#sessions.has(key))
-      throw new TidemarkError('BUSY', `${SESSIONS_MAX} members take records from this node, no more are allowed`, { retryAfterMs: 1000 })
+      throw new TidemarkError('BUSY', `this node has ${SESSIONS_MAX} share sessions, which is the limit`, { retryAfterMs: 1000 })
     const session = new ShareSession()
     const end = (): void => this.close(group, memberId, session)
     connection.addEventListener('abort', end, { once: true })
