@@ -1,10 +1,10 @@
-# The three nodes of docker-compose.yml with TLS, log-ins and rights: what nobody was allowed is refused.
+# Adds TLS, authentication and ACLs to the three nodes of docker-compose.yml. Requests are denied unless an ACL allows them.
 #
 #   tidemark cert create --out certs --host tidemark-1 tidemark-2 tidemark-3 localhost 127.0.0.1
 #   docker compose -f docker-compose.yml -f docker-compose.secure.yml up --build --wait
 #   tidemark topic list --bootstrap localhost:19092 --tls-ca certs/ca.pem --tls-cert certs/admin.pem --tls-key certs/admin.key
 #
-# The container's user (1000) has to be able to read certs/node.key and certs/cluster.secret.
+# The container's user (uid 1000) must be able to read certs/node.key and certs/cluster.secret.
 #
 # The files are mounted individually, so that certs/ca.key and certs/admin.key stay on the host. A container does not see a mounted file
 # being replaced: after renewing the certificates, restart the nodes one at a time.
@@ -13,7 +13,7 @@ x-settings: &settings
   TIDEMARK_TLS_CA: /certs/ca.pem
   TIDEMARK_TLS_CERT: /certs/node.pem
   TIDEMARK_TLS_KEY: /certs/node.key
-  # Whoever shows certs/admin.pem is the user admin.
+  # A client that presents certs/admin.pem is authenticated as the superuser admin.
   TIDEMARK_TLS_CLIENT_AUTH: want
   TIDEMARK_AUTH_MODE: required
   TIDEMARK_AUTH_CLUSTER_SECRET_FILE: /certs/cluster.secret

@@ -1,29 +1,29 @@
-# Three nodes, each broker and controller: any one of them may be lost.
+# A three-node cluster that tolerates the loss of any one node. Each node is both broker and controller.
 #
 #   docker compose up --build --wait
 #
 # Clients on this machine:          localhost:19092,localhost:19093,localhost:19094
 # Clients in the compose network:   tidemark-1:9092,tidemark-2:9092,tidemark-3:9092
 #
-# Both work without edits, Kafka's too: each node has a port for either, and tells a client the addresses that belong to the port it came to.
-# Whoever reaches a port may do everything: docker-compose.secure.yml has TLS, users and rights.
+# Both work unchanged, including with Kafka clients: each node has one listener per network and advertises the matching addresses.
+# There is no authentication. docker-compose.secure.yml adds TLS, authentication and ACLs.
 name: tidemark
 
 x-settings: &settings
-  # The first port is for the network that Compose makes for this project, the second is published below, on this machine only.
-  # Whoever is in that network may read and write everything; TIDEMARK_INSECURE says that this is known.
+  # The first listener serves the Compose network. The second is published below, on localhost only.
+  # Any client on the Compose network has full access; TIDEMARK_INSECURE acknowledges this.
   TIDEMARK_LISTEN: 0.0.0.0:9092,0.0.0.0:19092
   TIDEMARK_INSECURE: "true"
   TIDEMARK_DATA_DIR: /data
   TIDEMARK_VOTERS: 1@tidemark-1:9092,2@tidemark-2:9092,3@tidemark-3:9092
   TIDEMARK_LOG_FORMAT: json
 
-x-node: &node # Built once, by the first service; never looked for in a registry.
+x-node: &node # The first service builds the image; it is never pulled from a registry.
   image: tidemark:local
   pull_policy: never
   init: true
   restart: unless-stopped
-  # Leaderships are handed over first.
+  # Allows time to transfer leadership before exiting.
   stop_grace_period: 40s
   read_only: true
   healthcheck:

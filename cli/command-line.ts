@@ -1,4 +1,4 @@
-/** How to type the commands that this program suggests. */
+/** Builds the `tidemark` invocation used in commands that the CLI suggests to the user. */
 import { existsSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -8,13 +8,13 @@ import { currentAddresses } from './connection/contexts.ts'
 /** The entry point, for starting child nodes. Resolved here because the build puts all of `cli/` into one directory. */
 export const PROGRAM = fileURLToPath(new URL('./tidemark.mjs', import.meta.url))
 
-/** Includes the addresses of the cluster when a command without them would reach another one, or might in another terminal. */
+/** Adds `--bootstrap` if the command would otherwise connect to a different cluster, or might do so in another terminal. */
 export function commandFor(addresses: string): string {
-  const isUsual = process.env.TIDEMARK_BOOTSTRAP === undefined && addresses === (currentAddresses() ?? BOOTSTRAP_DEFAULT)
-  return isUsual ? commandName() : `${commandName()} --bootstrap ${addresses}`
+  const isDefault = process.env.TIDEMARK_BOOTSTRAP === undefined && addresses === (currentAddresses() ?? BOOTSTRAP_DEFAULT)
+  return isDefault ? commandName() : `${commandName()} --bootstrap ${addresses}`
 }
 
-/** The launcher of a clone, if there is one in this directory. Otherwise the installed command. */
+/** The relative path of the launcher script when running from a clone; otherwise the name of the installed command. */
 export function commandName(): string {
   const root = dirname(dirname(fileURLToPath(import.meta.url)))
   if (existsSync(join(root, 'scripts/run.mjs'))) {

@@ -1,6 +1,6 @@
 /**
- * The files of the console that a node hands to browsers. The package has them. In a clone they are built when somebody looks for the first time,
- * and again after a change.
+ * Loads the console's static files. The npm package contains them prebuilt. In a clone, they are built on the first request and rebuilt
+ * when the sources have changed.
  */
 import { spawn } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -10,12 +10,12 @@ import { fileURLToPath } from 'node:url'
 import type { ConsoleFiles } from '../broker/transport/node-network.ts'
 
 const root = fileURLToPath(new URL('..', import.meta.url))
-/** In a clone the sources, in the package what is built from them. */
-const beside = join(root, 'console')
-const isClone = existsSync(join(beside, 'main.tsx'))
+/** Contains the sources in a clone and the built files in the package. */
+const consoleDirectory = join(root, 'console')
+const isClone = existsSync(join(consoleDirectory, 'main.tsx'))
 
 export async function openConsole(): Promise<ConsoleFiles> {
-  const directory = isClone ? await build() : beside
+  const directory = isClone ? await build() : consoleDirectory
   const names = filesIn(directory).flatMap((name) => (name.endsWith('.gz') ? [name.slice(0, -'.gz'.length)] : []))
   const read = (name: string): Buffer => readFileSync(join(directory, name))
   return new Map(names.map((name) => [name.replaceAll('\\', '/'), { brotli: read(`${name}.br`), gzip: read(`${name}.gz`) }]))
@@ -25,19 +25,19 @@ function filesIn(directory: string): string[] {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' }).filter((name) => statSync(join(directory, name)).isFile())
 }
 
-/** Resolves with where the files are. Each state of the sources has a place of its own, so that nodes do not get in each other's way. */
+/** Resolves to the output directory. Its name is a hash of the sources, so nodes that run different sources do not conflict. */
 async function build(): Promise<string> {
   const digest = createHash('sha256').update(readFileSync(join(root, 'package-lock.json')))
-  for (const name of filesIn(beside).sort()) digest.update(name).update(readFileSync(join(beside, name)))
+  for (const name of filesIn(consoleDirectory).sort()) digest.update(name).update(readFileSync(join(consoleDirectory, name)))
   const directory = join(root, 'node_modules/.cache/console', digest.digest('hex').slice(0, 16))
   if (existsSync(directory)) return directory
-  // In a process of its own, so that the node goes on serving.
+  // Build in a child process so that the node keeps serving requests.
   const child = spawn(process.execPath, [join(root, 'scripts/console/build.ts'), directory], { stdio: ['ignore', 'ignore', 'pipe'] })
-  let words = ''
-  child.stderr.setEncoding('utf8').on('data', (text: string) => (words += text))
+  let errorOutput = ''
+  child.stderr.setEncoding('utf8').on('data', (text: string) => (errorOutput += text))
   const { promise, resolve, reject } = Promise.withResolvers<number | null>()
   child.once('error', reject)
   child.once('close', resolve)
-  if ((await promise) !== 0) throw new Error(`the console cannot be built: ${words.trim()}`)
+  if ((await promise) !== 0) throw new Error(`the console cannot be built: ${errorOutput.trim()}`)
   return directory
 }

@@ -1,19 +1,20 @@
 /**
- * Runs the program of the package with the compiled code that an earlier start kept.
+ * A V8 code cache for the packaged CLI, reused across process starts.
  *
- * Node keeps of a file what V8 compiles when it loads the file. The functions are compiled when they are first called, at every start again,
- * which was a quarter of what a start took. Here the code is taken when the start is over, so that it has all the functions that were called.
+ * Node's own compile cache holds only the code that V8 compiles when it loads a file. Functions are compiled lazily on their first call in
+ * every process, which costs about a quarter of the startup time. This cache is captured after startup, so it includes all functions called
+ * so far.
  *
- * Compiled code is believed without a look, so it lies where Node keeps its own, and its name has the digest of the source. Whoever writes
- * it has to see that a crash leaves the whole file or none.
+ * V8 trusts cached code without validating it. The cache is therefore stored in Node's compile cache directory, its file name contains the
+ * digest of the source, and callers must write it atomically.
  */
 import { readFileSync } from 'node:fs'
 import { getCompileCacheDir } from 'node:module'
 import { dirname, join } from 'node:path'
 import { Script } from 'node:vm'
 
-/** What a CommonJS file is called with. */
-type Program = (exports: unknown, require: NodeJS.Require, module: NodeJS.Module, filename: string, directory: string) => void
+/** The CommonJS module wrapper. */
+type ModuleWrapper = (exports: unknown, require: NodeJS.Require, module: NodeJS.Module, filename: string, directory: string) => void
 
 export interface CompiledCode {
   readonly directory: string
@@ -21,41 +22,43 @@ export interface CompiledCode {
   readonly content: Buffer
 }
 
-/** Less is not worth a write: each start calls a few functions that none before it has called. */
+/** Minimum growth factor that justifies rewriting the cache. Every start calls a few functions that earlier starts did not. */
 const GROWTH_MIN = 1.05
 
-const running: { readonly script: Script; readonly name: string; readonly keptBytes: number }[] = []
+const running: { readonly script: Script; readonly name: string; readonly cachedBytes: number }[] = []
 
-/** `source`: a file beside `module` with one function, named after its digest. The build makes it of a file of the program. */
+/**
+ * Runs `source`, a file next to `module` that contains one module wrapper function and is named after its digest. The build generates it.
+ */
 export function runKept(source: string, module: NodeJS.Module, require: NodeJS.Require): void {
   const name = `tidemark-${source}.compiled`
   const path = join(dirname(module.filename), source)
-  const cachedData = readKept(name)
+  const cachedData = readCache(name)
   const script = new Script(readFileSync(path, 'utf8'), { filename: path, ...(cachedData !== undefined && { cachedData }) })
-  running.push({ script, name, keptBytes: script.cachedDataRejected === false ? (cachedData?.length ?? 0) : 0 })
-  const program = script.runInThisContext() as Program
+  running.push({ script, name, cachedBytes: script.cachedDataRejected === false ? (cachedData?.length ?? 0) : 0 })
+  const program = script.runInThisContext() as ModuleWrapper
   program(module.exports, require, module, path, dirname(path))
 }
 
-function readKept(name: string): Buffer | undefined {
+function readCache(name: string): Buffer | undefined {
   const directory = getCompileCacheDir()
   if (directory === undefined) return undefined
   try {
     return readFileSync(join(directory, name))
   } catch {
-    return undefined // the first start, or a directory of somebody else: the code is compiled
+    return undefined // first start, or another user's directory: compile from source
   }
 }
 
 /**
- * What is to be written for the next start. `isOver`: this one has called what a start calls, so that code from before may be replaced by
- * code with more functions. Otherwise only what no start has kept yet: nobody is to wait for the rest.
+ * Returns the cache files to write for the next start. If `isStartupComplete`, an existing cache is replaced by a sufficiently larger one.
+ * Otherwise only missing caches are returned, to avoid delaying shutdown.
  */
-export function compiledCode(isOver: boolean): CompiledCode[] {
+export function compiledCode(isStartupComplete: boolean): CompiledCode[] {
   const directory = getCompileCacheDir()
   if (directory === undefined) return []
-  return running.splice(0).flatMap(({ script, name, keptBytes }) => {
-    if (keptBytes > 0 && !isOver) return []
+  return running.splice(0).flatMap(({ script, name, cachedBytes: keptBytes }) => {
+    if (keptBytes > 0 && !isStartupComplete) return []
     const content = script.createCachedData()
     return content.length < keptBytes * GROWTH_MIN ? [] : [{ directory, name, content }]
   })

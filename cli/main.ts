@@ -1,18 +1,18 @@
-/** The command line: its commands, and how it reports failures. Each command loads what it needs when it runs. */
+/** The CLI entry point: registers the commands and reports errors. Commands load their dependencies lazily. */
 import { Command, CommanderError, Option } from 'commander'
 import { ERRORS, TidemarkError } from '../protocol/errors.ts'
 import { printable } from '../protocol/printable.ts'
 import { VERSION } from '../protocol/version.ts'
-import { BOOTSTRAP_DEFAULT, INTERRUPTED_MAX_MS, TALKS_TO_NOBODY } from './connection/connect.ts'
+import { BOOTSTRAP_DEFAULT, INTERRUPT_GRACE_MS, COMMANDS_WITHOUT_CONTEXT } from './connection/connect.ts'
 import { EXIT, exitCodeOf } from './terminal/exit-codes.ts'
-import { addLoginOptions } from './connection/auth-options.ts'
+import { addAuthOptions } from './connection/auth-options.ts'
 import { OUTPUT_FORMATS, OutputError, write } from './terminal/output.ts'
 import { addTlsOptions } from './connection/tls-options.ts'
 
-type Adding = (program: Command) => void
+type RegisterCommand = (program: Command) => void
 
-/** In the order of the help. */
-const COMMANDS: Readonly<Record<string, () => Promise<Adding>>> = {
+/** In the order shown by `--help`. */
+const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   dev: async () => (await import('./node/dev.ts')).addDev,
   serve: async () => (await import('./node/serve.ts')).addServe,
   topic: async () => (await import('./topics/topic.ts')).addTopic,
@@ -38,7 +38,7 @@ const COMMANDS: Readonly<Record<string, () => Promise<Adding>>> = {
   completion: async () => (await import('./terminal/completion.ts')).addCompletion,
 }
 
-/** Builds the program with all commands. With `only`, builds it with that one, and does not even load the others. */
+/** Builds the program. With `only`, loads just that command. */
 export async function createProgram(only?: string): Promise<Command> {
   const program = new Command('tidemark')
     .description('A distributed commit log.')
@@ -48,70 +48,70 @@ export async function createProgram(only?: string): Promise<Command> {
         .env('TIDEMARK_BOOTSTRAP')
         .default(BOOTSTRAP_DEFAULT),
     )
-    .addOption(new Option('--context <name>', 'the cluster of that name, see `tidemark context`').env('TIDEMARK_CONTEXT'))
-    .addOption(new Option('-o, --output <format>', 'how to print data').choices(OUTPUT_FORMATS).default('table'))
-    .option('-y, --yes', 'do not ask')
-    .option('--timeout <duration>', 'how long a request may take', '30s')
-    .option('--debug', 'show stacks of errors')
+    .addOption(new Option('--context <name>', 'use this saved context; see `tidemark context`').env('TIDEMARK_CONTEXT'))
+    .addOption(new Option('-o, --output <format>', 'output format').choices(OUTPUT_FORMATS).default('table'))
+    .option('-y, --yes', 'skip confirmation prompts')
+    .option('--timeout <duration>', 'timeout for each request', '30s')
+    .option('--debug', 'print stack traces of errors')
     .showSuggestionAfterError()
     .exitOverride()
     .configureHelp({ showGlobalOptions: true })
-    .configureOutput({ outputError: (text, write) => write(sentence(usageOf(text))) })
-  addLoginOptions(addTlsOptions(program))
-  // `context` is there as well, because it chooses the cluster for all commands that need one.
+    .configureOutput({ outputError: (text, write) => write(formatError(usageOf(text))) })
+  addAuthOptions(addTlsOptions(program))
+  // `context` is loaded too, because its hook selects the cluster for every command that connects.
   const names = Object.keys(COMMANDS).filter(
-    (name) => only === undefined || name === only || (name === 'context' && !TALKS_TO_NOBODY.has(only)),
+    (name) => only === undefined || name === only || (name === 'context' && !COMMANDS_WITHOUT_CONTEXT.has(only)),
   )
   for (const name of names) (await COMMANDS[name]?.())?.(program)
   program
     .command('version')
-    .description('the version of tidemark')
+    .description('print the version')
     .action(() => write(`${VERSION}\n`))
   return program
 }
 
 export async function main(argv: readonly string[]): Promise<void> {
-  endWithoutOutput()
-  // A bug is reported in one sentence like any failure. The process cannot go on after it.
-  process.on('uncaughtException', (error) => process.exit(tell(error, argv.includes('--debug'))))
+  exitOnOutputError()
+  // Report an uncaught exception in the same one-line format as other errors, then exit.
+  process.on('uncaughtException', (error) => process.exit(reportError(error, argv.includes('--debug'))))
   try {
     const program = await createProgram(commandOf(argv))
     await program.parseAsync([...argv])
   } catch (error) {
-    process.exitCode = tell(error, argv.includes('--debug'))
+    process.exitCode = reportError(error, argv.includes('--debug'))
   }
 }
 
-/** The command, if it is the first word. If there are options before it, commander has to find it. */
+/** Returns the command name if it is the first argument. If options precede it, commander must parse the full program. */
 function commandOf(argv: readonly string[]): string | undefined {
   const first = argv[2] ?? ''
   return Object.hasOwn(COMMANDS, first) ? first : undefined
 }
 
-/** Prints a failure in one sentence. Returns the exit code. */
-function tell(caught: unknown, withStack: boolean): number {
+/** Prints a one-line error message and returns the exit status. */
+function reportError(caught: unknown, withStack: boolean): number {
   if (caught instanceof CommanderError) return caught.exitCode === 0 ? EXIT.ok : EXIT.usage
-  // Nobody reads the output any more, as with `tidemark consume … | head`. That is no failure.
+  // A closed pipe, as in `tidemark consume … | head`, is not an error.
   if (caught instanceof Error && 'code' in caught && caught.code === 'EPIPE') return EXIT.ok
   if (caught instanceof OutputError) {
-    process.stderr.write(`error: ${caught.message} [${caught.code}]. Look at the disk that it goes to.\n`)
+    process.stderr.write(`error: ${caught.message} [${caught.code}]. Check the disk that the output is redirected to.\n`)
     return EXIT.failed
   }
   const error = TidemarkError.from(caught)
   if (withStack && caught instanceof Error) process.stderr.write(`${printable(caught.stack ?? '', '\n')}\n`)
   if (error.code === 'CANCELLED') return EXIT.interrupted
-  process.stderr.write(sentence(error))
+  process.stderr.write(formatError(error))
   return exitCodeOf(error.code)
 }
 
-function sentence({ code, message }: TidemarkError): string {
-  const help = code === 'USAGE' ? '`--help` shows what there is.' : ERRORS[code].help
+function formatError({ code, message }: TidemarkError): string {
+  const help = code === 'USAGE' ? 'Run with `--help` for usage.' : ERRORS[code].help
   return `error: ${printable(message.replace(/[.\s]+$/, ''))} [${code}]. ${help}\n`
 }
 
 /**
- * Turns a message of commander into an error. It has the form `error: unknown option '--x'`, perhaps with a second line `(Did you mean
- * --y?)`.
+ * Converts a commander message to a `USAGE` error. The message has the form `error: unknown option '--x'`, optionally followed by a line
+ * `(Did you mean --y?)`.
  */
 function usageOf(text: string): TidemarkError {
   const [problem = '', guess] = text
@@ -123,11 +123,11 @@ function usageOf(text: string): TidemarkError {
 }
 
 /**
- * Ends the process when standard output takes nothing any more. A command that writes gets an error, and has time to end in order: a member
- * has to leave its group, or the group waits for it. A command that writes nothing is ended a little later.
+ * Exits when standard output becomes unwritable. The exit is delayed so that a command whose write failed can shut down gracefully: a
+ * consumer must leave its group, or the group waits for its session to time out.
  */
-function endWithoutOutput(): void {
+function exitOnOutputError(): void {
   process.stdout.on('error', (error) => {
-    setTimeout(() => process.exit(process.exitCode ?? tell(new OutputError(error), false)), INTERRUPTED_MAX_MS).unref()
+    setTimeout(() => process.exit(process.exitCode ?? reportError(new OutputError(error), false)), INTERRUPT_GRACE_MS).unref()
   })
 }

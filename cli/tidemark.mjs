@@ -1,20 +1,20 @@
 #!/usr/bin/env node
 /**
- * The `tidemark` command. Plain JavaScript, so that an old Node can say what is needed instead of failing on
- * syntax. Lies beside `main.ts` in a clone and beside `main.cjs` in the package.
+ * The `tidemark` executable. It is plain JavaScript so that an old Node.js prints a version error instead of a syntax error. It loads
+ * `main.ts` in a clone and `main.cjs` in the package.
  */
 import module from 'node:module'
 
-// An `import` of `node:fs` reads every property of it, and one of them loads all streams.
+// Use `require`: importing `node:fs` evaluates all its properties, one of which loads the stream modules.
 const require = module.createRequire(import.meta.url)
 const { existsSync } = require('node:fs')
 const source = new URL('./main.ts', import.meta.url)
 const isClone = existsSync(source)
-// Only the package is built for the older one.
+// Only the built package supports the older Node.js version.
 const needed = isClone ? [24, 12] : [22, 15]
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
 if (major < needed[0] || (major === needed[0] && minor < needed[1])) {
-  const advice = isClone ? './tidemark brings its own' : 'Install a newer Node'
+  const advice = isClone ? 'Run ./tidemark, which uses its own Node' : 'Install a newer Node'
   console.error(`error: tidemark needs Node ${needed.join('.')} or newer, this is ${process.versions.node}. ${advice}.`)
   process.exit(1)
 }

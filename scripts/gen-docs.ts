@@ -1,6 +1,6 @@
 /**
- * Writes what pages have from tables and measurements: errors.md and configuration.md as a whole, and the figures in README.md,
- * performance.md and reliability.md. `--check` fails instead when they differ.
+ * Generates documentation from source tables and measurements: all of errors.md and configuration.md, and the marked blocks in other pages.
+ * With `--check`, fails if a page is out of date instead of writing it.
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
@@ -36,12 +36,12 @@ for (const [name, text] of Object.entries(pages)) {
   const path = join(root, name)
   if (!process.argv.includes('--check')) writeFileSync(path, text)
   else if (!existsSync(path) || readFileSync(path, 'utf8') !== text) {
-    console.error(`${name} is not what the tables say. Run \`node scripts/run.mjs scripts/gen-docs.ts\` and commit the result.`)
+    console.error(`${name} is out of date. Run \`node scripts/run.mjs scripts/gen-docs.ts\` and commit the result.`)
     process.exitCode = 1
   }
 }
 
-/** Puts `text` between the marks `<!-- name -->` and `<!-- /name -->` of a page that people write. */
+/** Replaces the text between the markers `<!-- name -->` and `<!-- /name -->` in a handwritten page. */
 function withBlock(path: string, name: string, text: string, page = readFileSync(join(root, path), 'utf8')): string {
   const [begin, end] = [`<!-- ${name} -->\n`, `<!-- /${name} -->`]
   const [from, to] = [page.indexOf(begin), page.indexOf(end)]
@@ -76,16 +76,16 @@ function clientList(): string {
 
 function errorsPage(): string {
   const sections = Object.entries(ERRORS).map(([code, { number, retriable, text, help }]) =>
-    [`## ${code}`, '', `${capital(text)}. ${help}`, '', `Number ${number}${retriable ? ', retriable' : ''}.`, ''].join('\n'),
+    [`## ${code}`, '', `${capitalize(text)}. ${help}`, '', `Number ${number}${retriable ? ', retriable' : ''}.`, ''].join('\n'),
   )
   return [
     '# Errors',
     '',
-    'Every failure carries one of these codes, in the client library as `TidemarkError.code`, on the wire as `ErrorDetail.code`, on the command line',
-    'in brackets. Codes never change their meaning; messages are for people. *Retriable* means that the same request may succeed later; the client retries',
-    'it by itself until its deadline. A failed send also has an `outcome`: `failed` (certainly not written) or `indeterminate` (nobody knows).',
+    'Every error has one of these codes. It appears as `TidemarkError.code` in the client library, as `ErrorDetail.code` in the gRPC API, and in',
+    'brackets in CLI messages. Match on the code, whose meaning never changes, rather than on the message.\n\n*Retriable* means that the same request may succeed later. The client library retries such errors until its deadline.\n',
+    'A failed send also has an `outcome`: `failed` (the record was definitely not written) or `indeterminate` (it may have been written).',
     '',
-    'This page is made from `protocol/errors.ts` by `scripts/gen-docs.ts`.',
+    'This page is generated from `protocol/errors.ts` by `scripts/gen-docs.ts`.',
     '',
     ...sections,
   ].join('\n')
@@ -98,21 +98,21 @@ function configurationPage(): string {
   )
   const topicRows = Object.entries(TOPIC_SETTINGS).map(
     ([key, { type, defaultText, text, fixed }]) =>
-      `| \`${key}\` | ${range(type)} | \`${defaultText}\` | ${text}${fixed ? ' Fixed once the topic exists.' : ''} |`,
+      `| \`${key}\` | ${range(type)} | \`${defaultText}\` | ${text}${fixed ? ' Cannot be changed after the topic is created.' : ''} |`,
   )
   return [
     '# Configuration',
     '',
-    'A node takes each setting from the first of these that has it: a flag, the environment, the file, the default. The first settings below have flags of',
-    'their own (`--listen`, `--data-dir`); `--set key=value` is for any. The file is YAML, `--config FILE` or `./tidemark.yaml`, and dotted keys may be',
-    'nested. `tidemark config print` shows every value and where it comes from. An unknown key is an error; an unknown variable `TIDEMARK_…` is not, because',
-    'what runs containers sets some of its own.',
+    'This page lists the [node settings](#node-settings), the [topic settings](#settings-of-a-topic) and their [cluster-wide defaults](#cluster-wide-defaults).\nA node reads each setting from these sources, in order of precedence:\n',
+    '1. Flags. Common settings have their own flag (`--listen`, `--data-dir`), and `--set key=value` works for all of them.\n2. Environment variables, such as `TIDEMARK_DATA_DIR`.',
+    '3. A YAML file: `--config FILE`, or `./tidemark.yaml` by default. Dotted keys can be nested.\n4. The built-in default.\n',
+    '`tidemark config print` shows the value and source of each setting. An unknown key is an error. An unknown `TIDEMARK_…` variable is ignored,\nbecause container platforms set such variables themselves.',
     '',
-    'Sizes take `B KB MB GB KiB MiB GiB`, durations `ms s m h d w`.',
+    'Size units are `B KB MB GB KiB MiB GiB`. Duration units are `ms s m h d w`.',
     '',
-    'This page is made from `broker/config/node-settings.ts` and `protocol/topic-config.ts` by `scripts/gen-docs.ts`.',
+    'This page is generated from `broker/config/node-settings.ts` and `protocol/topic-config.ts` by `scripts/gen-docs.ts`.',
     '',
-    '## Settings of a node',
+    '## Node settings',
     '',
     '| key | values | default | environment | meaning |',
     '|---|---|---|---|---|',
@@ -120,7 +120,7 @@ function configurationPage(): string {
     '',
     '## Settings of a topic',
     '',
-    'Given when the topic is created (`tidemark topic create NAME -c key=value`) or changed later (`tidemark topic alter`).',
+    'Set these when you create a topic (`tidemark topic create NAME -c key=value`), or change them later with `tidemark topic alter`.',
     '',
     '| key | values | default | meaning |',
     '|---|---|---|---|',
@@ -139,8 +139,8 @@ function clusterDefaultsSection(): string[] {
   return [
     '## Cluster-wide defaults',
     '',
-    'A topic takes each setting from the first of these that has it: the topic itself, the cluster-wide default, the built-in default above.',
-    'A change applies at once to existing topics too, so **a shorter default retention deletes records**. The CLI asks first.',
+    "A topic's own setting takes precedence over the cluster-wide default, which takes precedence over the built-in default above.",
+    'A change also applies immediately to existing topics, so **a shorter default retention deletes records**. The CLI prompts for confirmation.',
     '`tidemark topic config NAME` shows the effective value and the source of each setting.',
     '',
     '```sh',
@@ -149,7 +149,7 @@ function clusterDefaultsSection(): string[] {
     'kafka-configs.sh --bootstrap-server 127.0.0.1:9092 --alter --entity-type brokers --entity-default --add-config log.retention.ms=-1',
     '```',
     '',
-    'The library has `admin.alterClusterConfigs({ set, reset })` and `admin.describeClusterConfigs()`. They need `alter-configs` and',
+    'In the client library, use `admin.alterClusterConfigs({ set, reset })` and `admin.describeClusterConfigs()`. They require `alter-configs` and',
     '`describe-configs` on the cluster, and changes are audited. The first change raises the [feature level](compatibility.md#feature-levels)',
     'to 3, after which older nodes cannot join.',
     '',
@@ -162,7 +162,7 @@ function clusterDefaultsSection(): string[] {
     '- Defaults are the same on all nodes, so a value for one broker (`--entity-name`) is refused. The exceptions are stored and ignored:',
     "  Kafka's tuning settings, such as `num.io.threads`, and a `log.cleanup.policy` that includes the cluster's policy.",
     '',
-    'These settings are changed in the same way. The rates can also be set for one node, with `--node ID`.',
+    'Change the following settings in the same way. The rates can also be set for one node with `--node ID`.',
     '',
     '| key | meaning |',
     '|---|---|',
@@ -183,21 +183,21 @@ function kafkaSettingsSection(): string[] {
   return [
     '## Kafka topic settings',
     '',
-    "The topic settings of Apache Kafka 3 and 4 are accepted with Kafka's ranges and syntax, and are described as given. The",
+    "The topic settings of Apache Kafka 3 and 4 are accepted with Kafka's ranges and syntax, and are reported back unchanged. The",
     '[ranges above](#settings-of-a-topic) are those of the effective value: a value that Kafka accepts outside a range acts as the nearest',
     'limit. For example, `max.message.bytes=104857600` acts as 64 MiB, `segment.bytes=1024` as 64 KiB, and `segment.ms=1` as 100 ms. Errors name',
     'the effective limit. As in Kafka, a request above `limits.request_bytes` closes the connection.',
     '',
-    'Short times take effect at the next `retention_check` or `compaction_check`: `retention.ms=0` deletes committed records then.',
+    'Very short durations take effect at the next `retention_check` or `compaction_check`. With `retention.ms=0`, that check deletes all committed records.',
     '',
     'As in Kafka 4, the effective `min.insync.replicas` is at most the number of replicas. That number includes replicas that a reassignment is',
-    'adding, so moving a partition with fewer replicas than the setting blocks its writes until the new replicas are in sync.',
+    'adding, so reassigning a partition with fewer replicas than the setting blocks its writes until the new replicas are in sync.',
     '',
     '| key | behaviour |',
     '|---|---|',
     ...kept.flatMap(([key, { note }]) => (note === undefined ? [] : [`| \`${key}\` | ${note.replace(' * ', ' `*` ')} |`])),
     '',
-    `These are stored and have no effect: ${tuning.join(', ')}.`,
+    `These settings are stored but have no effect: ${tuning.join(', ')}.`,
     '',
   ]
 }
@@ -235,6 +235,6 @@ function range(type: AllowedType): string {
   return [...(bounds === undefined ? [] : [bounds]), ...words.map((word) => `\`${word}\``)].join(', ')
 }
 
-function capital(text: string): string {
+function capitalize(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }

@@ -1,8 +1,7 @@
 /**
- * Loads the settings of a node. They stand in one table, `NODE_SETTINGS`. `config print`, `config describe` and docs/configuration.md are
- * made from it as well.
+ * Loads, validates and freezes the settings of a node, as defined in `NODE_SETTINGS`.
  *
- * A flag beats the environment, the environment beats the file, and the file beats the default. The result is validated once and frozen.
+ * Precedence: flags, environment, configuration file, defaults.
  */
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -15,9 +14,9 @@ export type LogFormat = 'auto' | 'json' | 'pretty'
 
 export interface Limits {
   readonly connectionsMax: number
-  /** 0: nine tenths of `connectionsMax`. */
+  /** 0 means 90% of `connectionsMax`. */
   readonly connectionsPerAddressMax: number
-  /** In a second. */
+  /** Per second. */
   readonly newConnectionsPerAddressMax: number
   readonly streamsPerConnectionMax: number
   readonly requestsPerStreamMax: number
@@ -47,100 +46,98 @@ export interface Limits {
 }
 
 export interface GroupSettings {
-  /** For members that do not ask for a timeout. The next two are the bounds for those that do. */
+  /** The default for members that request no timeout. The next two fields bound a requested timeout. */
   readonly sessionTimeoutMs: number
   readonly sessionTimeoutMinMs: number
   readonly sessionTimeoutMaxMs: number
   readonly rebalanceTimeoutMs: number
   readonly rebalanceTimeoutMaxMs: number
   readonly heartbeatIntervalMs: number
-  /** How long a new group of Kafka consumers waits for more members before they divide the work. */
+  /** How long a new group of Kafka consumers waits for more members before the first assignment. */
   readonly joinDelayMs: number
   readonly offsetsRetentionMs: number
-  /** How many partitions `__consumer_offsets` gets when it is created. */
+  /** Partition count used when `__consumer_offsets` is created. */
   readonly offsetsPartitions: number
 }
 
 export interface QueueSettings {
-  /** Queues whose state one node keeps: a group at one partition is one. */
+  /** Maximum number of queues that one node coordinates. Each combination of group and partition is one queue. */
   readonly max: number
-  /** Jobs of one queue that workers may have at the same time. */
+  /** Maximum number of concurrent leases per queue. */
   readonly leases: number
-  /** Jobs of one queue that were looked at and are not done. */
+  /** Maximum number of unfinished jobs tracked per queue. */
   readonly unfinished: number
-  /** How many partitions `__queue_state` gets when it is created. */
+  /** Partition count used when `__queue_state` is created. */
   readonly statePartitions: number
 }
 
-/** TLS on the ports of a node, and between nodes. The first three are files. */
+/** TLS for the node's listeners and its connections to other nodes. `cert`, `key` and `ca` are file paths. */
 export interface TlsSettings {
   readonly cert: string
   readonly key: string
-  /** Empty: the authorities that Node.js knows. */
+  /** If empty, the CAs built into Node.js are trusted. */
   readonly ca: string
-  /** False: clients may do without, and nodes may be dialled without that know no TLS. */
+  /** If false, plaintext is accepted from clients and used for nodes that do not support TLS. */
   readonly isRequired: boolean
   readonly clientAuth: 'none' | 'want' | 'need'
 }
 
-/** A company's identity provider, whose tokens count. */
+/** The OIDC provider whose tokens are trusted. */
 export interface OidcSettings {
   readonly issuer: string
-  /** What its tokens have to be made for. */
+  /** The audience that tokens must be issued for. */
   readonly audience: string
-  /** The claim that names the user. */
+  /** The claim that contains the user name. */
   readonly userClaim: string
 }
 
-/** Who may do what. Files are read when the node starts. */
+/** Authentication and authorization settings. The files are read at startup. */
 export interface AuthSettings {
   readonly mode: 'off' | 'optional' | 'required'
-  /** Users who may do everything. */
+  /** Superusers. */
   readonly admins: readonly string[]
-  /** Of the first of the `admins`; empty: none. */
+  /** File with the password of the first superuser. Empty if not set. */
   readonly adminPasswordFile: string
-  /** What nodes know each other by; empty: none. */
+  /** File with the secret that nodes use to authenticate each other. Empty if not set. */
   readonly clusterSecretFile: string
-  /** A second secret that is accepted during a rotation; empty: none. */
+  /** File with a second secret that is accepted during a rotation. Empty if not set. */
   readonly secondaryClusterSecretFile: string
-  /** Addresses and networks whose connections count as encrypted. */
+  /** Addresses and networks of TLS-terminating proxies. Their connections are treated as encrypted. */
   readonly tlsProxies: readonly string[]
   readonly certificateUser: 'common-name' | 'subject'
-  /** Undefined: none. */
   readonly oidc: OidcSettings | undefined
 }
 
 export interface NodeConfig {
-  /** At least one. */
+  /** Never empty. */
   readonly listen: readonly ListenAddress[]
-  /** Where the node is reached. The first address is for other nodes. Empty: the addresses that the node listens on. */
+  /** Advertised addresses; other nodes use the first. If empty, the `listen` addresses are used. */
   readonly advertise: readonly ListenAddress[]
   readonly dataDir: string
   readonly nodeId: number
   readonly rack: string
   readonly roles: readonly Role[]
   readonly insecure: boolean
-  /** Undefined: the node speaks no TLS. */
+  /** Undefined if TLS is off. */
   readonly tls: TlsSettings | undefined
   readonly auth: AuthSettings
   readonly audit: 'auto' | 'on' | 'off'
-  /** Web pages that may use the node, besides its own. */
+  /** Origins allowed by CORS, in addition to the node's own. */
   readonly corsOrigins: readonly string[]
-  /** Where push subscriptions may send, besides public addresses. */
+  /** Non-public destinations that webhooks may use. */
   readonly pushAllow: readonly string[]
   readonly logLevel: LogLevel
   readonly logFormat: LogFormat
-  /** How much of the console there is. */
   readonly console: 'on' | 'read-only' | 'off'
   readonly autoCreateTopics: boolean
   readonly defaultPartitions: number
   readonly defaultReplicas: number
   readonly retentionCheckMs: number
   readonly compactionCheckMs: number
-  /** 0: the node does not scrub. */
+  /** 0 disables scrubbing. */
   readonly scrubPeriodMs: number
   readonly shutdownTimeoutMs: number
-  /** Empty: the node is the only voter. */
+  /** The initial quorum. If this and `join` are empty, the node is the only voter. */
   readonly voters: readonly VoterAddress[]
   readonly join: readonly ListenAddress[]
   readonly sessionTimeoutMs: number
@@ -155,7 +152,7 @@ export interface NodeConfig {
 
 export type ConfigSource = 'flag' | 'environment' | 'file' | 'default'
 
-/** A setting with its value and where it comes from. */
+/** A setting with its value and source. */
 export interface ConfigSourceEntry {
   readonly key: string
   readonly value: string
@@ -166,14 +163,14 @@ export interface ConfigSourceEntry {
 }
 
 export interface ConfigSources {
-  /** The text of each setting, by its name. */
+  /** Unparsed values, keyed by setting name. */
   readonly flags?: Readonly<Record<string, string>>
   readonly environment?: Readonly<Record<string, string | undefined>>
   /** The parsed file. Settings are nested objects, or have dotted names. */
   readonly file?: unknown
-  /** The name of the file for messages. */
+  /** Used in error messages. */
   readonly filePath?: string
-  /** Replaces defaults of the table, for commands that have others. */
+  /** Command-specific defaults that override those in `NODE_SETTINGS`. */
   readonly defaults?: Readonly<Record<string, string>>
 }
 
@@ -187,14 +184,16 @@ export function environmentName(key: string): string {
   return `TIDEMARK_${key.replaceAll('.', '_').toUpperCase()}`
 }
 
-/** Throws `INVALID_CONFIG` with the name of the setting, its source, its value and what is allowed. Throws `INSECURE_LISTEN`. */
+/**
+ * Throws `INVALID_CONFIG` for an unknown, invalid or inconsistent setting, and `INSECURE_LISTEN` for an unprotected non-loopback listener.
+ */
 export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
   const flags = checkKeys(sources.flags ?? {}, 'flag')
   const file = checkKeys(flatten(sources.file ?? {}, sources.filePath ?? 'the file'), sources.filePath ?? 'file')
   const defaults = checkKeys(sources.defaults ?? {}, 'default')
   const values: Record<string, unknown> = {}
   const entries = Object.entries(NODE_SETTINGS).map(([key, setting]): ConfigSourceEntry => {
-    // Compose files and shells set a variable to nothing when they mean that it is not set.
+    // An empty variable counts as unset, because Compose files and shells commonly use it that way.
     const environment = sources.environment?.[environmentName(key)] || undefined
     const defaultText = defaults[key] ?? setting.defaultText
     const [text, source]: [string, ConfigSource] =
@@ -211,61 +210,62 @@ export function loadNodeConfig(sources: ConfigSources): LoadedConfig {
   checkTls(values, entries)
   const config = configOf(values)
   const open = config.listen.find(({ host }) => !isLoopback(host))
-  const isGuarded = config.tls?.isRequired === true && (config.tls.clientAuth === 'need' || config.auth.mode === 'required')
-  if (open !== undefined && !config.insecure && !isGuarded)
-    throw new TidemarkError('INSECURE_LISTEN', `listening on ${open.host} lets anyone in who can reach it`)
+  const isSecured = config.tls?.isRequired === true && (config.tls.clientAuth === 'need' || config.auth.mode === 'required')
+  if (open !== undefined && !config.insecure && !isSecured)
+    throw new TidemarkError('INSECURE_LISTEN', `listening on ${open.host} would allow unauthenticated access from the network`)
   checkCluster(config)
   checkAuth(config)
   checkReachable(config)
   return { config, entries }
 }
 
-/** Refuses settings of TLS that say less than they seem to. */
+/** Rejects incomplete TLS settings, which would give less protection than they suggest. */
 function checkTls(values: Readonly<Record<string, unknown>>, entries: readonly ConfigSourceEntry[]): void {
   const isGiven = (key: string): boolean => entries.some((entry) => entry.key === key && entry.source !== 'default' && entry.value !== '')
-  const wrong = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
+  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
   if (values['tls.mode'] === 'off') return
   const part = ['tls.key', 'tls.ca', 'tls.mode', 'tls.client_auth'].find(isGiven)
-  if (!isGiven('tls.cert') && part !== undefined) throw wrong(`${part} is set and tls.cert is not: the node has no certificate to show`)
-  if (isGiven('tls.cert') && !isGiven('tls.key')) throw wrong('tls.cert is set and tls.key is not: set it to the file with the key')
+  if (!isGiven('tls.cert') && part !== undefined) throw invalid(`${part} requires tls.cert, the certificate of this node`)
+  if (isGiven('tls.cert') && !isGiven('tls.key')) throw invalid('tls.cert requires tls.key, the file with its private key')
   if (values['tls.client_auth'] !== 'none' && !isGiven('tls.ca'))
-    throw wrong(`tls.client_auth is ${String(values['tls.client_auth'])}, and tls.ca does not say whose certificates count`)
+    throw invalid(`tls.client_auth=${String(values['tls.client_auth'])} requires tls.ca, the CAs to trust for client certificates`)
 }
 
-/** Refuses addresses that other nodes and clients could not dial. */
+/** Rejects addresses that other nodes and clients could not connect to. */
 function checkReachable({ listen, advertise, voters, join, nodeId }: NodeConfig): void {
-  const wrong = advertise.find(({ host, port }) => isWildcard(host) || port === 0)
-  if (wrong !== undefined)
-    throw new TidemarkError('INVALID_CONFIG', `advertise has ${formatAddress(wrong.host, wrong.port)}, which nobody can dial`)
+  const invalid = advertise.find(({ host, port }) => isWildcard(host) || port === 0)
+  if (invalid !== undefined)
+    throw new TidemarkError(
+      'INVALID_CONFIG',
+      `advertise contains ${formatAddress(invalid.host, invalid.port)}, which clients cannot connect to: use a specific host and port`,
+    )
   if (listen.length > 1 && advertise.length > listen.length)
     throw new TidemarkError(
       'INVALID_CONFIG',
-      `advertise has ${advertise.length} addresses and listen has ${listen.length}: who comes to the n-th port is told the n-th address`,
+      `advertise has ${advertise.length} addresses but listen has only ${listen.length}: each advertised address needs its own listener`,
     )
   const [first] = listen
-  const isTold = advertise.length > 0 || voters.some((voter) => voter.nodeId === nodeId)
+  const hasAddress = advertise.length > 0 || voters.some((voter) => voter.nodeId === nodeId)
   const hasOthers = voters.length > 0 || join.length > 0
-  if (first !== undefined && isWildcard(first.host) && hasOthers && !isTold)
+  if (first !== undefined && isWildcard(first.host) && hasOthers && !hasAddress)
     throw new TidemarkError(
       'INVALID_CONFIG',
-      `listening on ${formatAddress(first.host, first.port)} does not say where other nodes reach this one: set advertise`,
+      `listening on ${formatAddress(first.host, first.port)} gives other nodes no address to connect to: set advertise`,
     )
 }
 
-/** Refuses rights that nobody could keep, or use. */
+/** Rejects authentication settings that cannot be enforced or have no effect. */
 function checkAuth({ auth, voters, join }: NodeConfig): void {
-  const wrong = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
+  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
   if (auth.mode === 'required' && voters.length + join.length > 0 && auth.clusterSecretFile === '')
-    throw wrong(
-      'auth.mode is required, and auth.cluster_secret_file is not set: the nodes of a cluster could not tell each other from clients',
-    )
+    throw invalid('auth.mode=required needs auth.cluster_secret_file in a cluster, so that nodes can authenticate each other')
   if (auth.secondaryClusterSecretFile !== '' && auth.clusterSecretFile === '')
-    throw wrong('auth.secondary_cluster_secret_file requires auth.cluster_secret_file, the secret that this node presents')
+    throw invalid('auth.secondary_cluster_secret_file requires auth.cluster_secret_file, the secret that this node presents')
   if (auth.adminPasswordFile !== '' && auth.admins.length === 0)
-    throw wrong('auth.admin_password_file is set, and auth.admins names nobody whose password it is')
+    throw invalid('auth.admin_password_file requires at least one user in auth.admins')
 }
 
-/** Refuses settings that contradict each other. */
+/** Rejects contradictory quorum, role and timeout settings. */
 function checkCluster({
   nodeId,
   voters,
@@ -277,33 +277,33 @@ function checkCluster({
   electionHeartbeatIntervalMs,
   groups,
 }: NodeConfig): void {
-  const wrong = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
-  if (voters.length > 0 && join.length > 0) throw wrong('voters begins a new cluster, join enters a running one: set one of them')
+  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
+  if (voters.length > 0 && join.length > 0)
+    throw invalid('voters and join cannot both be set: voters bootstraps a new cluster, join enters an existing one')
   const isVoter = voters.some((voter) => voter.nodeId === nodeId)
   const isController = roles.includes('controller')
   if (isController && voters.length > 0 && !isVoter)
-    throw wrong(`node ${nodeId} has the role controller and is not among the voters; give it \`join\` to let it in later`)
-  if (!isController && isVoter) throw wrong(`node ${nodeId} is among the voters and has not the role controller`)
+    throw invalid(`node ${nodeId} has the controller role but is not listed in voters; use \`join\` to add it to an existing cluster`)
+  if (!isController && isVoter) throw invalid(`node ${nodeId} is listed in voters but does not have the controller role`)
   if (!isController && voters.length === 0 && join.length === 0)
-    throw wrong('a node without the role controller needs `join`, or the `voters` of its cluster')
-  if (isController && nodeId < 1) throw wrong('a controller has a node_id of 1 or more')
-  if (heartbeatIntervalMs * 2 > sessionTimeoutMs) throw wrong('heartbeat_interval fits at least twice into session_timeout')
+    throw invalid('a node without the controller role requires `join` or the `voters` of its cluster')
+  if (isController && nodeId < 1) throw invalid('node_id must be at least 1 for a controller')
+  if (heartbeatIntervalMs * 2 > sessionTimeoutMs) throw invalid('heartbeat_interval must be at most half of session_timeout')
   if (electionHeartbeatIntervalMs * 2 > electionTimeoutMs)
-    throw wrong('election_heartbeat_interval fits at least twice into election_timeout')
+    throw invalid('election_heartbeat_interval must be at most half of election_timeout')
   if (groups.sessionTimeoutMs < groups.sessionTimeoutMinMs || groups.sessionTimeoutMs > groups.sessionTimeoutMaxMs)
-    throw wrong('groups.session_timeout lies between groups.session_timeout_min and groups.session_timeout_max')
+    throw invalid('groups.session_timeout must be between groups.session_timeout_min and groups.session_timeout_max')
   if (groups.rebalanceTimeoutMs > groups.rebalanceTimeoutMaxMs)
-    throw wrong('groups.rebalance_timeout is not larger than groups.rebalance_timeout_max')
+    throw invalid('groups.rebalance_timeout must not exceed groups.rebalance_timeout_max')
 }
 
-/** Some of the settings. */
 export type ConfigOverrides = Partial<Omit<NodeConfig, 'limits' | 'groups' | 'queues'>> & {
   readonly limits?: Partial<Limits>
   readonly groups?: Partial<GroupSettings>
   readonly queues?: Partial<QueueSettings>
 }
 
-/** The defaults with some settings replaced, for nodes inside another process. */
+/** The default configuration with overrides, for embedded nodes. */
 export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
   const { config } = loadNodeConfig({})
   return Object.freeze({
@@ -421,11 +421,11 @@ function authOf(get: <T>(key: string) => T): AuthSettings {
 function oidcOf(get: <T>(key: string) => T): OidcSettings | undefined {
   const [issuer, audience] = [get<string>('auth.oidc_issuer'), get<string>('auth.oidc_audience')]
   if (issuer === '') return undefined
-  const wrong = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
+  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_CONFIG', problem)
   if (!URL.canParse(issuer) || !isSafeUrl(new URL(issuer)))
-    throw wrong(`auth.oidc_issuer is ${JSON.stringify(issuer)}, expected an address with https`)
+    throw invalid(`auth.oidc_issuer is ${JSON.stringify(issuer)}, expected an https URL`)
   if (audience === '')
-    throw wrong('auth.oidc_issuer is set, and auth.oidc_audience is not: tokens that were made for other programs would count')
+    throw invalid('auth.oidc_issuer requires auth.oidc_audience; otherwise tokens issued for other applications would be accepted')
   return Object.freeze({ issuer, audience, userClaim: get<string>('auth.oidc_user_claim') })
 }
 
@@ -441,20 +441,20 @@ function tlsOf(get: <T>(key: string) => T): TlsSettings | undefined {
   })
 }
 
-/** Longer than the name of any setting. A deeper object contains itself, as one with an alias of YAML can. */
+/** Longer than any setting name. Stops the recursion on cyclic objects, which YAML aliases can create. */
 const PREFIX_LENGTH_MAX = 100
 
 /** `{ limits: { fetch_bytes: '1MiB' } }` → `{ 'limits.fetch_bytes': '1MiB' }`. */
-function flatten(file: unknown, where: string, prefix = ''): Record<string, string> {
+function flatten(file: unknown, source: string, prefix = ''): Record<string, string> {
   if (file === null || file === undefined) return {}
-  if (prefix.length > PREFIX_LENGTH_MAX) throw new TidemarkError('INVALID_CONFIG', `${where}: ${prefix.slice(0, 30)}… is no setting`)
+  if (prefix.length > PREFIX_LENGTH_MAX) throw new TidemarkError('INVALID_CONFIG', `${source}: ${prefix.slice(0, 30)}… is not a setting`)
   if (typeof file !== 'object' || Array.isArray(file))
-    throw new TidemarkError('INVALID_CONFIG', `${where}: settings have names, such as \`listen: 127.0.0.1:9092\``)
+    throw new TidemarkError('INVALID_CONFIG', `${source}: expected a mapping of settings, such as \`listen: 127.0.0.1:9092\``)
   const flat: Record<string, string> = {}
   for (const [name, value] of Object.entries(file)) {
     const key = `${prefix}${name}`
     if (Array.isArray(value)) flat[key] = value.join(',')
-    else if (typeof value === 'object' && value !== null) Object.assign(flat, flatten(value, where, `${key}.`))
+    else if (typeof value === 'object' && value !== null) Object.assign(flat, flatten(value, source, `${key}.`))
     else flat[key] = String(value ?? '')
   }
   return flat

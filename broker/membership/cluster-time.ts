@@ -1,41 +1,40 @@
 /**
- * The time of the cluster, as this node knows it. The active controller works it out from the clocks of all nodes
- * (`controller/node-clocks.ts`), and sends it with each answer to a heartbeat. In between, and while no controller answers, this node
- * counts on by its monotonic clock.
+ * This node's view of cluster time. The active controller derives the time from the clocks of all nodes (`controller/node-clocks.ts`) and
+ * includes it in each heartbeat response. Between responses, and while no controller is reachable, the node extrapolates with its monotonic
+ * clock.
  *
- * The time of a cluster never really jumps. If it seems to, clocks are wrong now or were wrong before, such as those of all virtual
- * machines on one host. A time that has jumped ahead must not delete records for their age. So it counts only after it has lasted for a
- * while.
+ * A jump in cluster time means that several clocks are or were wrong together, as with virtual machines on one host. A forward jump must
+ * not trigger time-based retention, so it is accepted only after it has persisted for a while.
  */
 import type { ClusterTime as ToldTime } from '../../controller/requests.ts'
 import type { Clock, Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 
-/** A larger difference is a wrong clock, and not a heartbeat that was held up on its way. */
+/** A larger difference indicates a wrong clock rather than a delayed heartbeat. */
 const DIFFERENCE_MAX_MS = 30_000
 
 /** The controller's time lags by the transit time of heartbeats. A local clock that is ahead by no more than this is taken as correct. */
 const TRANSIT_MAX_MS = 1000
 
-/** A jump ahead that nobody has corrected after this time is believed. */
-const JUMP_LASTS_MS = 3_600_000
+/** A forward jump is accepted if it is not corrected within this time. */
+const JUMP_ACCEPTED_AFTER_MS = 3_600_000
 
-/** What is wrong with the clock of this node, or with those of the cluster. */
-export interface ClockTrouble {
+/** Clock skew between this node and the cluster, or among the nodes if `kind` is `undecided`. */
+export interface ClockSkew {
   readonly kind: 'ahead' | 'behind' | 'undecided'
   readonly differenceMs: number
   readonly ownMs: number
-  /** The time by the other clocks. If they disagree, the earliest time it can be. */
+  /** The time according to the other clocks. If they disagree, the lower bound. */
   readonly clusterMs: number
 }
 
 export class ClusterTime implements SharedTime {
   readonly #clock: Clock
   readonly #log: Runtime['log']
-  #told: { readonly time: ToldTime; readonly atMs: number } | undefined
-  /** The believed time minus the monotonic clock. */
-  #believedAheadMs: number | undefined
-  /** Since when (monotonic) the controller tells a later time than can have passed. */
+  #lastReport: { readonly time: ToldTime; readonly atMs: number } | undefined
+  /** The accepted cluster time minus the monotonic clock. */
+  #acceptedOffsetMs: number | undefined
+  /** When (monotonic) the controller first reported the pending forward jump. */
   #jumpedAtMs: number | undefined
 
   constructor({ clock, log }: Pick<Runtime, 'clock' | 'log'>) {
@@ -44,49 +43,53 @@ export class ClusterTime implements SharedTime {
   }
 
   /**
-   * Takes the time from the answer to a heartbeat. Undefined: the controller does not know the time, or is of an older version. The last
-   * time it told still holds.
+   * Applies the time from a heartbeat response. `time` is undefined if the controller has no time yet or runs an older version; the
+   * previous report then stays in effect.
    */
   told(time: ToldTime | undefined): void {
     if (time === undefined) return
     const atMs = this.#clock.monotonic()
-    this.#told = { time, atMs }
+    this.#lastReport = { time, atMs }
     const jumpMs = time.atLeastMs - (this.atLeast() ?? time.atLeastMs)
     if (jumpMs > DIFFERENCE_MAX_MS) {
-      if (this.#jumpedAtMs === undefined) this.#log.warn('clock.jumped', { aheadMs: jumpMs, countsInMs: JUMP_LASTS_MS })
+      if (this.#jumpedAtMs === undefined) this.#log.warn('clock.jumped', { aheadMs: jumpMs, countsInMs: JUMP_ACCEPTED_AFTER_MS })
       this.#jumpedAtMs ??= atMs
-      if (atMs - this.#jumpedAtMs < JUMP_LASTS_MS) return
+      if (atMs - this.#jumpedAtMs < JUMP_ACCEPTED_AFTER_MS) return
     }
     this.#jumpedAtMs = undefined
-    this.#believedAheadMs = time.atLeastMs - atMs
+    this.#acceptedOffsetMs = time.atLeastMs - atMs
   }
 
   get isShared(): boolean {
-    return (this.#told?.time.clockCount ?? 0) > 1
+    return (this.#lastReport?.time.clockCount ?? 0) > 1
   }
 
   atLeast(): number | undefined {
-    return this.#believedAheadMs === undefined ? undefined : Math.floor(this.#clock.monotonic() + this.#believedAheadMs)
+    return this.#acceptedOffsetMs === undefined ? undefined : Math.floor(this.#clock.monotonic() + this.#acceptedOffsetMs)
   }
 
   atMost(): number {
     const ownMs = this.#clock.now()
-    if (this.#told === undefined) return ownMs
-    const clusterMs = this.#since(this.#told.time.atMostMs, this.#told.atMs)
+    if (this.#lastReport === undefined) return ownMs
+    const clusterMs = this.#extrapolate(this.#lastReport.time.atMostMs, this.#lastReport.atMs)
     return ownMs > clusterMs && ownMs - clusterMs <= TRANSIT_MAX_MS ? ownMs : clusterMs
   }
 
-  get trouble(): ClockTrouble | undefined {
-    if (this.#told === undefined || !this.isShared) return undefined
-    const { time, atMs } = this.#told
-    const [ownMs, atLeastMs, atMostMs] = [this.#clock.now(), this.#since(time.atLeastMs, atMs), this.#since(time.atMostMs, atMs)]
+  get trouble(): ClockSkew | undefined {
+    if (this.#lastReport === undefined || !this.isShared) return undefined
+    const { time, atMs } = this.#lastReport
+    const [ownMs, atLeastMs, atMostMs] = [
+      this.#clock.now(),
+      this.#extrapolate(time.atLeastMs, atMs),
+      this.#extrapolate(time.atMostMs, atMs),
+    ]
     if (ownMs - atMostMs > DIFFERENCE_MAX_MS) return { kind: 'ahead', differenceMs: ownMs - atMostMs, ownMs, clusterMs: atMostMs }
     if (atLeastMs - ownMs > DIFFERENCE_MAX_MS) return { kind: 'behind', differenceMs: atLeastMs - ownMs, ownMs, clusterMs: atLeastMs }
     if (atMostMs - atLeastMs <= DIFFERENCE_MAX_MS) return undefined
     return { kind: 'undecided', differenceMs: atMostMs - atLeastMs, ownMs, clusterMs: atLeastMs }
   }
 
-  #since(ms: number, atMs: number): number {
+  #extrapolate(ms: number, atMs: number): number {
     return Math.floor(ms + this.#clock.monotonic() - atMs)
   }
 }

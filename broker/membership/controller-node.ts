@@ -1,4 +1,4 @@
-/** Opens the controller of a node that has the role: the Raft log of its quorum, and the state machine that applies it. */
+/** Opens the controller on a node with the controller role: the quorum's Raft log and the state machine that applies it. */
 import { Controller, type ControllerParts } from '../../controller/controller.ts'
 import { GrpcQuorumTransport } from '../../controller/grpc-quorum-transport.ts'
 import { isOlderDisk } from '../../controller/metadata/nodes.ts'
@@ -25,18 +25,18 @@ export interface ControllerNodeParts {
   readonly run: Pick<QuorumSender, 'starts' | 'incarnationId'>
   readonly clusterId: () => string
   readonly store: RaftStore
-  /** How many batches are between two snapshots. Undefined: the default. */
+  /** Number of metadata batches between snapshots. Undefined selects the default. */
   readonly snapshotEvery: number | undefined
   readonly channels: () => Promise<PeerChannels>
   readonly claimed: (sender: QuorumSender) => void
   readonly addressOf: (nodeId: number) => PeerAddress | undefined
-  /** Asks for the controllers of a running cluster, for a node that joins it. */
+  /** Fetches the voters of the existing cluster when this node joins one. */
   readonly contacts: () => Promise<readonly VoterDescription[]>
-  /** Where this node is reached, if it begins a cluster alone. */
+  /** This node's address, used if it bootstraps a single-node cluster. */
   readonly address: { readonly host: string; readonly port: number }
 }
 
-/** Opens the controller on the store, and closes the store with it. Nothing happens by itself before `log.start`. */
+/** Opens the controller, which takes ownership of the store. It stays inactive until `log.start` is called. */
 export async function openControllerNode(parts: ControllerNodeParts): Promise<ControllerNode> {
   const { config, runtime, store, directoryId, run, view } = parts
   const log = await openRaftLog({
@@ -67,13 +67,13 @@ export async function openControllerNode(parts: ControllerNodeParts): Promise<Co
   try {
     return { log, controller: new Controller(log, controllerParts, view) }
   } catch (error) {
-    // The first error says why the controller cannot be opened. An error of closing would hide it.
+    // Ignore a close error, which would hide the original one.
     await log.close().catch(() => {})
     throw error
   }
 }
 
-/** All first voters must arrive at the same list, so it has nothing that only one of them knows. */
+/** All initial voters must compute an identical list, so it omits directory ids, which only their own node knows. */
 function firstVoters({ config, directoryId, address }: ControllerNodeParts): VoterDescription[] {
   if (config.join.length > 0) return []
   if (config.voters.length === 0) return [{ nodeId: config.nodeId, directoryId, ...address }]

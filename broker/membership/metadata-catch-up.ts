@@ -1,6 +1,6 @@
 /**
- * Brings the metadata of this node up to date before the node says that something does not exist, or where a log ends that it leads. So no
- * node contradicts what another one has already told the client.
+ * Synchronizes this node's metadata with the controller before the node reports that something does not exist, or reports the end of a log
+ * that it leads. This prevents a node from contradicting a response that the client has already received from another node.
  */
 import type { ActiveController } from '../../controller/active-controller.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
@@ -9,10 +9,10 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timers } from '../../runtime/runtime.ts'
 
-/** How long a caller waits at most when the metadata lags. */
+/** Timeout of one synchronization with the controller. */
 const CATCH_UP_MS = 1000
 
-/** A partition as a request names it. The id of the topic, if there is one, takes precedence over its name. */
+/** A partition identified in a request. The topic id, if present, takes precedence over the name. */
 interface RequestedPartition {
   readonly topic: string
   readonly topicId?: string | undefined
@@ -23,10 +23,10 @@ export class MetadataCatchUp {
   readonly #controller: Pick<ActiveController, 'ask'>
   readonly #view: MetadataView
   readonly #timers: Timers
-  #underWay: Promise<boolean> | undefined
+  #inFlight: Promise<boolean> | undefined
   /**
-   * Begins when the request under way is over. It is for callers that came meanwhile, because that request may have asked too early for
-   * them.
+   * The synchronization that starts after the one in flight. Callers that arrive meanwhile share it, because the in-flight request may
+   * predate changes that they must see.
    */
   #next: Promise<boolean> | undefined
 
@@ -36,7 +36,10 @@ export class MetadataCatchUp {
     this.#timers = timers
   }
 
-  /** Call this before an answer that depends on these topics: another node may already have answered that one of them was created. */
+  /**
+   * Synchronizes if any of these topics is unknown here, because another node may already have confirmed its creation. Call it before
+   * responding about them.
+   */
   async knowing(topics: Iterable<string>): Promise<void> {
     for (const topic of topics) {
       if (this.#view.image.topics.has(topic)) continue
@@ -46,8 +49,8 @@ export class MetadataCatchUp {
   }
 
   /**
-   * Call this before refusing a request because its partition does not exist: the topic may have grown. Rejects with a retriable error if a
-   * partition is unknown here and the controller cannot be reached.
+   * Call this before rejecting a request for a missing partition, because partitions may have been added. Rejects with a retriable error if
+   * a partition is unknown here and the controller is unreachable.
    */
   async knowingPartitions(topic: string, records: readonly { readonly partition: number | undefined }[]): Promise<void> {
     const count = this.#view.image.topics.get(topic)?.partitions.length
@@ -58,7 +61,7 @@ export class MetadataCatchUp {
 
   /**
    * Call this before reporting that one of these topics or partitions does not exist. Contacts the controller only if one is unknown here,
-   * and then rejects as `requirePresent` does.
+   * and then rejects like `requireSync`.
    */
   async knowingAll(partitions: readonly RequestedPartition[]): Promise<void> {
     const isKnown = ({ topic, topicId, partition }: RequestedPartition): boolean => {
@@ -66,33 +69,33 @@ export class MetadataCatchUp {
       const metadata = topicId === undefined ? image.topics.get(topic) : topicById(image, topicId)
       return metadata !== undefined && partition < metadata.partitions.length
     }
-    if (!partitions.every(isKnown) && !(await this.present()) && !partitions.every(isKnown)) throw mayBeStale()
+    if (!partitions.every(isKnown) && !(await this.present()) && !partitions.every(isKnown)) throw staleMetadataError()
   }
 
-  /** Like `present`, but rejects with the retriable `UNAVAILABLE` if the metadata cannot be confirmed to be current. */
+  /** Like `sync`, but rejects with the retriable `UNAVAILABLE` if the metadata cannot be confirmed to be current. */
   async requirePresent(): Promise<void> {
-    if (!(await this.present())) throw mayBeStale()
+    if (!(await this.present())) throw staleMetadataError()
   }
 
   /**
-   * Resolves with true when this node knows everything that was decided before the call, and with false when nobody can say. There is only
-   * one request under way, however many callers wait.
+   * Resolves to true once this node has applied all metadata committed before the call, or to false if that cannot be confirmed in time. At
+   * most one request is in flight, regardless of the number of callers.
    */
   present(): Promise<boolean> {
-    if (this.#underWay === undefined) return this.#start()
-    this.#next ??= this.#underWay.then(() => this.#start())
+    if (this.#inFlight === undefined) return this.#start()
+    this.#next ??= this.#inFlight.then(() => this.#start())
     return this.#next
   }
 
   #start(): Promise<boolean> {
     this.#next = undefined
-    const late = createDeferred<boolean>()
-    const timer = this.#timers.after(CATCH_UP_MS, () => late.resolve(false))
-    this.#underWay = Promise.race([this.#catchUp(), late.promise]).finally(() => {
+    const timedOut = createDeferred<boolean>()
+    const timer = this.#timers.after(CATCH_UP_MS, () => timedOut.resolve(false))
+    this.#inFlight = Promise.race([this.#catchUp(), timedOut.promise]).finally(() => {
       timer.cancel()
-      this.#underWay = undefined
+      this.#inFlight = undefined
     })
-    return this.#underWay
+    return this.#inFlight
   }
 
   async #catchUp(): Promise<boolean> {
@@ -101,13 +104,13 @@ export class MetadataCatchUp {
       await this.#view.waitForVersion(metadataVersion - 1, { timeoutMs: CATCH_UP_MS })
       return this.#view.image.version >= metadataVersion
     } catch {
-      // Without a controller the metadata of this node is the best there is.
+      // Without a controller, callers fall back to the local metadata.
       return false
     }
   }
 }
 
-function mayBeStale(): TidemarkError {
+function staleMetadataError(): TidemarkError {
   const message = 'this node cannot confirm with the controller which topics and partitions exist'
   return new TidemarkError('UNAVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
 }

@@ -1,10 +1,10 @@
 /**
  * The lease under which a node may act as a coordinator.
  *
- * A heartbeat response carries the controller's metadata version. Once the node has applied that version, it knows every decision made
- * before it sent the heartbeat, and the lease runs for one session from the time of sending. A later response with a version that the node
- * has not applied yet does not end the lease: any metadata change causes that for a moment, and a new coordinator waits out the whole lease
- * anyway (`unawareMaxMs` in `node-lifecycle.ts`).
+ * A heartbeat response carries the controller's metadata version. Once the node has applied that version, it has every change committed
+ * before it sent the heartbeat, and the lease runs for one session timeout from the time of sending. A later response with a version that
+ * the node has not applied yet does not end the lease: any metadata change causes that briefly, and a new coordinator waits for the whole
+ * lease anyway (`staleLeaderMaxMs` in `node-lifecycle.ts`).
  */
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { HeartbeatResponse } from '../../controller/requests.ts'
@@ -21,7 +21,7 @@ export class MetadataLease {
   readonly #clock: Pick<Clock, 'monotonic'>
   readonly #view: Pick<MetadataView, 'image'>
   readonly #durationMs: number
-  /** At most the heartbeats of one session. */
+  /** Holds at most the renewals of one session timeout. */
   #renewals: readonly Renewal[] = []
 
   constructor(clock: Pick<Clock, 'monotonic'>, view: Pick<MetadataView, 'image'>, durationMs: number) {

@@ -1,9 +1,11 @@
 /**
- * Finds out that a node has begun a cluster of its own although it belongs to another one. That happens when its disk was lost and it was
- * started like the first node of a new cluster, or when it was started before anyone told it which cluster to join.
+ * Detects that this node has bootstrapped a new cluster although it belongs to an existing one. This happens if the node lost its disk and
+ * restarted without `join`, or if it was first started before `join` was configured.
  *
- * Two clusters at one address would each get a part of the records, so such a node must not go on. If it has no records yet, it joins the
- * other cluster. Otherwise it ends, and says what to do.
+ * Two clusters at one address would each receive some of the records, so the node must not keep running. If it has no records yet, it joins
+ * the existing cluster. Otherwise it exits with instructions for the operator.
+ *
+ * A "claim" is a Raft message from a controller of another cluster that treats this node as its member.
  */
 import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
 import type { QuorumSender } from '../../controller/quorum-transport.ts'
@@ -18,23 +20,26 @@ import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { NodeConfig } from '../config/config.ts'
 import { isWildcard } from '../config/setting-values.ts'
 
-/** An older data directory holds a cluster that somebody relies on. A wrong address in other nodes must not end it. */
-const YOUNG_MS = 24 * 60 * 60 * 1000
+/**
+ * A claim stops the node only if its data directory is younger than this. An older cluster is presumably in use, and a misconfigured
+ * address on other nodes must not shut it down.
+ */
+const NEW_DIRECTORY_AGE_MS = 24 * 60 * 60 * 1000
 
-/** How long a start waits for other nodes to say which cluster they belong to. */
-const ASK_TIMEOUT_MS = 1500
-const ASK_EVERY_MS = 2000
+/** Timeout for querying the cluster id of other nodes. */
+const PROBE_TIMEOUT_MS = 1500
+const PROBE_INTERVAL_MS = 2000
 
-/** How long a claim counts. The controllers of the other cluster repeat it several times a second. */
-const CLAIM_LASTS_MS = 10_000
+/** A claim expires after this time. The other cluster's controllers repeat it several times per second. */
+const CLAIM_TTL_MS = 10_000
 
-/** What this file needs of the data directory. */
+/** The data directory operations that this module needs. */
 export interface ClaimedDirectory {
-  /** Remembers the address of a controller that claims this node. */
+  /** Persists the address of a controller that claims this node. */
   readonly noteClaim: (address: string) => Promise<void>
-  /** Makes the directory part of no cluster, as when it was new. */
+  /** Resets the directory so that it belongs to no cluster. */
   readonly leaveCluster: () => Promise<DataDirIdentity>
-  /** True when the directory has the log of a partition. */
+  /** True if the directory contains any partition log. */
   readonly hasLogs: () => Promise<boolean>
 }
 
@@ -45,61 +50,61 @@ export interface OtherClusterParts {
   readonly channels: () => Promise<PeerChannels>
   /** The address at which other nodes reach this one. */
   readonly address: PeerAddress
-  /** Called when the node must not go on. */
+  /** Stops the node with a fatal error. */
   readonly fail: (error: TidemarkError) => void
 }
 
 export class OtherCluster {
   readonly #parts: OtherClusterParts
   #identity: DataDirIdentity
-  /** The last claim of a controller of another cluster. `atMs` is monotonic. */
+  /** The most recent claim. `atMs` is monotonic. */
   #claim: { readonly clusterId: string; readonly by: string; readonly atMs: number } | undefined
-  #isOver = false
-  #nextAsk: Timer | undefined
+  #isStopped = false
+  #probeTimer: Timer | undefined
 
   constructor(identity: DataDirIdentity, parts: OtherClusterParts) {
     this.#identity = identity
     this.#parts = parts
   }
 
-  /** Describes the claim of another cluster. Undefined: there is none. */
-  get trouble(): string | undefined {
+  /** Describes the current claim for the health check. Undefined if there is none. */
+  get conflict(): string | undefined {
     const { runtime, config } = this.#parts
-    if (this.#claim === undefined || runtime.clock.monotonic() - this.#claim.atMs > CLAIM_LASTS_MS) return undefined
+    if (this.#claim === undefined || runtime.clock.monotonic() - this.#claim.atMs > CLAIM_TTL_MS) return undefined
     const { clusterId, by } = this.#claim
-    return `cluster ${clusterId} has a node ${config.nodeId} at this address too, on another disk, says its controller at ${by}: remove it there, or give it its own address`
+    return `cluster ${clusterId} also has a node ${config.nodeId} at this address, with a different data directory (reported by its controller at ${by}): remove the node from that cluster, or use a different address`
   }
 
   /**
-   * Decides, before the controller runs on `store`, which cluster the directory belongs to. Throws `DATA_DIR_INVALID` when the node is to
-   * join another cluster but has records of its own, or when another cluster still has this node.
+   * Determines which cluster the directory belongs to, before the controller starts on `store`. Throws `DATA_DIR_INVALID` if the node
+   * should join another cluster but has records of its own, or if another cluster still lists this node as a voter.
    */
-  async settle(store: RaftStore): Promise<DataDirIdentity> {
+  async resolveIdentity(store: RaftStore): Promise<DataDirIdentity> {
     const { join, nodeId } = this.#parts.config
     if (join.length === 0) {
-      if (this.#identity.claimedBy !== '') await this.#refuseWhileClaimed(this.#identity.claimedBy)
+      if (this.#identity.claimedBy !== '') await this.#throwIfStillClaimed(this.#identity.claimedBy)
       return this.#identity
     }
     const quorum = readQuorum(await store.load())
-    // A node with other voters belongs to their cluster. It must not wait for them here, because they may be starting as well.
+    // A node with other voters is already a member of their cluster. It must not wait for them here, because they may also be starting.
     if (quorum === undefined || quorum.voters.some((voter) => voter.nodeId !== nodeId)) return this.#identity
     const own = this.#identity.clusterId || quorum.image.clusterId
-    const { isKnown, other } = await this.#ask(own)
+    const { isKnown, other } = await this.#probe(own)
     if (other !== undefined) await this.#leave(store, own, other)
-    else if (!isKnown) this.#askLater(own)
+    else if (!isKnown) this.#scheduleProbe(own)
     return this.#identity
   }
 
-  /** A controller of another cluster takes this node for one of its own. */
+  /** Handles a claim from a controller of another cluster. */
   claimed({ clusterId, host, port }: QuorumSender): void {
     const { runtime, config, directory, fail } = this.#parts
     const by = formatAddress(host, port)
-    if (this.trouble === undefined) runtime.log.warn('cluster.claimed', { nodeId: config.nodeId, clusterId, by })
+    if (this.conflict === undefined) runtime.log.warn('cluster.claimed', { nodeId: config.nodeId, clusterId, by })
     this.#claim = { clusterId, by, atMs: runtime.clock.monotonic() }
-    if (this.#isOver || runtime.clock.now() - this.#identity.madeAtMs > YOUNG_MS) return
-    this.#isOver = true
-    const error = this.#refusal(clusterId, by)
-    // The next start has to know before it serves anyone.
+    if (this.#isStopped || runtime.clock.now() - this.#identity.madeAtMs > NEW_DIRECTORY_AGE_MS) return
+    this.#isStopped = true
+    const error = this.#secondClusterError(clusterId, by)
+    // Persist the claim, so that the next start checks it before serving clients.
     directory.noteClaim(by).then(
       () => fail(error),
       () => fail(error),
@@ -107,63 +112,63 @@ export class OtherCluster {
   }
 
   close(): void {
-    this.#isOver = true
-    this.#nextAsk?.cancel()
+    this.#isStopped = true
+    this.#probeTimer?.cancel()
   }
 
-  #refusal(clusterId: string, by: string): TidemarkError {
+  #secondClusterError(clusterId: string, by: string): TidemarkError {
     const { nodeId, dataDir } = this.#parts.config
     return new TidemarkError(
       'DATA_DIR_INVALID',
-      `node ${nodeId} belongs to cluster ${clusterId} with another data directory, and has begun a second cluster in ${dataDir}. To bring it back, start it with --set join=${by}. What was written to the second cluster stays where it is: started at another address, without join, it can be read`,
+      `node ${nodeId} belongs to cluster ${clusterId} with a different data directory, and has bootstrapped a second cluster in ${dataDir}. To rejoin, start it with --set join=${by}. Records written to the second cluster are kept; to read them, start the node at another address without join`,
     )
   }
 
-  async #refuseWhileClaimed(by: string): Promise<void> {
+  async #throwIfStillClaimed(by: string): Promise<void> {
     const { config, channels, address } = this.#parts
     const contact = splitAddress(by)
     if (contact === undefined) return
-    // An offset behind the end, because only the cluster id and the voters in the answer matter here, not the metadata.
+    // Fetch beyond the end of the log, because only the cluster id and the voters are needed from the response.
     const request = { clusterId: '', nodeId: config.nodeId, fromOffset: Number.MAX_SAFE_INTEGER, maxWaitMs: 0 }
-    const answer = await (await channels())
-      .call(contact, ControllerService.fetchMetadata, request, { timeoutMs: ASK_TIMEOUT_MS })
+    const result = await (await channels())
+      .call(contact, ControllerService.fetchMetadata, request, { timeoutMs: PROBE_TIMEOUT_MS })
       .catch(() => undefined)
-    const { clusterId = '', voters = [] } = answer?.response ?? {}
+    const { clusterId = '', voters = [] } = result?.response ?? {}
     const same = voters.find(({ nodeId }) => nodeId === config.nodeId)
     if (same === undefined || clusterId === this.#identity.clusterId || same.directoryId === this.#identity.directoryId) return
     const isHere = same.port === address.port && (same.host === address.host || isWildcard(address.host))
-    if (isHere) throw this.#refusal(clusterId, by)
+    if (isHere) throw this.#secondClusterError(clusterId, by)
   }
 
   /**
-   * Asks the nodes in `join` for their cluster. `isKnown`: one of them belongs to cluster `own`. `other`: the cluster that is there
-   * instead.
+   * Queries the cluster id of the nodes in `join`. `isKnown` is true if any of them belongs to cluster `own`. Otherwise `other` is the
+   * cluster that they reported, if any.
    */
-  async #ask(own: string): Promise<{ readonly isKnown: boolean; readonly other: string | undefined }> {
+  async #probe(own: string): Promise<{ readonly isKnown: boolean; readonly other: string | undefined }> {
     const { config, channels, address } = this.#parts
     const others = config.join.filter(({ host, port }) => host !== address.host || port !== address.port)
     const peers = await channels()
-    const answers = await Promise.allSettled(
-      others.map((contact) => peers.call(contact, ClusterService.describeCluster, {}, { timeoutMs: ASK_TIMEOUT_MS })),
+    const results = await Promise.allSettled(
+      others.map((contact) => peers.call(contact, ClusterService.describeCluster, {}, { timeoutMs: PROBE_TIMEOUT_MS })),
     )
-    const ids = answers
-      .flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value.response.clusterId] : []))
+    const ids = results
+      .flatMap((result) => (result.status === 'fulfilled' ? [result.value.response.clusterId] : []))
       .filter((id) => id !== '')
     return { isKnown: ids.includes(own), other: ids.includes(own) ? undefined : ids[0] }
   }
 
-  /** Asks again until somebody answers. When the node started nobody did, so it may have begun a cluster although there is one to join. */
-  #askLater(own: string): void {
+  /** Polls until a `join` node responds. None did at startup, so this node may be running its own cluster although there is one to join. */
+  #scheduleProbe(own: string): void {
     const { runtime, fail } = this.#parts
-    this.#nextAsk = runtime.timers.after(ASK_EVERY_MS, () => {
-      void this.#ask(own).then(({ isKnown, other }) => {
-        if (this.#isOver || isKnown) return
-        if (other === undefined) this.#askLater(own)
+    this.#probeTimer = runtime.timers.after(PROBE_INTERVAL_MS, () => {
+      void this.#probe(own).then(({ isKnown, other }) => {
+        if (this.#isStopped || isKnown) return
+        if (other === undefined) this.#scheduleProbe(own)
         else
           fail(
             new TidemarkError(
               'INCONSISTENT_CLUSTER_ID',
-              `this node is a cluster of its own, ${own}, and is to join ${other}: start it again`,
+              `this node is running its own cluster ${own}, but join refers to cluster ${other}: restart the node`,
             ),
           )
       })
@@ -175,7 +180,7 @@ export class OtherCluster {
     if (await directory.hasLogs())
       throw new TidemarkError(
         'DATA_DIR_INVALID',
-        `${config.dataDir} has records of cluster ${own}, which node ${config.nodeId} is alone in, and join names cluster ${other}. Start with an empty data directory to join; started at another address, without join, this one can be read`,
+        `${config.dataDir} contains records of cluster ${own}, whose only member is node ${config.nodeId}, but join refers to cluster ${other}. To join, start with an empty data directory. To read the records, start the node at another address without join`,
       )
     await store.reset(0)
     this.#identity = await directory.leaveCluster()

@@ -1,4 +1,4 @@
-/** Gives producer ids to the clients of this node, out of blocks that the controller allocates. */
+/** Issues producer ids to this node's clients from blocks that the controller allocates. */
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { NodeRun } from '../../controller/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -7,7 +7,7 @@ export class ProducerIds {
   readonly #controller: ActiveController
   readonly #node: () => NodeRun
   #next = 0
-  /** One past the last id of the present block. */
+  /** Exclusive end of the current block. */
   #end = 0
   #refill: Promise<void> | undefined
 
@@ -16,7 +16,7 @@ export class ProducerIds {
     this.#node = node
   }
 
-  /** Returns an id that no producer has ever had. */
+  /** Returns an id that has never been issued before. */
   async take(): Promise<number> {
     while (this.#next >= this.#end) {
       this.#refill ??= this.#fetchBlock().finally(() => {
@@ -29,8 +29,8 @@ export class ProducerIds {
 
   async #fetchBlock(): Promise<void> {
     const { firstProducerId, nextProducerId } = await this.#controller.ask('allocateProducerIds', this.#node())
-    // An empty block means that the controller is broken. Asking again at once would only keep both nodes busy.
-    if (nextProducerId <= firstProducerId) throw new TidemarkError('UNAVAILABLE', 'the controller gives out no producer ids')
+    // An empty block indicates a faulty controller. Retrying immediately would be a busy loop.
+    if (nextProducerId <= firstProducerId) throw new TidemarkError('UNAVAILABLE', 'the controller returned an empty block of producer ids')
     this.#next = firstProducerId
     this.#end = nextProducerId
   }

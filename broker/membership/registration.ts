@@ -1,9 +1,9 @@
 /**
- * The registration of this node with the cluster: makes it, keeps it alive by heartbeats, and ends it in order.
+ * Registers this node with the active controller, sends its heartbeats, and requests a controlled shutdown.
  *
  * ```
- * registered, fenced ──has applied its registration──> unfenced ──silent for a session──> fenced ──> unfenced again
- *                                                          └── stopping: moves leaderships away ──> may stop
+ * registered, fenced ──registration applied──> unfenced ──session timeout──> fenced ──> unfenced again
+ *                                                  └── shutting down: leadership is transferred ──> may stop
  * ```
  */
 import type { ActiveController } from '../../controller/active-controller.ts'
@@ -15,17 +15,20 @@ import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { ClusterTime } from './cluster-time.ts'
 import { MetadataLease } from './metadata-lease.ts'
 
-/** How often the node sends heartbeats while it waits to be unfenced, or to be let go. */
-const EAGER_INTERVAL_MS = 20
+/** Heartbeat interval while the node waits to be unfenced or for permission to shut down. */
+const FAST_HEARTBEAT_INTERVAL_MS = 20
 
-/** For how long a node that wants to leave waits for a controller that does not answer. */
-const SILENCE_MAX_MS = 2000
+/** How long a shutdown waits for an unresponsive controller. */
+const SHUTDOWN_CONTACT_TIMEOUT_MS = 2000
 
-/** After how long a registration is tried again that was refused for the moment. */
+/** Backoff before retrying a registration after a transient error. */
 const RETRY_MS = 100
 
-/** A registration that is not in the metadata after this time is made again: the controller that confirmed it may have been deposed. */
-const APPLIED_MAX_MS = 30_000
+/**
+ * The node registers again if its registration is not in the metadata after this time, because the controller that confirmed it may have
+ * lost leadership.
+ */
+const APPLY_TIMEOUT_MS = 30_000
 
 export interface RegistrationParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
@@ -33,13 +36,12 @@ export interface RegistrationParts {
   readonly view: MetadataView
   readonly heartbeatIntervalMs: number
   readonly sessionTimeoutMs: number
-  /** What the node says of itself. */
   readonly node: Omit<RegisterNodeRequest, 'clusterId'>
-  /** The node's disk failed: it must not lead. */
+  /** True if the node's disk has failed, so it must not lead partitions. */
   readonly wantFence: () => boolean
-  /** How much room the disk lacks to take records again; undefined while there is enough. */
+  /** Bytes that must be freed before the node accepts records again. Undefined if there is enough space. */
   readonly diskMissingBytes: () => number | undefined
-  /** Learns the time of the cluster from every answer. */
+  /** Updated with the cluster time from each heartbeat response. */
   readonly time: Pick<ClusterTime, 'told'>
 }
 
@@ -49,12 +51,12 @@ export class Registration {
   readonly #lease: MetadataLease
   #nodeEpoch = 0
   #isFenced = true
-  /** When a controller answered last (monotonic). */
-  #heardAtMs = 0
+  /** Time of the last controller response (monotonic). */
+  #lastResponseAtMs = 0
   #wantShutdown = false
-  #isDuplicateSaid = false
+  #isDuplicateLogged = false
   #timer: Timer | undefined
-  #beat: Promise<void> | undefined
+  #heartbeatInFlight: Promise<void> | undefined
   #changed: Deferred<void> = createDeferred<void>()
   #mayShutDown = false
   #isClosed = false
@@ -64,7 +66,7 @@ export class Registration {
     this.#lease = new MetadataLease(parts.runtime.clock, parts.view, parts.sessionTimeoutMs)
   }
 
-  /** 0 before the registration. */
+  /** 0 until the node is registered. */
   get nodeEpoch(): number {
     return this.#nodeEpoch
   }
@@ -73,33 +75,33 @@ export class Registration {
     return this.#isFenced
   }
 
-  /** The node knows every decision about it that is older than a session. */
+  /** True if the node has applied every metadata change older than one session timeout. */
   get isUpToDate(): boolean {
     return this.#lease.isValid
   }
 
-  /** How long no controller has answered, in milliseconds; 0 before the node is registered. */
+  /** Milliseconds since the last controller response; 0 until the node is registered. */
   get silenceMs(): number {
-    return this.#nodeEpoch === 0 ? 0 : this.#parts.runtime.clock.monotonic() - this.#heardAtMs
+    return this.#nodeEpoch === 0 ? 0 : this.#parts.runtime.clock.monotonic() - this.#lastResponseAtMs
   }
 
-  /** Resolves, with the reason, when the registration is lost: another process has made it anew, or the node was removed. */
+  /** Resolves with the error if the registration is lost because another process registered with this node id or the node was removed. */
   get failed(): Promise<Error> {
     return this.#failed.promise
   }
 
   /**
-   * Resolves once the node is registered and, if `isFollowing` the metadata, has applied its registration. Rejects when it is refused for
-   * good.
+   * Resolves once the node is registered and, if `isFollowing`, the registration is in the local metadata. Rejects on a non-retriable
+   * error.
    */
   async register({ isFollowing }: { readonly isFollowing: boolean }): Promise<void> {
     while (!this.#isClosed) {
       try {
         const { view, controller, node } = this.#parts
         const { nodeEpoch } = await controller.ask('registerNode', { ...node, clusterId: view.image.clusterId })
-        if (nodeEpoch <= 0) throw new TidemarkError('UNAVAILABLE', 'the controller gives out no node epoch')
+        if (nodeEpoch <= 0) throw new TidemarkError('UNAVAILABLE', 'the controller returned no node epoch')
         this.#nodeEpoch = nodeEpoch
-        this.#heardAtMs = this.#parts.runtime.clock.monotonic()
+        this.#lastResponseAtMs = this.#parts.runtime.clock.monotonic()
         if (isFollowing) await this.#whenApplied(nodeEpoch)
         return
       } catch (error) {
@@ -108,9 +110,9 @@ export class Registration {
     }
   }
 
-  /** Begins to send heartbeats. */
+  /** Starts sending heartbeats. */
   start(): void {
-    this.#beatNow()
+    this.#heartbeatNow()
   }
 
   /** Resolves once the node may lead partitions, or is closed. */
@@ -118,16 +120,19 @@ export class Registration {
     while (this.#isFenced && !this.#isClosed) await this.#changed.promise
   }
 
-  /** Asks the controller to let the node go. Resolves once the node leads nothing any more, after `timeoutMs`, or when nobody answers. */
+  /**
+   * Requests a controlled shutdown. Resolves when the node no longer leads any partition, after `timeoutMs`, or when the controller stops
+   * responding.
+   */
   async shutDown(timeoutMs: number): Promise<void> {
     if (this.#nodeEpoch === 0 || this.#isClosed) return
     this.#wantShutdown = true
     const { clock } = this.#parts.runtime
-    this.#heardAtMs = clock.monotonic()
+    this.#lastResponseAtMs = clock.monotonic()
     const late = createDeferred<'late'>()
     const deadline = this.#parts.runtime.timers.after(timeoutMs, () => late.resolve('late'))
-    this.#beatNow()
-    while (!this.#mayShutDown && !this.#isClosed && clock.monotonic() - this.#heardAtMs < SILENCE_MAX_MS) {
+    this.#heartbeatNow()
+    while (!this.#mayShutDown && !this.#isClosed && clock.monotonic() - this.#lastResponseAtMs < SHUTDOWN_CONTACT_TIMEOUT_MS) {
       if ((await Promise.race([this.#changed.promise, late.promise])) === 'late') break
     }
     deadline.cancel()
@@ -137,27 +142,27 @@ export class Registration {
     this.#isClosed = true
     this.#timer?.cancel()
     this.#notify()
-    await this.#beat
+    await this.#heartbeatInFlight
   }
 
-  /** Rejects when the metadata does not reach `version`. */
+  /** Rejects if the metadata does not reach `version` in time. */
   async #whenApplied(version: number): Promise<void> {
     const { runtime, view } = this.#parts
-    const untilMs = runtime.clock.monotonic() + APPLIED_MAX_MS
+    const untilMs = runtime.clock.monotonic() + APPLY_TIMEOUT_MS
     while (!this.#isClosed && view.image.version < version) {
       if (runtime.clock.monotonic() >= untilMs)
-        throw new TidemarkError('UNAVAILABLE', `the node is registered in version ${version} of the metadata, which does not come`)
+        throw new TidemarkError('UNAVAILABLE', `timed out waiting for metadata version ${version}, which contains this node's registration`)
       await view.waitForVersion(view.image.version, { timeoutMs: 1000 })
     }
   }
 
   async #waitToRetry(error: TidemarkError): Promise<void> {
-    // These errors pass with time. All others are for a person to mend.
-    const isPassing = error.retriable || error.code === 'NOT_CONTROLLER' || error.code === 'UNAVAILABLE'
-    if (!isPassing) throw error
-    // Somebody has to end one of the two processes, and has to hear of it once.
-    const isWarning = error.code === 'DUPLICATE_NODE' && !this.#isDuplicateSaid
-    this.#isDuplicateSaid ||= isWarning
+    // These errors are transient. All others need operator action.
+    const isTransient = error.retriable || error.code === 'NOT_CONTROLLER' || error.code === 'UNAVAILABLE'
+    if (!isTransient) throw error
+    // The operator must stop one of the two processes with this node id, so warn once.
+    const isWarning = error.code === 'DUPLICATE_NODE' && !this.#isDuplicateLogged
+    this.#isDuplicateLogged ||= isWarning
     this.#parts.runtime.log[isWarning ? 'warn' : 'debug']('registration.retried', { error })
     await new Promise<void>((resolve) => {
       this.#timer = this.#parts.runtime.timers.after(RETRY_MS * (0.5 + this.#parts.runtime.random.float()), resolve)
@@ -165,20 +170,20 @@ export class Registration {
     })
   }
 
-  #beatNow(): void {
+  #heartbeatNow(): void {
     this.#timer?.cancel()
-    this.#beat ??= this.#sendBeat().finally(() => {
-      this.#beat = undefined
+    this.#heartbeatInFlight ??= this.#sendHeartbeat().finally(() => {
+      this.#heartbeatInFlight = undefined
       if (this.#isClosed) return
-      const isEager = this.#isFenced || (this.#wantShutdown && !this.#mayShutDown)
+      const isUrgent = this.#isFenced || (this.#wantShutdown && !this.#mayShutDown)
       const { heartbeatIntervalMs, runtime } = this.#parts
-      this.#timer = runtime.timers.after(isEager ? Math.min(EAGER_INTERVAL_MS, heartbeatIntervalMs) : heartbeatIntervalMs, () =>
-        this.#beatNow(),
+      this.#timer = runtime.timers.after(isUrgent ? Math.min(FAST_HEARTBEAT_INTERVAL_MS, heartbeatIntervalMs) : heartbeatIntervalMs, () =>
+        this.#heartbeatNow(),
       )
     })
   }
 
-  async #sendBeat(): Promise<void> {
+  async #sendHeartbeat(): Promise<void> {
     const { controller, view, node, runtime, wantFence, diskMissingBytes } = this.#parts
     const { image } = view
     const sentAtMs = runtime.clock.monotonic()
@@ -193,20 +198,20 @@ export class Registration {
         diskMissingBytes: diskMissingBytes(),
         clockMs: Math.max(0, runtime.clock.now()),
       })
-      this.#heard(response)
+      this.#onHeartbeatResponse(response)
       this.#lease.onHeartbeat(sentAtMs, response)
     } catch (error) {
-      const known = TidemarkError.from(error)
-      if (known.code === 'FENCED_NODE_EPOCH' && !this.#isClosed) this.#failed.resolve(known)
-      runtime.log.debug('heartbeat.lost', { error: known })
+      const failure = TidemarkError.from(error)
+      if (failure.code === 'FENCED_NODE_EPOCH' && !this.#isClosed) this.#failed.resolve(failure)
+      runtime.log.debug('heartbeat.lost', { error: failure })
       this.#notify()
     }
   }
 
-  #heard({ fenced, mayShutDown, time }: HeartbeatResponse): void {
+  #onHeartbeatResponse({ fenced, mayShutDown, time }: HeartbeatResponse): void {
     this.#parts.time.told(time)
     if (fenced !== this.#isFenced) this.#parts.runtime.log.info(fenced ? 'node.fenced' : 'node.unfenced', { nodeEpoch: this.#nodeEpoch })
-    this.#heardAtMs = this.#parts.runtime.clock.monotonic()
+    this.#lastResponseAtMs = this.#parts.runtime.clock.monotonic()
     this.#isFenced = fenced
     this.#mayShutDown = mayShutDown
     this.#notify()

@@ -1,4 +1,4 @@
-/** Writes the records of the audit into the topic `__audit`, on whichever node its leader is. The topic is made for the first record. */
+/** Writes audit records to the topic `__audit`, forwarding them to its leader if necessary. The topic is created on the first write. */
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -18,12 +18,12 @@ export interface AuditTopicParts {
   readonly clock: Clock
   readonly view: MetadataView
   readonly controller: Pick<ActiveController, 'ask'>
-  /** Undefined: the node is starting. */
+  /** Returns undefined while the node is starting. */
   readonly broker: () => { readonly partitions: PartitionRegistry; readonly router: Router } | undefined
 }
 
 export function auditTopic({ config, clock, view, controller, broker }: AuditTopicParts): WriteAudit {
-  // One partition: whoever reads the audit has everything in its order.
+  // A single partition keeps all audit records in one order.
   const topic = new InternalTopic({ name: AUDIT_TOPIC, view, controller, partitions: 1, ...copiesWanted(config) })
   return async (records) => {
     const node = broker()
@@ -36,13 +36,13 @@ export function auditTopic({ config, clock, view, controller, broker }: AuditTop
     await node.router.toLeader(THIS_NODE, target, {
       kind: 'write',
       timeoutMs: COMMIT_TIMEOUT_MS,
-      local: () => appendHere(node.partitions, batch, clock),
+      local: () => appendLocally(node.partitions, batch, clock),
       remote: async (leader) => void (await leader.produce({ acks: 'all', timeoutMs: COMMIT_TIMEOUT_MS, partitions })),
     })
   }
 }
 
-async function appendHere(partitions: PartitionRegistry, batch: Buffer, clock: Clock): Promise<void> {
+async function appendLocally(partitions: PartitionRegistry, batch: Buffer, clock: Clock): Promise<void> {
   const partition = partitions.find(AUDIT_TOPIC, 0, undefined)
   partition.checkLeadership(undefined)
   partition.checkEnoughReplicas()

@@ -1,84 +1,84 @@
 /**
- * How far groups and queues were behind in the last hour: a point every half minute. Who was behind at no time takes little more than a name here,
- * and each of the others a kilobyte. Pure.
+ * In-memory time series of group and queue lag for the last hour, with one point every 30 seconds. An entry that had no lag in that hour
+ * stores little more than its name; any other entry uses about 1 KB. No I/O or clock access.
  */
 
-/** The points of all nodes are at the same times, so that they can be put together. */
+/** Points are aligned to multiples of this interval on all nodes, so that their series can be merged. */
 export const POINT_MS = 30_000
 const POINTS_MAX = 120
 
-/** Who begins to fall behind when there are so many has no curve. */
+/** At this limit, entries that start to lag get no series. */
 const CURVES_MAX = 10_000
 
 export interface Lag {
-  /** NaN: some leader did not answer. */
+  /** NaN if a leader did not respond. */
   readonly records: number
-  /** The age of the oldest record that is still to be read. NaN: as above. */
+  /** Age of the oldest unread record. NaN if a leader did not respond. */
   readonly ms: number
 }
 
-/** One value for each point in time at which this node kept the group or queue, the oldest first. */
+/** One value for each point at which this node coordinated the group or queue, oldest first. */
 export interface LagCurve {
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly times: readonly number[]
-  /** Null: not known. */
+  /** Null if unknown. */
   readonly records: readonly (number | null)[]
   readonly ms: readonly (number | null)[]
 }
 
-interface Kept {
-  /** The first point since when it was always there. */
+interface Series {
+  /** The first point of the current unbroken run of samples. */
   since: number
   seenAt: number
-  /** The last point at which it was behind. */
+  /** The last point with nonzero lag. */
   behindAt: number
-  /** First the records, then the times. Undefined: it was not behind within the hour. */
+  /** Two ring buffers: lag in records, then lag in milliseconds. Undefined if there was no lag in the last hour. */
   values: Float32Array | undefined
 }
 
-/** Stands where the group or queue was not here: another node kept it, or nobody. */
+/** Marks a point at which this node did not coordinate the group or queue. */
 const ABSENT = -1
 
 export class LagCurves {
-  readonly #kept = new Map<string, Kept>()
-  /** Which point stands at each place; 0: none, or one that is not complete. */
+  readonly #series = new Map<string, Series>()
+  /** The point number stored in each ring buffer slot; 0 if the slot is empty or its sampling is incomplete. */
   readonly #points = new Float64Array(POINTS_MAX)
   #last = 0
   #curveCount = 0
 
-  /** Of those that were behind. */
+  /** Number of entries that have a series allocated. */
   get curveCount(): number {
     return this.#curveCount
   }
 
-  /** Points are counted from 1970. Who is not noted before `end` is not there. */
+  /** Starts sampling `point`, which is Unix time divided by `POINT_MS`. Entries that are not recorded before `end` count as absent. */
   begin(point: number): void {
     this.#points[point % POINTS_MAX] = 0
-    for (const [name, kept] of this.#kept) {
-      if (kept.values !== undefined && kept.behindAt <= point - POINTS_MAX) {
-        kept.values = undefined
+    for (const [name, series] of this.#series) {
+      if (series.values !== undefined && series.behindAt <= point - POINTS_MAX) {
+        series.values = undefined
         this.#curveCount--
       }
-      if (kept.values !== undefined) write(kept.values, point, { records: ABSENT, ms: ABSENT })
-      else if (kept.seenAt < this.#last) this.#kept.delete(name)
+      if (series.values !== undefined) write(series.values, point, { records: ABSENT, ms: ABSENT })
+      else if (series.seenAt < this.#last) this.#series.delete(name)
     }
   }
 
   note(point: number, name: string, lag: Lag): void {
-    let kept = this.#kept.get(name)
-    if (kept === undefined) {
-      kept = { since: point, seenAt: point, behindAt: 0, values: undefined }
-      this.#kept.set(name, kept)
+    let series = this.#series.get(name)
+    if (series === undefined) {
+      series = { since: point, seenAt: point, behindAt: 0, values: undefined }
+      this.#series.set(name, series)
     }
-    if (kept.seenAt < this.#last) kept.since = point
-    kept.seenAt = point
+    if (series.seenAt < this.#last) series.since = point
+    series.seenAt = point
     const isBehind = lag.records !== 0 || lag.ms !== 0
-    if (isBehind && kept.values === undefined && this.#curveCount < CURVES_MAX) {
-      kept.values = valuesSince(Math.max(kept.since, kept.behindAt + 1), point)
+    if (isBehind && series.values === undefined && this.#curveCount < CURVES_MAX) {
+      series.values = valuesSince(Math.max(series.since, series.behindAt + 1), point)
       this.#curveCount++
     }
-    if (isBehind) kept.behindAt = point
-    if (kept.values !== undefined) write(kept.values, point, lag)
+    if (isBehind) series.behindAt = point
+    if (series.values !== undefined) write(series.values, point, lag)
   }
 
   end(point: number): void {
@@ -86,26 +86,28 @@ export class LagCurves {
     this.#last = point
   }
 
-  /** As it is known at `point`. */
+  /** The series for the hour that ends at `point`. */
   curveOf(name: string, point: number): LagCurve {
-    const kept = this.#kept.get(name)
-    const known = [...this.#points].filter((one) => one > point - POINTS_MAX && one <= point && isThere(kept, one)).sort((a, b) => a - b)
+    const series = this.#series.get(name)
+    const known = [...this.#points]
+      .filter((one) => one > point - POINTS_MAX && one <= point && hasSample(series, one))
+      .sort((a, b) => a - b)
     const valuesFrom = (start: number): (number | null)[] =>
       known.map((one) => {
-        const value = kept?.values?.[start + (one % POINTS_MAX)] ?? 0
+        const value = series?.values?.[start + (one % POINTS_MAX)] ?? 0
         return Number.isNaN(value) ? null : Math.round(value)
       })
     return { times: known.map((one) => (one * POINT_MS) / 1000), records: valuesFrom(0), ms: valuesFrom(POINTS_MAX) }
   }
 }
 
-function isThere(kept: Kept | undefined, point: number): boolean {
-  if (kept?.values !== undefined) return kept.values[point % POINTS_MAX] !== ABSENT
-  // It may have been behind without a curve.
-  return kept !== undefined && point >= kept.since && point > kept.behindAt
+function hasSample(series: Series | undefined, point: number): boolean {
+  if (series?.values !== undefined) return series.values[point % POINTS_MAX] !== ABSENT
+  // Earlier points may have had lag that was not stored because of `CURVES_MAX`.
+  return series !== undefined && point >= series.since && point > series.behindAt
 }
 
-/** Of one that was not behind from `since` until before `point`. */
+/** Allocates a series with zero lag from `since` up to, but excluding, `point`. */
 function valuesSince(since: number, point: number): Float32Array {
   const values = new Float32Array(2 * POINTS_MAX).fill(ABSENT)
   for (let one = Math.max(since, point - POINTS_MAX + 1); one < point; one++) write(values, one, { records: 0, ms: 0 })

@@ -1,74 +1,82 @@
 /**
- * Looks every half minute how far the groups and queues are behind that this node keeps, so that the console can show the last hour to who has just
- * opened it. A node loads this with its first group or queue.
+ * Samples the lag of the groups and queues that this node coordinates every 30 seconds, so that the console can show the last hour as soon
+ * as it is opened. Loaded when the first group or queue is used.
  *
- * Each partition is asked for its end once, however many read it. The age of the oldest record has to be read from the log: that happens only when
- * it may be another one than the last time, so that who stands still costs no reading.
+ * Each sample looks up a partition's end offset once, regardless of how many groups read it. The timestamp of the oldest unread record
+ * requires a log read, so it is cached until that record may have changed. A stalled group therefore causes no reads.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer } from '../../runtime/runtime.ts'
-import type { Broker } from '../broker.ts'
-import type { LogPosition } from '../groups/lag.ts'
 import { partitionOf, topicIdOf } from '../groups/partition-keys.ts'
 import { type LagCurve, LagCurves, POINT_MS } from './lag-curves.ts'
 import { partitionsOf } from '../groups/operations/group-lag.ts'
 import { askPositions, type Question } from '../records/log-positions.ts'
+import type { LogPosition } from '../records/log-position.ts'
+import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
+import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
+import type { Queues } from '../queues/queues.ts'
+import type { GroupCoordinator } from '../groups/coordinator.ts'
 
-/** Partitions that are looked at before others have their turn. */
-const AT_ONCE = 100
+export type LagHistoryDeps = GroupLagDeps & {
+  readonly lazyGroups: LazyCoordinator<GroupCoordinator>
+  readonly lazyQueues: LazyCoordinator<Queues>
+}
 
-/** How far somebody is in a partition. */
-interface Place {
+/** Number of partitions to process before yielding to the event loop. */
+const CHUNK_SIZE = 100
+
+/** The progress of a group or queue in one partition. */
+interface PartitionProgress {
   readonly topic: string
   readonly partition: number
-  /** Before it everything is done. */
+  /** All records before this offset are finished. */
   readonly startOffset: number
-  /** From here on nothing was looked at. */
+  /** The first offset that has not been read yet. */
   readonly nextOffset: number
-  /** Jobs between the two that wait. */
+  /** Ready jobs between `startOffset` and `nextOffset`. */
   readonly waiting: number
 }
 
-/** A group, or the workers of a queue. */
+/** A consumer group, or a group's queues on one topic. */
 interface Reader {
   readonly name: string
-  /** Another one: it has moved. */
+  /** Changes when the reader's position changes. */
   readonly version: number
-  readonly places: readonly Place[]
+  readonly places: readonly PartitionProgress[]
 }
 
 interface Unread {
-  /** NaN: some leader did not answer. */
+  /** NaN if a leader did not respond. */
   readonly records: number
-  /** Where the oldest record of each partition can be found. */
+  /** The lookups for the oldest unread record of each partition. */
   readonly unfinished: readonly Question[]
-  /** Another one: the oldest of them may be another one too. */
+  /** Cache key: changes when the oldest unread record may have changed. */
   readonly version: string
 }
 
-/** The oldest record that is not read. */
+/** The oldest unread record. */
 interface Oldest {
   readonly version: string
   readonly timestampMs: number
 }
 
-/** The end of each partition, or why it is not known. */
+/** The end offset of each partition, or the lookup error. */
 type Ends = Map<string, LogPosition | TidemarkError>
 
 export class LagHistory {
-  readonly #broker: Broker
+  readonly #broker: LagHistoryDeps
   readonly #curves = new LagCurves()
-  /** Of those that were behind at the last look. */
+  /** Cached for the readers that had lag in the last sample. */
   #oldest: ReadonlyMap<string, Oldest> = new Map()
   #timer: Timer | undefined
   #isClosed = false
 
-  constructor(broker: Broker) {
+  constructor(broker: LagHistoryDeps) {
     this.#broker = broker
-    this.#wait()
+    this.#scheduleSample()
   }
 
-  /** Without `topic`: of a consumer group; with it: of the workers of that queue. */
+  /** The lag of a consumer group or, with `topic`, of its queue on that topic. */
   curveOf(group: string, topic = ''): LagCurve {
     return this.#curves.curveOf(nameOf(group, topic), this.#point)
   }
@@ -82,43 +90,43 @@ export class LagHistory {
     return Math.floor(this.#broker.runtime.clock.now() / POINT_MS)
   }
 
-  #wait(): void {
+  #scheduleSample(): void {
     if (this.#isClosed) return
     const { clock, timers, log } = this.#broker.runtime
     this.#timer = timers.after(POINT_MS - (clock.now() % POINT_MS), () => {
-      this.#look(this.#point)
+      this.#sample(this.#point)
         .catch((error: unknown) => log.debug('lags.unknown', { error: TidemarkError.from(error).message }))
-        .finally(() => this.#wait())
+        .finally(() => this.#scheduleSample())
     })
   }
 
-  async #look(point: number): Promise<void> {
+  async #sample(point: number): Promise<void> {
     const ends: Ends = new Map()
     const oldest = new Map<string, Oldest>()
     this.#curves.begin(point)
-    let piece: Reader[] = []
+    let chunk: Reader[] = []
     let count = 0
-    const note = async (): Promise<void> => {
-      await this.#learnEnds(ends, piece)
-      const lags = piece.map((reader) => lagOf(reader, ends))
-      await this.#learnOldest(oldest, piece, lags)
-      piece.forEach(({ name }, at) => {
+    const recordChunk = async (): Promise<void> => {
+      await this.#loadEndOffsets(ends, chunk)
+      const lags = chunk.map((reader) => lagOf(reader, ends))
+      await this.#loadOldestTimestamps(oldest, chunk, lags)
+      chunk.forEach(({ name }, at) => {
         const { records, unfinished } = lags[at] as Unread
         const timestampMs = oldest.get(name)?.timestampMs
         const ms = unfinished.length === 0 ? 0 : timestampMs === undefined ? Number.NaN : this.#broker.time.atMost() - timestampMs
-        // The clock of a producer may be ahead.
+        // The age can be negative if the producer's clock is ahead.
         this.#curves.note(point, name, { records, ms: Math.max(0, ms) })
       })
-      ;[piece, count] = [[], 0]
-      await this.#turn()
+      ;[chunk, count] = [[], 0]
+      await this.#yield()
     }
     for (const reader of this.#readers()) {
-      piece.push(reader)
+      chunk.push(reader)
       count += reader.places.length
-      if (count >= AT_ONCE) await note()
+      if (count >= CHUNK_SIZE) await recordChunk()
       if (this.#isClosed) return
     }
-    await note()
+    await recordChunk()
     this.#oldest = oldest
     this.#curves.end(point)
   }
@@ -128,7 +136,7 @@ export class LagHistory {
     const topicOf = (topicId: string): string | undefined => view.image.topicNamesById.get(topicId)
     for (const { entities } of lazyGroups.present?.shards() ?? [])
       for (const { state, writtenOffset } of entities.values()) {
-        const places = partitionsOf(state, this.#broker.groups.topics).flatMap((key): Place[] => {
+        const places = partitionsOf(state, this.#broker.groups.topics).flatMap((key): PartitionProgress[] => {
           const topic = topicOf(topicIdOf(key))
           const offset = state.offsets.get(key)?.offset ?? 0
           return topic === undefined ? [] : [{ topic, partition: partitionOf(key), startOffset: offset, nextOffset: offset, waiting: 0 }]
@@ -137,16 +145,16 @@ export class LagHistory {
       }
     const queues = lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []
     for (const [name, kept] of Map.groupBy(queues, ({ group, topicId }) => nameOf(group, topicOf(topicId) ?? ''))) {
-      const places = kept.flatMap(({ topicId, ready, ...place }): Place[] => {
+      const places = kept.flatMap(({ topicId, ready, ...place }): PartitionProgress[] => {
         const topic = topicOf(topicId)
         return topic === undefined ? [] : [{ ...place, topic, waiting: ready }]
       })
-      // Starts move forward, except in a reset.
+      // The sum works as a version because start offsets only advance, except in a reset.
       if (places.length > 0) yield { name, version: places.reduce((sum, { startOffset }) => sum + startOffset, 0), places }
     }
   }
 
-  async #learnEnds(ends: Ends, readers: readonly Reader[]): Promise<void> {
+  async #loadEndOffsets(ends: Ends, readers: readonly Reader[]): Promise<void> {
     const unknown = new Map<string, Question>()
     for (const { places } of readers)
       for (const { topic, partition } of places) {
@@ -154,20 +162,20 @@ export class LagHistory {
         if (!ends.has(name)) unknown.set(name, { topic, partition, target: { kind: 'latest' } })
       }
     const names = [...unknown.keys()]
-    ;(await this.#ask([...unknown.values()])).forEach((end, at) => ends.set(names[at] as string, end))
+    ;(await this.#lookUp([...unknown.values()])).forEach((end, at) => ends.set(names[at] as string, end))
   }
 
-  async #learnOldest(oldest: Map<string, Oldest>, readers: readonly Reader[], lags: readonly Unread[]): Promise<void> {
-    const asked: { readonly name: string; readonly version: string; readonly question: Question }[] = []
+  async #loadOldestTimestamps(oldest: Map<string, Oldest>, readers: readonly Reader[], lags: readonly Unread[]): Promise<void> {
+    const pending: { readonly name: string; readonly version: string; readonly question: Question }[] = []
     readers.forEach((reader, at) => {
       const { unfinished, version } = lags[at] as Unread
       const known = this.#oldest.get(reader.name)
       if (unfinished.length === 0) return
       if (known?.version === version) oldest.set(reader.name, known)
-      else asked.push(...unfinished.map((question) => ({ name: reader.name, version, question })))
+      else pending.push(...unfinished.map((question) => ({ name: reader.name, version, question })))
     })
-    const found = await this.#ask(asked.map(({ question }) => question))
-    asked.forEach(({ name, version }, at) => {
+    const found = await this.#lookUp(pending.map(({ question }) => question))
+    pending.forEach(({ name, version }, at) => {
       const position = found[at]
       if (position === undefined || TidemarkError.is(position) || position.found === undefined) return
       const timestampMs = Math.min(position.found.timestampMs, oldest.get(name)?.timestampMs ?? Number.POSITIVE_INFINITY)
@@ -175,24 +183,24 @@ export class LagHistory {
     })
   }
 
-  async #ask(questions: readonly Question[]): Promise<readonly (LogPosition | TidemarkError)[]> {
-    const answers: (LogPosition | TidemarkError)[] = []
-    for (let at = 0; at < questions.length && !this.#isClosed; at += AT_ONCE) {
-      answers.push(...(await askPositions(this.#broker, questions.slice(at, at + AT_ONCE))))
-      await this.#turn()
+  async #lookUp(queries: readonly Question[]): Promise<readonly (LogPosition | TidemarkError)[]> {
+    const positions: (LogPosition | TidemarkError)[] = []
+    for (let at = 0; at < queries.length && !this.#isClosed; at += CHUNK_SIZE) {
+      positions.push(...(await askPositions(this.#broker, queries.slice(at, at + CHUNK_SIZE))))
+      await this.#yield()
     }
-    return answers
+    return positions
   }
 
-  /** Lets others have theirs. */
-  #turn(): Promise<void> {
+  /** Yields to the event loop. */
+  #yield(): Promise<void> {
     return new Promise((resolve) => this.#broker.runtime.timers.nextTurn(resolve))
   }
 }
 
 function lagOf({ version, places }: Reader, ends: Ends): Unread {
   let records = 0
-  /** Records that were deleted before anybody read them. */
+  /** Records that were deleted before they were read. */
   let lost = 0
   const unfinished: Question[] = []
   for (const { topic, partition, startOffset, nextOffset, waiting } of places) {
@@ -208,7 +216,7 @@ function lagOf({ version, places }: Reader, ends: Ends): Unread {
   return { records, unfinished, version: `${version} ${lost}` }
 }
 
-/** No topic has a name with a break in it. */
+/** Unambiguous because topic names cannot contain a newline. */
 function nameOf(group: string, topic: string): string {
   return `${topic}\n${group}`
 }

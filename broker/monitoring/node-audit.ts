@@ -1,4 +1,4 @@
-/** The audit of a node with all its parts. A node that nobody asks who did what does not load them. */
+/** Assembles the node's audit log. Loaded only if auditing or authentication is enabled. */
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Audit } from '../access/audit/audit.ts'
@@ -7,7 +7,7 @@ import { auditedController } from '../access/audit/controller-changes.ts'
 
 export interface NodeAudit {
   readonly audit: Audit
-  /** Tells the audit what is changed by it. */
+  /** A controller client that records each change in the audit log. */
   readonly controller: Pick<ActiveController, 'ask'>
 }
 

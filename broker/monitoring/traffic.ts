@@ -1,18 +1,18 @@
 /**
- * How much went through the node in the last hour, for the console: people look when something has happened already. A point every ten seconds,
- * some kilobytes in all, and nothing on the disk.
+ * The node's throughput over the last hour, so that the console can show what happened before it was opened. Sampled every ten seconds and
+ * kept in a few kilobytes of memory.
  */
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Counters } from '../limits/counters.ts'
 
-const EVERY_MS = 10_000
+const SAMPLE_INTERVAL_MS = 10_000
 const POINTS_MAX = 360
 
-/** One value for each point in time, the oldest first. */
+/** One value per sample, oldest first. */
 export interface Rates {
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly times: readonly number[]
-  /** Each a second. */
+  /** This and the following fields are rates per second. */
   readonly recordsIn: readonly number[]
   readonly bytesIn: readonly number[]
   readonly bytesOut: readonly number[]
@@ -22,7 +22,7 @@ export class Traffic {
   readonly #counters: Counters
   readonly #runtime: Runtime
   readonly #timer: Timer
-  /** What the counters said at each point, in turn; the point after the newest is the oldest. */
+  /** Ring buffers of the sample times and counter values. */
   readonly #times = new Float64Array(POINTS_MAX + 1)
   readonly #recordsIn = new Float64Array(POINTS_MAX + 1)
   readonly #bytesIn = new Float64Array(POINTS_MAX + 1)
@@ -32,21 +32,21 @@ export class Traffic {
   constructor(counters: Counters, runtime: Runtime) {
     this.#counters = counters
     this.#runtime = runtime
-    this.#note()
-    this.#timer = runtime.timers.every(EVERY_MS, () => this.#note())
+    this.#sample()
+    this.#timer = runtime.timers.every(SAMPLE_INTERVAL_MS, () => this.#sample())
   }
 
   get rates(): Rates {
-    const kept = Math.min(this.#count, POINTS_MAX + 1)
-    const places = Array.from({ length: kept }, (_, at) => (this.#count - kept + at) % (POINTS_MAX + 1))
+    const sampleCount = Math.min(this.#count, POINTS_MAX + 1)
+    const slots = Array.from({ length: sampleCount }, (_, at) => (this.#count - sampleCount + at) % (POINTS_MAX + 1))
     const rateOf = (counter: Float64Array): number[] =>
-      places.slice(1).map((place, at) => {
-        const before = places[at] as number
-        const seconds = ((this.#times[place] as number) - (this.#times[before] as number)) / 1000
-        return seconds <= 0 ? 0 : ((counter[place] as number) - (counter[before] as number)) / seconds
+      slots.slice(1).map((slot, at) => {
+        const before = slots[at] as number
+        const seconds = ((this.#times[slot] as number) - (this.#times[before] as number)) / 1000
+        return seconds <= 0 ? 0 : ((counter[slot] as number) - (counter[before] as number)) / seconds
       })
     return {
-      times: places.slice(1).map((place) => Math.round((this.#times[place] as number) / 1000)),
+      times: slots.slice(1).map((slot) => Math.round((this.#times[slot] as number) / 1000)),
       recordsIn: rateOf(this.#recordsIn),
       bytesIn: rateOf(this.#bytesIn),
       bytesOut: rateOf(this.#bytesOut),
@@ -57,11 +57,11 @@ export class Traffic {
     this.#timer.cancel()
   }
 
-  #note(): void {
-    const place = this.#count++ % (POINTS_MAX + 1)
-    this.#times[place] = this.#runtime.clock.now()
-    this.#recordsIn[place] = this.#counters.producedRecordCount
-    this.#bytesIn[place] = this.#counters.producedBytes
-    this.#bytesOut[place] = this.#counters.fetchedBytes
+  #sample(): void {
+    const slot = this.#count++ % (POINTS_MAX + 1)
+    this.#times[slot] = this.#runtime.clock.now()
+    this.#recordsIn[slot] = this.#counters.producedRecordCount
+    this.#bytesIn[slot] = this.#counters.producedBytes
+    this.#bytesOut[slot] = this.#counters.fetchedBytes
   }
 }

@@ -1,4 +1,4 @@
-/** The log of the node, written by pino: lines of JSON, or text for people on a terminal. */
+/** The node's logger, built on pino. It writes JSON lines or human-readable text. */
 import { createRequire } from 'node:module'
 import type { DestinationStream, Logger } from 'pino'
 import { printable } from '../../protocol/printable.ts'
@@ -7,15 +7,15 @@ import type { LogLevel, NodeConfig } from '../config/config.ts'
 
 const LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn', 'error', 'silent']
 
-/** Writes to standard error. Standard output belongs to the program. */
+/** Logs to standard error, leaving standard output to the command. */
 export function createLog(config: Pick<NodeConfig, 'logLevel' | 'logFormat'>, isTerminal: boolean): Log {
-  // Created for the first line that is written, because loading pino would delay the start of the node.
+  // Created lazily on the first log line, because loading pino would slow down startup.
   let logger: Logger | undefined
-  const least = LEVELS.indexOf(config.logLevel)
+  const minLevel = LEVELS.indexOf(config.logLevel)
   const at =
     (level: Exclude<LogLevel, 'silent'>): Log[typeof level] =>
     (event, fields) => {
-      if (LEVELS.indexOf(level) < least) return
+      if (LEVELS.indexOf(level) < minLevel) return
       logger ??= createLogger(config, isTerminal)
       logger[level](plain(fields), event)
     }
@@ -33,7 +33,7 @@ function createLogger({ logLevel, logFormat }: Pick<NodeConfig, 'logLevel' | 'lo
   )
 }
 
-/** Errors become their code and message. A stack would make the line unreadable. */
+/** Replaces errors with their code and message. A stack trace would make the line unreadable. */
 function plain(fields: Readonly<Record<string, unknown>> | undefined): object {
   if (fields === undefined) return {}
   return Object.fromEntries(Object.entries(fields).map(([key, value]) => [key, value instanceof Error ? errorText(value) : value]))
@@ -44,7 +44,7 @@ function errorText(error: Error): string {
   return `${code}${error.message}`
 }
 
-/** Turns a line of JSON into one for people. Control characters in texts from others are made visible. */
+/** Converts a JSON log line to human-readable text, escaping control characters. */
 export function prettyLine(line: string): string {
   const { level, time, msg, ...fields } = JSON.parse(line) as { level: string; time: string; msg: string } & Record<string, unknown>
   const shown = Object.entries(fields).map(([key, value]) => `${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`)

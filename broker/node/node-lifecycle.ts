@@ -1,14 +1,14 @@
 /**
- * The life of a node in its cluster. `server.ts` takes it through these steps:
+ * The lifecycle of a node's cluster membership. `server.ts` calls these methods in order:
  *
  * ```
  * open ──> join ──────────────────────> enter ──────────────> leave ────────────────────────> close
- *          finds the cluster, joins     may lead              others lead what it led
- *          the quorum, registers        partitions
+ *          finds the cluster, joins     waits until the       transfers leadership
+ *          the quorum, registers        node is unfenced      to other nodes
  * ```
  *
- * It owns the node's view of the metadata (`view`), the way to the active controller (`controller`), the node's own controller if it has
- * that role, and its registration.
+ * The class owns the node's metadata view (`view`), its client for the active controller (`controller`), its registration and, if the node
+ * has the controller role, its local controller.
  */
 import { ActiveController } from '../../controller/active-controller.ts'
 import { LazyChannels } from '../../controller/lazy-channels.ts'
@@ -34,33 +34,33 @@ import { type ClaimedDirectory, OtherCluster } from '../membership/other-cluster
 import { Registration } from '../membership/registration.ts'
 import { isWildcard } from '../config/setting-values.ts'
 
-/** How often a node that starts reports for which other nodes it waits. */
-const AWAITED_EVERY_MS = 5000
+/** Interval between `quorum.awaited` log events during startup. */
+const WAIT_LOG_INTERVAL_MS = 5000
 
-/** The part of `shutdown_timeout` that others have to take over the partitions that this node leads. */
-const HANDOVER_PART = 0.5
+/** The fraction of `shutdown_timeout` allowed for transferring partition leadership. */
+const HANDOVER_FRACTION = 0.5
 
-/** After this many election timeouts a controller has noticed that it lost its quorum. */
+/** A controller detects the loss of its quorum within this many election timeouts. */
 const DEPOSED_ELECTIONS = 2
 
-/** The pause between two attempts to get a vote in the quorum. */
+/** Backoff between attempts to join the quorum. */
 const JOIN_RETRY_MS = 200
 
-/** How long one node may take to say who the controllers are. */
+/** Timeout for fetching the voters from one `join` address. */
 const CONTACT_TIMEOUT_MS = 3000
 const CONTACT_RETRY_MS = 200
-/** One report for this many attempts: about every five seconds, when they are refused at once. */
+/** Log once per this many attempts, which is about every five seconds if connections are refused immediately. */
 const CONTACTS_PER_REPORT = 25
 
 export interface LifecycleOptions {
-  /** Undefined: dials as gRPC does. */
+  /** Connects to other nodes. Undefined selects the default gRPC transport. */
   readonly dial: Dial | undefined
-  /** How many batches of metadata are between two snapshots. Undefined: the default. */
+  /** Number of metadata batches between snapshots. Undefined selects the default. */
   readonly snapshotEvery: number | undefined
-  /** Aborted when the node has to stop, even while it still looks for the cluster. */
+  /** Aborts when the node must stop, including while it is still looking for the cluster. */
   readonly signal: AbortSignal | undefined
   readonly directory: ClaimedDirectory
-  /** Learns the clocks of the other nodes. */
+  /** Updated from heartbeat responses. */
   readonly time: ClusterTime
 }
 
@@ -70,7 +70,7 @@ export class NodeLifecycle {
   readonly #config: NodeConfig
   readonly #runtime: Runtime
   #identity: DataDirIdentity
-  /** Names this run of the process. */
+  /** Unique to this run of the process. */
   readonly #incarnationId: string
   readonly #options: LifecycleOptions
   readonly #failed: Deferred<Error> = createDeferred<Error>()
@@ -79,12 +79,12 @@ export class NodeLifecycle {
   #registration: Registration | undefined
   #otherCluster: OtherCluster | undefined
   readonly #channels: LazyChannels
-  /** Where other nodes dial this one. Empty until it listens: another node may be at its former address by now. */
+  /** The address that other nodes connect to. Empty until the node is listening, because another node may now have its previous address. */
   #address: PeerAddress = { host: '', port: 0 }
   readonly #closing = new AbortController()
-  /** Aborted when the node closes or has to stop: nothing is waited for any more. */
-  readonly #over: AbortSignal
-  readonly #isOver: Deferred<void> = createDeferred<void>()
+  /** Aborts all waits when the node closes or must stop. */
+  readonly #stopSignal: AbortSignal
+  readonly #stopped: Deferred<void> = createDeferred<void>()
 
   constructor(config: NodeConfig, runtime: Runtime, identity: DataDirIdentity, options: LifecycleOptions) {
     this.#config = config
@@ -92,9 +92,9 @@ export class NodeLifecycle {
     this.#identity = identity
     this.#incarnationId = encodeUuid(runtime.random.bytes(16))
     this.#options = options
-    this.#over = options.signal === undefined ? this.#closing.signal : AbortSignal.any([this.#closing.signal, options.signal])
-    if (this.#over.aborted) this.#isOver.resolve()
-    this.#over.addEventListener('abort', () => this.#isOver.resolve())
+    this.#stopSignal = options.signal === undefined ? this.#closing.signal : AbortSignal.any([this.#closing.signal, options.signal])
+    if (this.#stopSignal.aborted) this.#stopped.resolve()
+    this.#stopSignal.addEventListener('abort', () => this.#stopped.resolve())
     this.view = new MetadataView(runtime.timers)
     this.#channels = new LazyChannels(async () => {
       const { PeerChannels } = await import('../../controller/peer-channels.ts')
@@ -114,7 +114,7 @@ export class NodeLifecycle {
     return this.#controllerNode
   }
 
-  /** The active controller, as far as this node knows; -1: none. */
+  /** The id of the active controller as known to this node, or -1. */
   get controllerId(): number {
     return this.#controllerNode?.log.leadership.leaderId ?? this.#observer?.controllerId ?? -1
   }
@@ -123,41 +123,40 @@ export class NodeLifecycle {
     return this.#registration?.nodeEpoch ?? 0
   }
 
-  /** How long no controller has answered this node, in milliseconds. */
+  /** Milliseconds since the last response from a controller. */
   get controllerSilenceMs(): number {
     return this.#registration?.silenceMs ?? 0
   }
 
-  /** Why another cluster takes this node for one of its own; undefined: none does. */
+  /** Describes another cluster's claim on this node, if there is one. */
   get claim(): string | undefined {
-    return this.#otherCluster?.trouble
+    return this.#otherCluster?.conflict
   }
 
   get isFenced(): boolean {
     return this.#registration?.isFenced ?? true
   }
 
-  /** The node knows everything that was decided about it until a session ago, such as that others lead what it led. */
+  /** True if the node has applied every metadata change older than one session timeout, including any failover of its partitions. */
   get isUpToDate(): boolean {
     return this.#registration?.isUpToDate ?? false
   }
 
-  /** For how long after a failover the former leader may go on without knowing it, in milliseconds. */
-  get unawareMaxMs(): number {
+  /** Upper bound, in milliseconds, on how long a former leader can keep acting after a failover. */
+  get staleLeaderMaxMs(): number {
     const { sessionTimeoutMs, electionTimeoutMs } = this.#config
-    // In a cluster of one there is no other node that could go on.
+    // A single-node cluster has no former leader on another node.
     if (this.view.image.nodes.size <= 1) return 0
-    // A node stops when it is not up to date any more. A controller that was deposed as well may have told it for a little longer that it
-    // is.
+    // A former leader stops when its metadata lease expires. A deposed controller may have renewed that lease for a little longer.
     return sessionTimeoutMs + DEPOSED_ELECTIONS * electionTimeoutMs
   }
 
-  /** Resolves, with the reason, when the node has lost the cluster for good. */
+  /** Resolves with the error if the node permanently loses its cluster membership. */
   get failed(): Promise<Error> {
     return this.#failed.promise
   }
 
-  /** Opens the node's controller, or begins to follow others. */
+  /** Opens the local controller or, on a broker-only node, starts following the metadata log as an observer. */
   async open(openStore: () => Promise<RaftStore>): Promise<void> {
     const { roles, join, voters, nodeId } = this.#config
     if (!roles.includes('controller')) {
@@ -185,10 +184,10 @@ export class NodeLifecycle {
     })
     this.#otherCluster = otherCluster
     const store = await openStore()
-    this.#identity = await closingAfter(store, () => otherCluster.settle(store))
-    // Only called when the store knows no quorum. If all controllers had joined, and asked again at each start, they would wait for each
-    // other.
-    const contacts = async () => (join.length > 0 ? this.#askForVoters(await this.loadChannels()) : [])
+    this.#identity = await closeOnError(store, () => otherCluster.resolveIdentity(store))
+    // Called only if the store has no quorum state. If every start required it, controllers that all use `join` would deadlock waiting for
+    // each other.
+    const contacts = async () => (join.length > 0 ? this.#fetchVoters(await this.loadChannels()) : [])
     this.#controllerNode = await openControllerNode({
       config: this.#config,
       runtime: this.#runtime,
@@ -210,7 +209,6 @@ export class NodeLifecycle {
 
   /** Finds the cluster and registers with it. Resolves once this node has applied its own registration. */
   async join(node: {
-    /** The addresses that the node listens on. */
     readonly listening: readonly PeerAddress[]
     readonly cleanShutdownEpoch: number
     readonly wantFence: () => boolean
@@ -235,7 +233,7 @@ export class NodeLifecycle {
         starts: this.#identity.starts,
         imageOf: this.#identity.imageOf,
         ...address,
-        alternatives: this.#furtherAddresses(node.listening),
+        alternatives: this.#alternativeAddresses(node.listening),
         rack,
         version: versionWithLevel(VERSION),
         roles: [...roles],
@@ -243,16 +241,17 @@ export class NodeLifecycle {
       },
     })
     this.#registration = registration
-    const report = this.#runtime.timers.every(AWAITED_EVERY_MS, () => this.#sayAwaited())
+    const report = this.#runtime.timers.every(WAIT_LOG_INTERVAL_MS, () => this.#logAwaitedVoters())
     try {
       if (this.#controllerNode !== undefined && join.length > 0) {
-        // Before it asks for a vote: a disk that the cluster turns away must not take the vote from the disk that the cluster needs.
+        // Register before joining the quorum, so that a data directory that the cluster rejects cannot replace the voter with the required
+        // data.
         await this.#orFailure(registration.register({ isFollowing: false }))
         void this.#joinQuorum({ nodeId, directoryId: this.#identity.directoryId, ...address })
       }
-      await this.#orFailure(this.#whenNamed())
-      refuseUnreachable([...this.view.image.nodes.values()].filter((other) => other.nodeId !== nodeId))
-      await this.#orFailure(this.#whenLed())
+      await this.#orFailure(this.#whenClusterIdKnown())
+      assertReachable([...this.view.image.nodes.values()].filter((other) => other.nodeId !== nodeId))
+      await this.#orFailure(this.#whenControllerKnown())
       await this.#orFailure(registration.register({ isFollowing: true }))
     } finally {
       report.cancel()
@@ -266,10 +265,10 @@ export class NodeLifecycle {
     await this.#orFailure(this.#registration?.whenUnfenced())
   }
 
-  /** Moves leaderships away, where there is someone to take them. */
+  /** Transfers partition and quorum leadership, if other nodes are available. */
   async leave(): Promise<void> {
     const others = [...this.view.image.nodes.values()].filter(({ nodeId, fenced }) => nodeId !== this.#config.nodeId && !fenced)
-    if (others.length > 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_PART)
+    if (others.length > 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_FRACTION)
     const log = this.#controllerNode?.log
     const successor = log?.status.confState.voters.find((id) => id !== this.#config.nodeId && others.some(({ nodeId }) => nodeId === id))
     if (log?.leadership.isActive && successor !== undefined) await log.handOver(successor)
@@ -286,24 +285,24 @@ export class NodeLifecycle {
   }
 
   /**
-   * Asks the nodes of a running cluster who its controllers are, until one answers. Throws `SHUTTING_DOWN` when the node has to stop, and
-   * what a person has to mend.
+   * Tries the `join` addresses until one returns the cluster's voters. Throws `SHUTTING_DOWN` if the node must stop, and rethrows errors
+   * that need operator action.
    */
-  async #askForVoters(channels: PeerChannels): Promise<readonly VoterDescription[]> {
+  async #fetchVoters(channels: PeerChannels): Promise<readonly VoterDescription[]> {
     const { join, nodeId } = this.#config
     const { timers, log } = this.#runtime
-    const options = { timeoutMs: CONTACT_TIMEOUT_MS, signal: this.#over }
+    const options = { timeoutMs: CONTACT_TIMEOUT_MS, signal: this.#stopSignal }
     const request = { clusterId: this.#identity.clusterId, nodeId, fromOffset: 0, maxWaitMs: 0 }
-    for (let attempt = 0; !this.#over.aborted; attempt++) {
+    for (let attempt = 0; !this.#stopSignal.aborted; attempt++) {
       const address = join[attempt % join.length] as PeerAddress
       try {
         const { response } = await channels.call(address, ControllerService.fetchMetadata, request, options)
-        refuseUnreachable(response.voters)
+        assertReachable(response.voters)
         return response.voters
       } catch (error) {
         const known = TidemarkError.from(error)
         if (known.code === 'INCONSISTENT_CLUSTER_ID' || known.code === 'INVALID_CONFIG') throw known
-        if (this.#over.aborted) break
+        if (this.#stopSignal.aborted) break
         if (attempt % CONTACTS_PER_REPORT === 0)
           log.info('cluster.unreached', { address: formatAddress(address.host, address.port), error: known.message })
         await new Promise<void>((resolve) => timers.after(CONTACT_RETRY_MS, resolve))
@@ -313,14 +312,15 @@ export class NodeLifecycle {
   }
 
   /**
-   * Asks the quorum to let this node in, until it has. Only the leader of the quorum can tell that a node has a vote already, and does so
-   * at once. This disk does not know: it may have been one of the first voters before, and been turned away. Other nodes may be behind.
+   * Requests to be added to the quorum until the request succeeds. It is sent even if this node appears to be a voter, because only the
+   * quorum leader knows that reliably, and confirms it immediately. The local state may list the node as an initial voter although its
+   * directory was later rejected, and other nodes may lag.
    */
   async #joinQuorum(self: VoterDescription): Promise<void> {
     const { timers, log } = this.#runtime
-    while (!this.#over.aborted) {
+    while (!this.#stopSignal.aborted) {
       try {
-        // With the index, a request that is held up on its way does not bring back a node that was removed meanwhile.
+        // `asOfIndex` prevents a delayed request from adding back a node that was removed in the meantime.
         const { committedIndex: asOfIndex } = await this.controller.ask('describeQuorum', {})
         const { error } = await this.controller.ask('alterQuorum', { action: 'add', ...self, asOfIndex })
         if (error === undefined) return
@@ -333,36 +333,41 @@ export class NodeLifecycle {
     }
   }
 
-  /** Resolves when this node's own controller knows which one is active. Before that it would be asked in vain. */
-  async #whenLed(): Promise<void> {
+  /** Resolves when the local controller knows the active controller. Requests sent earlier would fail. */
+  async #whenControllerKnown(): Promise<void> {
     const log = this.#controllerNode?.log
     if (log === undefined) return
-    const isLed = (): boolean =>
+    const hasLeader = (): boolean =>
       log.leadership.isActive || (log.leadership.leaderId >= 0 && log.leadership.leaderId !== this.#config.nodeId)
-    if (isLed()) return
-    const led = createDeferred<void>()
+    if (hasLeader()) return
+    const leaderKnown = createDeferred<void>()
     const stop = log.onLeadership(() => {
-      if (isLed()) led.resolve()
+      if (hasLeader()) leaderKnown.resolve()
     })
-    await Promise.race([led.promise, this.#isOver.promise])
+    await Promise.race([leaderKnown.promise, this.#stopped.promise])
     stop()
   }
 
-  /** Says for whom the node waits. Nobody tells a controller that it was removed from the quorum while it was stopped. */
-  #sayAwaited(): void {
+  /**
+   * Logs the voters that this node is waiting for, with hints. A controller that was removed from the quorum while stopped is never
+   * notified, so it also waits here.
+   */
+  #logAwaitedVoters(): void {
     const { nodeId, join, tls } = this.#config
     const nodeIds = this.#controllerNode?.log.status.confState.voters.filter((id) => id !== nodeId) ?? []
     if (this.controllerId >= 0 || nodeIds.length === 0) return
     const hints = [
-      ...(tls === undefined ? ['if they speak TLS only, this node needs tls.ca, tls.cert and tls.key'] : []),
-      ...(join.length === 0 ? ['if they have moved, voters has to say where to', 'a removed node has to be started with join'] : []),
+      ...(tls === undefined ? ['if they require TLS, set tls.ca, tls.cert and tls.key on this node'] : []),
+      ...(join.length === 0
+        ? ['if their addresses changed, update voters', 'if this node was removed from the quorum, start it with join']
+        : []),
     ]
     this.#runtime.log.info('quorum.awaited', { nodeIds, ...(hints.length > 0 && { hint: hints.join('; ') }) })
   }
 
-  /** Resolves when the metadata says which cluster this is. */
-  async #whenNamed(): Promise<void> {
-    while (!this.#over.aborted && this.view.image.clusterId === '')
+  /** Resolves when the metadata contains the cluster id. */
+  async #whenClusterIdKnown(): Promise<void> {
+    while (!this.#stopSignal.aborted && this.view.image.clusterId === '')
       await this.view.waitForVersion(this.view.image.version, { timeoutMs: 1000 })
   }
 
@@ -370,13 +375,13 @@ export class NodeLifecycle {
     const failure = this.#failed.promise.then((error) => {
       throw error
     })
-    await Promise.race([work, failure, this.#isOver.promise])
-    if (this.#over.aborted) throw new TidemarkError('SHUTTING_DOWN')
+    await Promise.race([work, failure, this.#stopped.promise])
+    if (this.#stopSignal.aborted) throw new TidemarkError('SHUTTING_DOWN')
   }
 
   /**
-   * Nodes that may know the active controller: the other controllers, and those of the configuration. All known ones may have moved while
-   * this node was stopped.
+   * Nodes that may know the active controller: the other voters, and the configured addresses in case all voters changed address while this
+   * node was stopped.
    */
   #contacts(): readonly PeerAddress[] {
     const log = this.#controllerNode?.log
@@ -400,17 +405,20 @@ export class NodeLifecycle {
     return node && { host: node.host, port: node.port }
   }
 
-  /** What other nodes dial. */
+  /** The address that other nodes connect to. */
   #ownAddress([listening]: readonly PeerAddress[]): PeerAddress {
-    invariant(listening !== undefined, 'a node listens')
+    invariant(listening !== undefined, 'a node has at least one listener')
     const { advertise, voters, nodeId } = this.#config
     const asVoter = isWildcard(listening.host) ? voters.find((voter) => voter.nodeId === nodeId) : undefined
     const { host, port } = advertise[0] ?? asVoter ?? listening
     return { host, port }
   }
 
-  /** What clients dial that come another way than other nodes do. One that nobody can dial keeps its place and is empty. */
-  #furtherAddresses(listening: readonly PeerAddress[]): string[] {
+  /**
+   * The advertised addresses after the first, for clients on other networks. A wildcard address becomes an empty string, which preserves
+   * the positions.
+   */
+  #alternativeAddresses(listening: readonly PeerAddress[]): string[] {
     const { advertise } = this.#config
     const addresses = advertise.length > 0 ? advertise : listening
     return addresses.slice(1).map(({ host, port }) => (isWildcard(host) ? '' : formatAddress(host, port)))
@@ -421,8 +429,8 @@ export class NodeLifecycle {
   }
 }
 
-/** The store is closed when it cannot be used. */
-async function closingAfter<Result>(store: RaftStore, use: () => Promise<Result>): Promise<Result> {
+/** Runs `use` and closes the store if it throws. */
+async function closeOnError<Result>(store: RaftStore, use: () => Promise<Result>): Promise<Result> {
   try {
     return await use()
   } catch (error) {
@@ -431,12 +439,14 @@ async function closingAfter<Result>(store: RaftStore, use: () => Promise<Result>
   }
 }
 
-/** Throws `INVALID_CONFIG`. A node that was alone may have registered with a wildcard address, which was enough until another node came. */
-function refuseUnreachable(nodes: readonly { readonly nodeId: number; readonly host: string; readonly port: number }[]): void {
+/**
+ * Throws `INVALID_CONFIG` if a node is registered with a wildcard address. That works for a single node, but not once another node joins.
+ */
+function assertReachable(nodes: readonly { readonly nodeId: number; readonly host: string; readonly port: number }[]): void {
   const node = nodes.find(({ host }) => isWildcard(host))
   if (node !== undefined)
     throw new TidemarkError(
       'INVALID_CONFIG',
-      `node ${node.nodeId} of that cluster is known as ${formatAddress(node.host, node.port)}, where no other node reaches it: restart it with advertise`,
+      `node ${node.nodeId} of that cluster is registered as ${formatAddress(node.host, node.port)}, which other nodes cannot connect to: restart it with advertise`,
     )
 }

@@ -1,9 +1,10 @@
 /**
- * A node: the only place that builds the real parts, joins them and takes them apart again.
+ * The composition root of a node: the only place that creates its components, wires them together and shuts them down.
  *
- * Start: lock and open the data directory, listen, open the controller or follow one, register, open the partitions, serve. Until then the
- * port answers `/livez` and the other controllers, and refuses calls with a retriable UNAVAILABLE. Stop: move leaderships away, refuse new
- * work, finish the calls under way, close the logs, and last leave the mark of a clean shutdown.
+ * Startup: lock and open the data directory, listen, open the controller or metadata observer, register, open the partitions, serve. Until
+ * the last step, the port serves only `/livez` and other controllers, and rejects other calls with a retriable `UNAVAILABLE`.
+ *
+ * Shutdown: transfer leadership, reject new requests, finish in-flight calls, close the logs, and finally write the clean-shutdown marker.
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
@@ -18,7 +19,7 @@ import type { Log, Runtime } from '../../runtime/runtime.ts'
 import type { Guard } from '../access/guard.ts'
 import type { NodeSecret } from '../access/node-secret.ts'
 import type { NodeAudit } from '../monitoring/node-audit.ts'
-import { Broker, type PortStats } from '../broker.ts'
+import { Broker } from '../broker.ts'
 import { NodeLifecycle } from './node-lifecycle.ts'
 import { ClusterTime } from '../membership/cluster-time.ts'
 import { CompactionLoop } from '../partitions/compaction-loop.ts'
@@ -38,20 +39,21 @@ import { GrpcRemoteNode } from '../transport/grpc/remote-node.ts'
 import { Traffic } from '../monitoring/traffic.ts'
 import { tcpNetwork } from '../transport/tcp-network.ts'
 import type { NodeTls } from '../transport/tls/node-tls.ts'
+import type { NodeStatus, PortStats } from '../monitoring/node-status.ts'
 
-/** How long calls under way may go on once everything they wait for has been answered. */
+/** Grace period for in-flight calls at shutdown, after parked requests have been completed. */
 const CALL_GRACE_MS = 2000
 
-/** How long the addresses of push subscriptions may take to answer what is under way. */
+/** Grace period for in-flight webhook requests at shutdown. */
 const PUSH_GRACE_MS = 5000
 
-/** How long a node that stops tries to write the last records of the audit. */
+/** Time allowed for writing pending audit records at shutdown. */
 const AUDIT_GRACE_MS = 2000
 
-/** Between two attempts to write to the quorum's store while the disk is full. */
-const ROOM_LOOK_MS = 1000
+/** Backoff between writes to the Raft store while the disk is full. */
+const DISK_FULL_RETRY_MS = 1000
 
-/** Before the node listens. */
+/** The statistics reported before the node is listening. */
 const NO_CONNECTIONS: PortStats = {
   connectionCount: 0,
   refusedCount: 0,
@@ -66,31 +68,28 @@ export interface RunningNode {
   readonly clusterId: string
   readonly host: string
   readonly port: number
-  /** Resolves, with the reason, when the node can no longer do its work; the owner should close it and exit. */
+  /** Resolves with the error if the node fails fatally. The caller should then close the node and exit. */
   readonly failed: Promise<Error>
-  /**
-   * Drains and stops. May be called more than once. Rejects once everything is closed if something could not be left in order, as on a full
-   * disk.
-   */
+  /** Shuts down gracefully. Idempotent. If a step fails, for example on a full disk, rejects after everything has been closed. */
   close(): Promise<void>
 }
 
 export interface StartOptions {
-  /** Where each setting comes from, for `DescribeConfigs`. */
+  /** The value and source of each setting, for `DescribeConfigs`. */
   readonly configEntries?: readonly ConfigSourceEntry[]
-  /** Where to keep the quorum state instead of the data directory. For nodes in memory. */
+  /** Replaces the Raft store in the data directory. Used by in-memory nodes. */
   readonly quorumStore?: RaftStore
-  /** Batches between two snapshots of the metadata. For tests that want many. */
+  /** Number of metadata batches between snapshots. Tests lower it to force frequent snapshots. */
   readonly snapshotEvery?: number
   /** Default: TCP. */
   readonly network?: NodeNetwork
-  /** Where the files of the console are, for a node that has one. Called by the first who looks. */
+  /** Loads the console's static files on the first console request. Omit it to run without a console. */
   readonly openConsole?: () => Promise<ConsoleFiles>
-  /** Ends a start that is under way, whatever it waits for. The start rejects with `SHUTTING_DOWN` once everything is closed in order. */
+  /** Aborts a startup in progress. `startNode` then closes everything and rejects with `SHUTTING_DOWN`. */
   readonly signal?: AbortSignal
 }
 
-/** A quorum state that lasts as long as the object: for nodes in memory, which may be started on it again. */
+/** An in-memory Raft store. Pass the same store again to restart an in-memory node with its state. */
 export function memoryQuorum(): RaftStore {
   return new MemoryRaftStore()
 }
@@ -102,7 +101,7 @@ export async function startNode(config: NodeConfig, runtime: Runtime, options: S
   try {
     await node.start()
   } catch (error) {
-    // An error of closing would only follow from this one.
+    // Ignore a close error, which would only be a consequence of the startup error.
     await node.close().catch(() => {})
     throw error
   }
@@ -124,11 +123,11 @@ class Node implements RunningNode {
   #secret: NodeSecret | undefined
   #guard: Guard | undefined
   #audit: NodeAudit | undefined
-  /** Loops that work on the logs without being asked. */
-  #upkeep: readonly { close(): Promise<void> }[] = []
+  /** Background tasks such as retention, compaction and scrubbing. */
+  #backgroundTasks: readonly { close(): Promise<void> }[] = []
   #replication: NodeReplication | undefined
   #traffic: Traffic | undefined
-  /** There with the first group or queue. */
+  /** Created when the first group or queue is used. */
   #lags: LagHistory | undefined
   #unsubscribe: (() => void) | undefined
   #closing: Promise<void> | undefined
@@ -157,7 +156,7 @@ class Node implements RunningNode {
     return this.#addresses[0]?.port ?? 0
   }
 
-  /** Where the node listens. */
+  /** The listen addresses, with the actual port in place of port 0. */
   get #addresses(): readonly ListenAddress[] {
     return this.#config.listen.map(({ host, port }, at) => ({ host, port: this.#listening?.ports[at] ?? port }))
   }
@@ -166,7 +165,7 @@ class Node implements RunningNode {
     return this.#failed.promise
   }
 
-  /** Undefined: the node has no console. */
+  /** Undefined if the console is disabled or unavailable. */
   get #openConsole(): StartOptions['openConsole'] {
     return this.#config.console === 'off' ? undefined : this.#options.openConsole
   }
@@ -190,7 +189,7 @@ class Node implements RunningNode {
     this.#cluster = cluster
     void cluster.failed.then((error) => this.#fail(error))
     await this.#openGuard(cluster)
-    // Waits for both even when one fails: whatever the other opened has to be closed again.
+    // Wait for both even if one fails, so that `close` can release whatever the other opened.
     const opened = await Promise.allSettled([cluster.open(() => this.#quorumStore()), this.#listen(cluster)])
     for (const result of opened) if (result.status === 'rejected') throw result.reason
     await this.#join(cluster, dataDir)
@@ -201,7 +200,7 @@ class Node implements RunningNode {
     await broker.partitions.openAll(cluster.view.image)
     await reportStrays(dataDir, cluster.view.image, this.#runtime.log)
     if (!dataDir.owner.wasCleanShutdown) reportUnclean(broker.partitions, this.#runtime.log)
-    this.#upkeep = [...this.#startUpkeep(broker), broker.partitions.keepOpening(cluster.view, dataDir.health)]
+    this.#backgroundTasks = [...this.#startBackgroundTasks(broker), broker.partitions.keepOpening(cluster.view, dataDir.health)]
     broker.serve()
     await cluster.enter()
     this.#audit?.audit.open()
@@ -241,7 +240,7 @@ class Node implements RunningNode {
     this.#secret = await NodeSecret.read(auth, this.#runtime.files)
   }
 
-  /** How the node dials others. Undefined: as gRPC does. */
+  /** The connector for other nodes, with TLS and the cluster secret if configured. Undefined selects the default gRPC transport. */
   async #dial(): Promise<Dial | undefined> {
     const dial = this.#tls?.dial ?? this.#network.dial
     if (this.#secret === undefined) return dial
@@ -287,16 +286,14 @@ class Node implements RunningNode {
   async #quorumStore(): Promise<RaftStore> {
     if (this.#options.quorumStore !== undefined) return this.#options.quorumStore
     const { openLevelRaftStore } = await import('../../controller/level-raft-store.ts')
-    return openLevelRaftStore(`${this.#config.dataDir}/controller`, this.#runtime.files, (error) => this.#whenRoom(error))
+    return openLevelRaftStore(`${this.#config.dataDir}/controller`, this.#runtime.files, (error) => this.#waitForDiskSpace(error))
   }
 
-  /**
-   * The quorum's store finds no room on the disk. The node goes on with everything else, and the store tries again until the node stops.
-   */
-  async #whenRoom(error: unknown): Promise<void> {
+  /** Called when the Raft store hits a full disk. The rest of the node keeps running, and the store retries until the node stops. */
+  async #waitForDiskSpace(error: unknown): Promise<void> {
     if (this.#closing !== undefined) throw error
-    this.#dataDir?.health.full(error)
-    await new Promise<void>((resolve) => void this.#runtime.timers.after(ROOM_LOOK_MS, resolve))
+    this.#dataDir?.health.markFull(error)
+    await new Promise<void>((resolve) => void this.#runtime.timers.after(DISK_FULL_RETRY_MS, resolve))
   }
 
   async #listen(cluster: NodeLifecycle): Promise<void> {
@@ -311,8 +308,8 @@ class Node implements RunningNode {
   }
 
   /**
-   * Rejects with `DATA_DIR_OUTDATED` when the data directory is an older image of itself. It gets another id then, and the next start
-   * registers it as a new one.
+   * Rejects with `DATA_DIR_OUTDATED` if the data directory is an older copy, such as a restored backup. The directory then gets a new id,
+   * so the next start registers it as a replaced disk.
    */
   async #join(cluster: NodeLifecycle, dataDir: DataDir): Promise<void> {
     const { owner } = dataDir
@@ -337,42 +334,29 @@ class Node implements RunningNode {
       time: this.#time,
       config,
       configEntries: this.#options.configEntries ?? [],
-      version: VERSION,
       view: cluster.view,
       controller: this.#audit?.controller ?? cluster.controller,
       controllerId: () => cluster.controllerId,
-      isFenced: () => cluster.isFenced,
-      controllerSilenceMs: () => cluster.controllerSilenceMs,
-      hasItsVote: () => cluster.controllerNode?.log.status.confState.voters.includes(config.nodeId) ?? true,
-      claim: () => cluster.claim,
       producerIds: new ProducerIds(cluster.controller, () => ({
         clusterId: this.clusterId,
         nodeId: this.nodeId,
         nodeEpoch: cluster.nodeEpoch,
       })),
-      portStats: () => this.#listening?.stats ?? NO_CONNECTIONS,
-      certificate: () => this.#tls?.status,
+      status: this.#status(dataDir, cluster),
       guard: this.#guard,
       audit: this.#audit?.audit,
-      storageStats: () => ({
-        syncCount: dataDir.health.syncCount,
-        syncTotalMs: dataDir.health.syncTotalMs,
-        tailCacheBytes: dataDir.tailCacheBytes,
-        openFileCount: dataDir.openFileCount,
-      }),
-      storageTrouble: () => dataDir.health.trouble,
       damage: () => this.#replication?.damage,
       createPartitions: (waiting) => this.#createPartitions(dataDir, cluster, waiting),
       connect: (hop) => new GrpcRemoteNode(hop, cluster.registeredAddress(hop.nodeId), () => cluster.loadChannels()),
       createGroups: async (partitions) => {
-        await this.#keepLags()
+        await this.#startLagHistory()
         const { createCoordinator } = await import('../groups/coordinator.ts')
         return createCoordinator({ config, runtime: this.#runtime, time: this.#time, cluster, partitions, acls: this.#guard?.control })
       },
       createQueues: async (broker) => {
-        await this.#keepLags()
+        await this.#startLagHistory()
         const { Queues } = await import('../queues/queues.ts')
-        return new Queues(broker, { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.unawareMaxMs })
+        return new Queues(broker, { isUpToDate: () => cluster.isUpToDate, graceMs: () => cluster.staleLeaderMaxMs })
       },
       createSchedules: async (broker) => {
         const { Schedules } = await import('../schedules/schedules.ts')
@@ -380,6 +364,25 @@ class Node implements RunningNode {
       },
     })
     return this.#broker
+  }
+
+  #status(dataDir: DataDir, cluster: NodeLifecycle): NodeStatus {
+    return {
+      version: VERSION,
+      portStats: () => this.#listening?.stats ?? NO_CONNECTIONS,
+      certificate: () => this.#tls?.status,
+      storageStats: () => ({
+        syncCount: dataDir.health.syncCount,
+        syncTotalMs: dataDir.health.syncTotalMs,
+        tailCacheBytes: dataDir.tailCacheBytes,
+        openFileCount: dataDir.openFileCount,
+      }),
+      storageError: () => dataDir.health.error,
+      isFenced: () => cluster.isFenced,
+      controllerSilenceMs: () => cluster.controllerSilenceMs,
+      hasVote: () => cluster.controllerNode?.log.status.confState.voters.includes(this.nodeId) ?? true,
+      foreignClaim: () => cluster.claim,
+    }
   }
 
   #createPartitions(dataDir: DataDir, cluster: NodeLifecycle, waiting: (partition: Partition) => void): PartitionRegistry {
@@ -404,7 +407,7 @@ class Node implements RunningNode {
     return partitions
   }
 
-  #startUpkeep({ partitions, counters, lazyQueues }: Broker): { close(): Promise<void> }[] {
+  #startBackgroundTasks({ partitions, counters, lazyQueues }: Broker): { close(): Promise<void> }[] {
     const { retentionCheckMs, scrubPeriodMs: periodMs, limits } = this.#config
     const retention = new RetentionLoop(partitions, counters, this.#runtime, retentionCheckMs, () => lazyQueues.present?.retentionGuard)
     const compaction = new CompactionLoop(partitions, counters.compaction, this.#runtime, this.#config)
@@ -415,7 +418,7 @@ class Node implements RunningNode {
     return [...loops, this.#traffic]
   }
 
-  async #keepLags(): Promise<void> {
+  async #startLagHistory(): Promise<void> {
     if (this.#openConsole === undefined) return
     const { LagHistory } = await import('../monitoring/lag-history.ts')
     if (this.#broker !== undefined && this.#closing === undefined) this.#lags ??= new LagHistory(this.#broker)
@@ -423,13 +426,13 @@ class Node implements RunningNode {
 
   async #stop(): Promise<void> {
     await this.#cluster?.leave()
-    await this.#broker?.lazyPushes.present?.finish(PUSH_GRACE_MS)
+    await this.#broker?.lazyWebhooks.present?.finish(PUSH_GRACE_MS)
     this.#listening?.stop()
     this.#lags?.close()
     this.#broker?.stopServing()
     await this.#listening?.drain(CALL_GRACE_MS)
     await this.#audit?.audit.close(AUDIT_GRACE_MS)
-    for (const loop of this.#upkeep) await loop.close()
+    for (const loop of this.#backgroundTasks) await loop.close()
     this.#unsubscribe?.()
     await this.#replication?.close()
     this.#broker?.partitions.retireAll(new TidemarkError('SHUTTING_DOWN'))
@@ -437,7 +440,7 @@ class Node implements RunningNode {
     try {
       await this.#cluster?.close()
     } finally {
-      // Even if the cluster could not be left in order, the logs are flushed and no connection keeps the process from ending.
+      // Even if leaving the cluster failed, flush the logs and destroy the connections so that the process can exit.
       try {
         await this.#dataDir?.close()
       } finally {
@@ -445,19 +448,19 @@ class Node implements RunningNode {
         this.#tls?.close()
       }
     }
-    if (this.#upkeep.length > 0) this.#runtime.log.info('node.stopped', { nodeId: this.nodeId })
+    if (this.#backgroundTasks.length > 0) this.#runtime.log.info('node.stopped', { nodeId: this.nodeId })
   }
 }
 
-/** Reports directories that no topic claims. They are kept: only the metadata may say that data can go. */
+/** Logs partition directories that belong to no topic. They are kept, because only an explicit metadata change may delete data. */
 async function reportStrays(dataDir: DataDir, { topics }: MetadataImage, log: Log): Promise<void> {
   for (const { topic, partition, topicId } of await dataDir.presentLogs()) {
     if (topics.get(topic)?.topicId !== topicId) log.warn('partition.stray', { topic, partition, topicId })
   }
 }
 
-/** Reports partitions that may have lost what was only in the page cache when the node stopped without closing its logs. */
+/** Logs partitions that may have lost unflushed writes in an unclean shutdown. */
 function reportUnclean(partitions: PartitionRegistry, log: Log): void {
-  const unsure = partitions.all().filter(({ config }) => config.durability !== 'fsync')
-  if (unsure.length > 0) log.warn('partitions.unsure', { partitionCount: unsure.length, example: unsure[0]?.name })
+  const unsynced = partitions.all().filter(({ config }) => config.durability !== 'fsync')
+  if (unsynced.length > 0) log.warn('partitions.unsure', { partitionCount: unsynced.length, example: unsynced[0]?.name })
 }

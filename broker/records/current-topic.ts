@@ -1,10 +1,10 @@
-/** For readers and writers that outlive changes of their topic. */
+/** Refreshes topic metadata for long-lived readers and writers. */
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
-/** The topic as it is now. Throws `UNKNOWN_TOPIC` if it was deleted, even if another topic has taken its name. */
+/** Returns the topic's current metadata. Throws `UNKNOWN_TOPIC` if it was deleted, even if it has been recreated under the same name. */
 export function presentTopic(image: MetadataImage, { name, topicId }: Pick<TopicMetadata, 'name' | 'topicId'>): TopicMetadata {
-  const present = image.topics.get(name)
-  if (present?.topicId === topicId) return present
+  const current = image.topics.get(name)
+  if (current?.topicId === topicId) return current
   throw new TidemarkError('UNKNOWN_TOPIC', `topic ${name} was deleted`, { outcome: 'failed' })
 }

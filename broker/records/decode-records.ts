@@ -1,17 +1,17 @@
-/** Decodes records of stored batches within the node's read memory. */
+/** Decodes the records of stored batches within the node's read memory budget. */
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import type { ReadLease } from '../limits/read-memory.ts'
 
-/** How much memory a reader fills with decoded records at a time. A single record may take more. */
+/** Memory that a reader uses for decoded records at a time. A single record may exceed it. */
 export const WINDOW_BYTES: number = 4 * 1024 * 1024
 
 export interface Selection {
   readonly from: number
   /** Exclusive. */
   readonly upTo?: number
-  /** Only these records. */
+  /** If set, only these offsets are selected. */
   readonly offsets?: ReadonlySet<number>
   readonly maxRecords?: number
   readonly maxBytes: number
@@ -20,17 +20,18 @@ export interface Selection {
 }
 
 export interface Decoded {
-  /** Each has its own copy of its bytes. */
+  /** Each record owns a copy of its bytes. */
   readonly records: RecordView[]
   /** Every selected record before this offset is in `records`. */
   readonly nextOffset: number
-  /** Set if decoding has stopped at `nextOffset` before the end of the batches: the timestamp of that record, or -Infinity if unreadable. */
+  /** Set if decoding stopped at `nextOffset` before the end of the batches: that record's timestamp, or -Infinity if it is unreadable. */
   readonly stoppedAtMs: number | undefined
 }
 
 /**
- * Decodes as many selected records as the limits and the budget allow now, and adds their memory to `lease`. Never waits for the budget: if
- * a needed record does not fit, there are no records, and `lease.waitForRoom` waits. Rejects only if the first record cannot be read.
+ * Decodes as many selected records as the limits and the budget currently allow, and charges their memory to `lease`. Never waits for
+ * memory: if a required record does not fit, returns no records, and the caller should await `lease.waitForRoom`. Rejects only if the first
+ * record is unreadable.
  */
 export async function decodeRecords(lease: ReadLease, batches: readonly Buffer[], selection: Selection): Promise<Decoded> {
   const { from, upTo = Number.POSITIVE_INFINITY, offsets, maxRecords = Number.POSITIVE_INFINITY, maxBytes, needsFirst } = selection
@@ -65,7 +66,7 @@ export async function decodeRecords(lease: ReadLease, batches: readonly Buffer[]
     }
     return { records, nextOffset, stoppedAtMs: undefined }
   } catch (error) {
-    // The next read begins where this one has failed, and reports the error.
+    // Return the records so far. The next read starts at the failed record and reports the error.
     if (records.length === 0) throw error
     return { records, nextOffset, stoppedAtMs: Number.NEGATIVE_INFINITY }
   } finally {

@@ -15,10 +15,10 @@ import { TOPIC_NAME_MAX_LENGTH } from '../../protocol/names.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'
 
-/** Covers the batches that were in flight behind a refused one. It expires because the retry may go to another node. */
+/** Long enough to cover the batches in flight behind a refused one. The hold expires because the retry may go to another node. */
 export const HOLD_MS = 30_000
 
-/** Beyond this many partitions the oldest refusal is forgotten. */
+/** Above this many entries, the oldest refusal is evicted. */
 const REFUSALS_MAX = 10_000
 
 interface AddressedBatch {
@@ -65,7 +65,7 @@ export class FirstBatches {
     this.#refusals.delete(key)
   }
 
-  /** Records that nothing of the batch was written. */
+  /** Records that the batch was rejected without being written. */
   refused(entry: AddressedBatch): void {
     const producer = stampOf(entry.batch)
     if (producer === undefined) return
@@ -81,7 +81,7 @@ export class FirstBatches {
   }
 }
 
-/** Safe for a batch that has not been validated. Undefined without idempotence. */
+/** Safe to call on an unvalidated batch. Returns undefined if the producer is not idempotent. */
 function stampOf(batch: Buffer): ProducerBatch | undefined {
   return hasClientProducerId(batch) ? producerOf(batch) : undefined
 }

@@ -1,4 +1,4 @@
-/** What a topic makes of a record that is in no batch yet: whether it takes it, and into which partition. */
+/** Validates and partitions individual records before they are batched. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
@@ -10,11 +10,11 @@ export interface UnplacedRecord {
   readonly key: Buffer | null
   readonly value: Buffer | null
   readonly headers: readonly HeaderEntry[]
-  /** Undefined: that of its key; without a key any. */
+  /** If undefined, the key determines the partition; without a key, any partition is used. */
   readonly partition: number | undefined
 }
 
-/** Why the topic does not take the record, whatever its time is; undefined: it does. */
+/** Returns the error that the topic would reject the record with, or undefined if it is valid. Does not check the timestamp. */
 export function refusalOf({ name, config, partitions }: TopicMetadata, record: UnplacedRecord): TidemarkError | undefined {
   const { key, value, headers, partition } = record
   const refused = (code: ErrorCode, why: string): TidemarkError => new TidemarkError(code, why, { outcome: 'failed' })
@@ -23,10 +23,10 @@ export function refusalOf({ name, config, partitions }: TopicMetadata, record: U
   if (key === null && isCompacted(config)) return refused('INVALID_RECORD', `${name} is compacted: every record needs a key`)
   const bytes = BATCH_HEADER_BYTES + BatchBuilder.sizeBoundBytes(key, value, headers)
   if (bytes <= config.maxMessageBytes) return undefined
-  return refused('RECORD_TOO_LARGE', `about ${bytes} bytes are more than max.message.bytes of ${name} (${config.maxMessageBytes})`)
+  return refused('RECORD_TOO_LARGE', `the record of about ${bytes} bytes exceeds max.message.bytes of ${name} (${config.maxMessageBytes})`)
 }
 
-/** `keyless` tells where records go that name neither partition nor key. */
+/** `keyless` chooses the partition for records that have neither a partition nor a key. */
 export function partitionOf(
   { config, partitions }: TopicMetadata,
   { partition, key }: Pick<UnplacedRecord, 'partition' | 'key'>,
@@ -36,8 +36,8 @@ export function partitionOf(
   return key === null ? keyless() : partitionForKey(config.partitioner, key, partitions.length)
 }
 
-/** Of the partitions that have a leader, the one whose turn it is; 0: none has. */
+/** Picks round-robin, by `turn`, among the partitions that have a leader. Returns 0 if none has one. */
 export function ledPartition({ partitions }: TopicMetadata, turn: number): number {
-  const led = [...partitions.keys()].filter((number) => (partitions[number]?.leader ?? -1) >= 0)
-  return led[turn % led.length] ?? 0
+  const available = [...partitions.keys()].filter((number) => (partitions[number]?.leader ?? -1) >= 0)
+  return available[turn % available.length] ?? 0
 }

@@ -1,11 +1,11 @@
-/** The context of what a node does by itself, and nobody asks for at the moment. */
+/** The request context for work that the node starts itself, without a client request. */
 import { type Access, NODE_ACCESS } from '../access/access.ts'
-import type { Broker } from '../broker.ts'
 import type { RequestContext } from '../access/request-context.ts'
+import type { PartitionServices } from '../partitions/services.ts'
 
-/** `purpose` says in budgets and messages whose requests these are. */
+/** `purpose` labels the requests in memory budgets and error messages. */
 export function nodeContext(
-  broker: Broker,
+  broker: Pick<PartitionServices, 'connectionBudget'>,
   purpose: string,
   { access = NODE_ACCESS, signal = new AbortController().signal }: { readonly access?: Access; readonly signal?: AbortSignal } = {},
 ): RequestContext {

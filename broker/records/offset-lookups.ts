@@ -1,6 +1,6 @@
 /**
- * Looks up offsets and timestamps of records in the logs of this node. One scrape of `/metrics` asks for the oldest record of every lagging
- * queue and group, so lookups run a few at a time, decode no records, and share their results.
+ * Looks up record offsets and timestamps in this node's logs. One scrape of `/metrics` requests the oldest record of every lagging queue
+ * and group, so lookups have limited concurrency, decode no records, and share their results.
  */
 import { freeRead } from '../../log/read-memory.ts'
 import type { TimedOffset } from '../../log/time-lookup.ts'
@@ -19,21 +19,21 @@ type Lookup = Promise<TimedOffset | undefined>
 
 export class OffsetLookups {
   readonly #memory: ReadMemory
-  readonly #turns = new Semaphore(CONCURRENT_MAX)
-  /** Lookups by offset, oldest first: those in progress, and results that cannot change. Not used for compacted topics. */
+  readonly #semaphore = new Semaphore(CONCURRENT_MAX)
+  /** Cache of lookups by offset, oldest first: those in progress, and results that cannot change. Not used for compacted topics. */
   readonly #results = new Map<string, Lookup>()
 
   constructor(memory: ReadMemory) {
     this.#memory = memory
   }
 
-  /** Runs a lookup that reads batches, when few others do. */
-  async inTurn(lookUp: () => Lookup): Lookup {
-    await this.#turns.acquire()
+  /** Runs a lookup that reads batches, within the concurrency limit. */
+  async runLimited(lookUp: () => Lookup): Lookup {
+    await this.#semaphore.acquire()
     try {
       return await lookUp()
     } finally {
-      this.#turns.release()
+      this.#semaphore.release()
     }
   }
 
@@ -41,11 +41,11 @@ export class OffsetLookups {
   async recordAt(partition: Partition, offset: number): Lookup {
     const from = Math.max(offset, partition.log.logStartOffset)
     if (from >= partition.highWatermark) return undefined
-    if (isCompacted(partition.config)) return this.inTurn(() => this.#read(partition, from))
+    if (isCompacted(partition.config)) return this.runLimited(() => this.#read(partition, from))
     const key = `${partition.topicId}/${partition.partition}/${partition.leaderEpoch}/${from}`
     const known = this.#results.get(key)
     if (known !== undefined) return known
-    const lookup = this.inTurn(() => this.#read(partition, from))
+    const lookup = this.runLimited(() => this.#read(partition, from))
     this.#results.set(key, lookup)
     if (this.#results.size > RESULTS_MAX) this.#results.delete(this.#results.keys().next().value as string)
     let found: TimedOffset | undefined

@@ -1,15 +1,16 @@
 /**
- * Producer ids for the batches that a node writes on behalf of clients without one. With an id and a sequence number, a batch can be sent
- * again after a failover without being written twice.
+ * A pool of producer ids for batches that a node writes on behalf of clients without one. With an id and a sequence number, a batch can be
+ * resent after a failover without creating duplicates.
  *
- * A producer has one batch in flight, so a partition sees at most as many of this node's producers as it has had concurrent writes.
+ * Each producer has one batch in flight, so the number of producers per partition is bounded by this node's peak number of concurrent
+ * writes to it.
  */
 import type { ProducerStamp } from '../../protocol/batch-builder.ts'
 import { sequenceAfter } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ProducerIds } from '../membership/producer-ids.ts'
 
-/** Partitions with idle producers. Beyond it the pool starts again, which also forgets deleted topics. */
+/** Maximum number of partitions with idle producers. At the limit the pool is cleared, which also drops deleted topics. */
 const PARTITIONS_MAX = 100_000
 
 export class ProducerPool {
@@ -21,8 +22,8 @@ export class ProducerPool {
   }
 
   /**
-   * Calls `write` with the stamp for a batch of `recordCount` records, or with undefined if the controller has no id to give. `partition`
-   * identifies the partition. An error of `write` must have an `outcome`.
+   * Calls `write` with the stamp for a batch of `recordCount` records, or with undefined if no producer id could be allocated. `partition`
+   * is the pool key. Errors from `write` must have an `outcome`.
    */
   async use<Result>(partition: string, recordCount: number, write: (stamp: ProducerStamp | undefined) => Promise<Result>): Promise<Result> {
     for (;;) {
@@ -37,7 +38,7 @@ export class ProducerPool {
         const { code, outcome } = TidemarkError.from(error)
         // After an indeterminate outcome the next sequence is unknown, so the producer is dropped.
         if (outcome !== 'failed') throw error
-        // The partition has lost the producer's last batches, in an unclean election for example. Another producer takes the batch.
+        // The partition has lost this producer's last batches, for example in an unclean election. Retry with another producer.
         if (code === 'OUT_OF_ORDER_SEQUENCE' && reused !== undefined) continue
         this.#release(partition, stamp)
         throw error

@@ -1,14 +1,17 @@
-/** Reads committed batches for the node's own use, whichever node leads the partition. One attempt per call; errors are for the caller to retry. */
-import { isChecksumRight } from '../../protocol/batch-header.ts'
+/**
+ * Reads committed batches for the node's own use, locally or from the partition's leader. Each call makes one attempt; the caller retries.
+ */
+import { isChecksumValid } from '../../protocol/batch-header.ts'
 import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
 import { fetchPartition } from './operations/fetch.ts'
 import { askPositions } from './log-positions.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
 import { decodeRecords, type Selection, WINDOW_BYTES } from './decode-records.ts'
 import { type Target, THIS_NODE } from './router.ts'
+import type { LogPositionsDeps } from './log-positions.ts'
+import type { PartitionServices } from '../partitions/services.ts'
 
 const TIMEOUT_MS = 10_000
 
@@ -22,22 +25,22 @@ export interface LogRange {
   readonly highWatermark: number
 }
 
-export async function logRangeOf(broker: Broker, { topic, partition }: Target): Promise<LogRange> {
+export async function logRangeOf(broker: LogPositionsDeps, { topic, partition }: Target): Promise<LogRange> {
   const [position] = await askPositions(broker, [{ topic, partition, target: { kind: 'latest' } }])
   if (TidemarkError.is(position)) throw position
   return position as LogRange
 }
 
-/** The next batches from the one that holds `offset`, which must be committed. Empty if compaction has removed all from there on. */
-export function readBatches(broker: Broker, target: Target, offset: number): Promise<Buffer[]> {
+/** Reads batches starting with the one that contains `offset`, which must be committed. Empty if compaction has removed all of them. */
+export function readBatches(broker: LogPositionsDeps, target: Target, offset: number): Promise<Buffer[]> {
   const { topic, topicId, partition } = target
   return broker.router.toLeader(THIS_NODE, target, {
     kind: 'read',
     timeoutMs: TIMEOUT_MS,
     local: () => {
-      const led = ledPartition(broker, target)
-      if (offset >= led.highWatermark) throw notAvailable(target, offset)
-      return readLocalBatches(led, offset, READ_STEP_BYTES, led.highWatermark)
+      const local = ledPartition(broker, target)
+      if (offset >= local.highWatermark) throw notAvailable(target, offset)
+      return readLocalBatches(local, offset, READ_STEP_BYTES, local.highWatermark)
     },
     remote: async (node) => {
       const entry = { ...fetchPartition(topic, partition, offset), topicId }
@@ -50,7 +53,7 @@ export function readBatches(broker: Broker, target: Target, offset: number): Pro
 }
 
 /** Throws unless this node leads the partition and knows its high watermark. */
-export function ledPartition(broker: Broker, { topic, topicId, partition }: Target): Partition {
+export function ledPartition(broker: Pick<PartitionServices, 'partitions'>, { topic, topicId, partition }: Target): Partition {
   const found = broker.partitions.find(topic, partition, topicId)
   found.checkLeadership(undefined)
   found.checkWatermarkKnown()
@@ -66,17 +69,17 @@ export async function readLocalBatches(partition: Partition, offset: number, max
   }
 }
 
-type Wanted = Pick<Selection, 'from' | 'upTo' | 'offsets'>
+type RecordRange = Pick<Selection, 'from' | 'upTo' | 'offsets'>
 
 /**
- * The wanted records of a batch, a few MiB at a time. Each portion counts in the read memory until the next one is requested. Rejects with
- * `BUSY` if that memory is exhausted.
+ * Yields the selected records of a batch, a few MiB at a time. Each portion is charged to the read memory budget until the next is
+ * requested. Rejects with `BUSY` if the budget is exhausted.
  */
-export async function* recordPortions(memory: ReadMemory, batch: Buffer, wanted: Wanted): AsyncGenerator<readonly RecordView[]> {
+export async function* recordPortions(memory: ReadMemory, batch: Buffer, range: RecordRange): AsyncGenerator<readonly RecordView[]> {
   const lease = new ReadLease(memory)
   try {
-    for (let { from } = wanted; from < (wanted.upTo ?? Number.POSITIVE_INFINITY); ) {
-      const selection = { ...wanted, from, maxBytes: WINDOW_BYTES, needsFirst: true }
+    for (let { from } = range; from < (range.upTo ?? Number.POSITIVE_INFINITY); ) {
+      const selection = { ...range, from, maxBytes: WINDOW_BYTES, needsFirst: true }
       const { records, nextOffset, stoppedAtMs } = await decodeRecords(lease, [batch], selection)
       from = nextOffset
       if (records.length > 0) {
@@ -91,14 +94,14 @@ export async function* recordPortions(memory: ReadMemory, batch: Buffer, wanted:
 }
 
 /**
- * Like `recordPortions`, but ends without an error at data that its producer sent undecodable: earlier versions did not check compressed
- * batches when they appended them. Rejects if the batch was damaged afterwards.
+ * Like `recordPortions`, but stops without an error at data that was already undecodable when produced, because earlier versions did not
+ * validate compressed batches on append. Rejects if the batch was corrupted later.
  */
-export async function* decodablePortions(memory: ReadMemory, batch: Buffer, wanted: Wanted): AsyncGenerator<readonly RecordView[]> {
+export async function* decodablePortions(memory: ReadMemory, batch: Buffer, range: RecordRange): AsyncGenerator<readonly RecordView[]> {
   try {
-    yield* recordPortions(memory, batch, wanted)
+    yield* recordPortions(memory, batch, range)
   } catch (error) {
-    if (!UNREADABLE.has(TidemarkError.from(error).code) || !isChecksumRight(batch)) throw error
+    if (!UNREADABLE.has(TidemarkError.from(error).code) || !isChecksumValid(batch)) throw error
   }
 }
 

@@ -1,4 +1,6 @@
-/** Merges the fetched batches of several partitions by timestamp, and decodes only about the records that are taken. */
+/**
+ * Merges the fetched batches of several partitions by timestamp. Decodes lazily, so that little more than the returned records is decoded.
+ */
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
@@ -21,7 +23,7 @@ interface Source {
   /** Decoded records. Those before `index` have been taken. */
   records: readonly RecordView[]
   index: number
-  /** Where decoding continues, and the timestamp of the record there. Undefined: the batches have no more records. */
+  /** The offset at which decoding resumes. `nextMs` is that record's timestamp, or undefined if the batches are exhausted. */
   nextOffset: number
   nextMs: number | undefined
 }
@@ -32,7 +34,7 @@ export class RecordMerge {
   readonly #advance: (partition: number, offset: number) => void
   #sources: Source[] = []
 
-  /** `readsAhead`: `take` will be called repeatedly. `advance` is told where a partition continues. */
+  /** Set `readsAhead` if `take` will be called repeatedly. `advance` receives a partition's next offset as records are consumed. */
   constructor(lease: ReadLease, readsAhead: boolean, advance: (partition: number, offset: number) => void) {
     this.#lease = lease
     this.#readsAhead = readsAhead
@@ -73,8 +75,8 @@ export class RecordMerge {
   }
 
   /**
-   * The next records by time, as far as the order of each partition allows: at most `max`, and fewer if they are large or memory is short.
-   * Rejects with `BUSY` if there is no memory for the first one.
+   * Returns up to `max` records in timestamp order, preserving the order within each partition. Returns fewer if they are large or memory
+   * is low. Rejects with `BUSY` if there is no memory for the first record.
    */
   async take(max: number, signal: AbortSignal): Promise<ReadRecord[]> {
     const taken: ReadRecord[] = []
@@ -88,7 +90,7 @@ export class RecordMerge {
         if (!(await this.#decodeNeeded(source, max, signal))) break
       } else {
         const leftBytes = this.#windowBytes(max) - this.#lease.bytes
-        // An error comes up again in the next call, after the caller has got the records before it.
+        // Ignore an error here. It recurs in the next call, after the caller has received the preceding records.
         await this.#decode(source, max - taken.length, leftBytes / Math.min(2, this.#sources.length), false).catch(() => {})
         if (source.index === source.records.length) break
       }
@@ -97,7 +99,7 @@ export class RecordMerge {
     return taken
   }
 
-  /** Leaves room for `max` records even if their objects take more memory than their bytes. */
+  /** Allows for the object overhead of `max` records, which can exceed their payload size. */
   #windowBytes(max: number): number {
     return this.#lease.available(WINDOW_BYTES + max * RECORD_OVERHEAD_BYTES)
   }
@@ -114,12 +116,15 @@ export class RecordMerge {
     return earliest
   }
 
-  /** Decodes at least the next record of `source`, if necessary in place of the records of other partitions. False if `signal` aborts. */
+  /**
+   * Decodes at least the next record of `source`, evicting the decoded records of other partitions if necessary. Returns false if `signal`
+   * aborts.
+   */
   async #decodeNeeded(source: Source, max: number, signal: AbortSignal): Promise<boolean> {
     for (;;) {
       await this.#decode(source, max, this.#windowBytes(max) / this.#sources.length, true)
       if (source.records.length > 0 || source.nextMs === undefined) return true
-      for (const other of this.#sources) forgetRecords(other)
+      for (const other of this.#sources) evictRecords(other)
       if (!(await this.#lease.waitForRoom(signal))) return false
     }
   }
@@ -129,7 +134,7 @@ export class RecordMerge {
     const { records, nextOffset, stoppedAtMs } = await decodeRecords(this.#lease, source.batches, selection)
     source.batches = source.batches.filter((batch) => readLastOffset(batch) >= selection.from)
     Object.assign(source, { records, index: 0, nextOffset, nextMs: stoppedAtMs })
-    // Compaction leaves batches without a wanted record.
+    // Compaction can leave batches with no selected records; skip past them.
     if (records.length === 0 && stoppedAtMs === undefined) this.#advance(source.partition, nextOffset)
   }
 }
@@ -138,8 +143,8 @@ function timestampOf({ records, index, nextMs }: Source): number | undefined {
   return records[index]?.timestampMs ?? nextMs
 }
 
-/** The records that were not taken are decoded again later. */
-function forgetRecords(source: Source): void {
+/** Drops the decoded records. Those not yet taken are decoded again later. */
+function evictRecords(source: Source): void {
   const next = source.records[source.index]
   Object.assign(source, { records: [], index: 0 }, next && { nextOffset: next.offset, nextMs: next.timestampMs })
 }

@@ -30,11 +30,11 @@ const RETRY_AFTER_MS = 50
 /** How long another node may take to respond to a long poll, beyond the wait that was requested. */
 export const LONG_POLL_GRACE_MS = 5000
 
-/** On whose behalf a call is made. Every `RequestContext` is a caller. */
+/** The identity on whose behalf a call is made. Every `RequestContext` is a `Caller`. */
 export interface Caller {
   readonly access: Access
   readonly clientId?: string | undefined
-  /** Stops retries, and cancels a read. A change that is in flight runs to its end, so that its outcome is known. */
+  /** Stops retries and cancels a read. An in-flight write runs to completion, so that its outcome is known. */
   readonly signal?: AbortSignal
   readonly isForwarded?: boolean
 }
@@ -43,48 +43,49 @@ export interface Caller {
 export const THIS_NODE: Caller = { access: NODE_ACCESS }
 
 export interface Target extends TopicPartition {
-  /** Undefined: the topic of that name, whichever it is. */
+  /** If undefined, the topic is identified by name only. */
   readonly topicId?: string | undefined
 }
 
-export interface RoutedCall<Result> {
-  /** `idempotent`: a change that may be repeated after an indeterminate outcome. `write`: a change that may not. */
+export interface RoutedCall<Result, Remote = unknown> {
+  /** `idempotent` is a change that is safe to retry after an indeterminate outcome. `write` is a change that is not. */
   readonly kind: 'read' | 'idempotent' | 'write'
   readonly permissions?: readonly Permission[]
-  /** For one attempt on another node. */
+  /** Timeout of one forwarded attempt. */
   readonly timeoutMs: number
   local(): Result | Promise<Result>
-  remote(node: RemoteNode): Promise<Result>
+  remote(node: RemoteNode & Remote): Promise<Result>
 }
 
-export interface RetriedCall<Result> extends RoutedCall<Result> {
-  /** How long to keep retrying. Default: one attempt, for callers that retry by themselves. */
+export interface RetriedCall<Result, Remote = unknown> extends RoutedCall<Result, Remote> {
+  /** How long to keep retrying. The default is a single attempt, for callers that do their own retries. */
   readonly retryMs?: number
   /** Called when an attempt has failed but may have taken effect. */
   onIndeterminate?(): void
 }
 
-export interface RouterParts {
+export interface RouterParts<Remote> {
   readonly nodeId: number
   readonly sessionTimeoutMs: number
   readonly runtime: RetryRuntime
   readonly view: MetadataView
   readonly catchUp: Pick<MetadataCatchUp, 'knowingPartitions'>
-  readonly connect: (hop: Hop) => RemoteNode
+  readonly connect: (hop: Hop) => RemoteNode & Remote
 }
 
-export class Router {
-  /** How long it takes to replace a leader that has crashed. A call that is retried for so long survives a failover. */
+/** `Remote` declares the operations that a feature calls on other nodes, in addition to those of `RemoteNode`. */
+export class Router<Remote = unknown> {
+  /** The expected time to replace a crashed leader. A call that is retried for this long survives a failover. */
   readonly failoverMs: number
-  readonly #parts: RouterParts
+  readonly #parts: RouterParts<Remote>
   /** Forwarded calls in flight, with the id of their node. */
   readonly #inFlight = new Map<LinkedAbort, number>()
   #isStopping = false
 
-  constructor(parts: RouterParts) {
+  constructor(parts: RouterParts<Remote>) {
     this.#parts = parts
     this.failoverMs = parts.sessionTimeoutMs + ELECTION_MS
-    // A node that hangs keeps its connections open. Once it is fenced there is no reason to wait for it.
+    // A hung node keeps its connections open, so abort the calls to a node when it is fenced.
     parts.view.subscribe(({ nodes }) => {
       for (const [call, nodeId] of this.#inFlight)
         if (nodes.get(nodeId)?.fenced !== false) call.abort(new TidemarkError('UNAVAILABLE', `node ${nodeId} has stopped responding`))
@@ -92,7 +93,7 @@ export class Router {
   }
 
   /** Runs `call` on the leader of a partition. */
-  async toLeader<Result>(caller: Caller, target: Target, call: RetriedCall<Result>): Promise<Result> {
+  async toLeader<Result>(caller: Caller, target: Target, call: RetriedCall<Result, Remote>): Promise<Result> {
     let mayHaveApplied = false
     const attempt = async (): Promise<Result> => {
       if (this.#leaderOf(target) === undefined) await this.#parts.catchUp.knowingPartitions(target.topic, [target])
@@ -125,8 +126,8 @@ export class Router {
     return [...new Set(this.#parts.view.image.topics.get(topic)?.partitions.map(({ leader }) => leader))]
   }
 
-  /** Makes one attempt on a node. For calls that cover several partitions, which have to be grouped again before a retry. */
-  async toNode<Result>(caller: Caller, nodeId: number, call: RoutedCall<Result>): Promise<Result> {
+  /** Makes one attempt on a node. Used for multi-partition calls, which must be regrouped by leader before a retry. */
+  async toNode<Result>(caller: Caller, nodeId: number, call: RoutedCall<Result, Remote>): Promise<Result> {
     const { kind, permissions = [] } = call
     const isLocal = nodeId === this.#parts.nodeId
     try {
@@ -152,21 +153,24 @@ export class Router {
     const { runtime } = this.#parts
     if (retryMs <= 0 || caller.isForwarded === true) return attempt()
     const deadlineMs = runtime.clock.monotonic() + retryMs
-    return withRetries(runtime, deadlineMs, caller.signal, attempt, { mayRepeat: () => !this.#isStopping && mayRepeat() })
+    return withRetries(runtime, deadlineMs, caller.signal, attempt, { shouldRetry: () => !this.#isStopping && mayRepeat() })
   }
 
-  /** A leader that does not know a partition yet is no reason to say that it does not exist. Returns a retriable error for that case. */
+  /**
+   * Converts an unknown-topic or unknown-partition error to a retriable one if the partition exists in the local metadata, because the
+   * leader may not have applied its creation yet.
+   */
   explain(target: TopicPartition, error: TidemarkError): TidemarkError {
     const isUnknown = error.code === 'UNKNOWN_TOPIC' || error.code === 'UNKNOWN_PARTITION'
     return isUnknown && !isInternalTopic(target.topic) && this.#leaderOf(target) !== undefined ? noLeader(target) : error
   }
 
-  /** The node is stopping: calls get no further attempts. */
+  /** Called at shutdown to prevent further retries. */
   stopRetrying(): void {
     this.#isStopping = true
   }
 
-  /** Undefined: there is no such partition. */
+  /** Undefined if the partition does not exist. */
   #leaderOf({ topic, partition }: TopicPartition): number | undefined {
     return this.#parts.view.image.topics.get(topic)?.partitions[partition]?.leader
   }
@@ -182,7 +186,7 @@ export class Router {
       : new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   }
 
-  async #forward<Result>({ access, clientId, signal }: Caller, nodeId: number, call: RoutedCall<Result>): Promise<Result> {
+  async #forward<Result>({ access, clientId, signal }: Caller, nodeId: number, call: RoutedCall<Result, Remote>): Promise<Result> {
     const { connect, view } = this.#parts
     const abort = linkAbort(call.kind === 'read' ? signal : undefined)
     this.#inFlight.set(abort, nodeId)
@@ -203,7 +207,7 @@ function noLeader({ topic, partition }: TopicPartition): TidemarkError {
   return new TidemarkError(code, `${topic}-${partition} has no leader at the moment`, { retryAfterMs: RETRY_AFTER_MS, outcome: 'failed' })
 }
 
-/** Whether the node has turned the request down, as opposed to failing or losing its connection while it worked on it. */
+/** Whether the node rejected the request without applying it, as opposed to failing or disconnecting while processing it. */
 function isRefusal({ code, retriable }: TidemarkError): boolean {
   return retriable ? code === 'BUSY' : code !== 'INTERNAL' && code !== 'CANCELLED'
 }

@@ -1,11 +1,10 @@
-/** Reads partitions of a topic from their leaders as one sequence of records, for clients that do not know the leaders. */
+/** Reads a topic's partitions from their leaders as one sequence of records, for clients that do no routing of their own. */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { pause } from '../../protocol/retry.ts'
+import { sleep } from '../../protocol/retry.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import type { Timer } from '../../runtime/runtime.ts'
-import type { Broker } from '../broker.ts'
 import { fetch, type FetchAnswer, fetchPartition, type FetchRequest, type FetchResult } from './operations/fetch.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import { ReadLease } from '../limits/read-memory.ts'
@@ -13,16 +12,21 @@ import { ResponseShare } from '../limits/response-memory.ts'
 import { presentTopic } from './current-topic.ts'
 import { type ReadRecord, RecordMerge } from './record-merge.ts'
 import { LONG_POLL_GRACE_MS } from './router.ts'
+import type { Router } from './router.ts'
+import type { FetchDeps } from './operations/fetch.ts'
+import type { NodeServices } from '../membership/services.ts'
 
-/** Partitions per reader. Its cursor names all of them, and a stream sends the cursor with every event. */
+export type TopicReaderDeps = Pick<NodeServices, 'readMemory' | 'responseMemory' | 'view'> & FetchDeps & { readonly router: Router }
+
+/** Maximum partitions per reader. The cursor lists all of them, and a stream sends the cursor with every event. */
 const PARTITIONS_MAX = 100
 
-/** How many bytes of batches each leader is asked for at once, by the number of records wanted. One batch may be larger. */
+/** Bounds on the fetch size per leader, which is estimated from the number of records requested. A single batch may be larger. */
 const STEP_BYTES_MAX = 1024 * 1024
 const STEP_BYTES_MIN = 16 * 1024
 const RECORD_BYTES = 256
 
-/** How long the records of one leader wait for those of the others. */
+/** After one leader has returned records, how long to wait for the others. */
 const STRAGGLER_MS = 1000
 
 /** Backoff after a partition has returned a retriable error. */
@@ -34,7 +38,7 @@ export type Positions = ReadonlyMap<number, number>
 export interface ReadStart {
   readonly topic: TopicMetadata
   readonly positions: Positions
-  /** Partitions that `positions` lacks, now or after the topic has grown, are read from offset 0. */
+  /** If true, partitions missing from `positions`, including those added later, are read from offset 0. */
   readonly followsGrowth: boolean
 }
 
@@ -42,7 +46,7 @@ export class TopicReader {
   /** The memory of the decoded records. */
   readonly lease: ReadLease
   readonly #context: RequestContext
-  readonly #broker: Broker
+  readonly #broker: TopicReaderDeps
   readonly #topic: TopicMetadata
   readonly #followsGrowth: boolean
   readonly #positions: Map<number, number>
@@ -51,8 +55,8 @@ export class TopicReader {
   /** Fetched records that were not returned yet. */
   readonly #ahead: RecordMerge
 
-  /** `readsAhead`: `next` will be called repeatedly. Throws `INVALID_REQUEST` for too many partitions. */
-  constructor(context: RequestContext, broker: Broker, { topic, positions, followsGrowth }: ReadStart, readsAhead: boolean) {
+  /** Set `readsAhead` if `next` will be called repeatedly. Throws `INVALID_REQUEST` for too many partitions. */
+  constructor(context: RequestContext, broker: TopicReaderDeps, { topic, positions, followsGrowth }: ReadStart, readsAhead: boolean) {
     this.#context = context
     this.#broker = broker
     this.#topic = topic
@@ -64,21 +68,21 @@ export class TopicReader {
     this.#followTopic()
   }
 
-  /** Where reading continues. */
   get positions(): Positions {
     return this.#positions
   }
 
   /**
-   * The next records, at most `max`, those of each partition in order and otherwise by time. Waits at most `maxWaitMs` while there are none,
-   * and longer only for a failover or for memory. The records count in `lease` until the reader is called again or closed.
+   * Returns up to `max` records, ordered by offset within a partition and by timestamp across partitions. Waits up to `maxWaitMs` for the
+   * first record, or longer during a failover or while waiting for memory. The records are charged to `lease` until the next call or
+   * `close`.
    */
   async next(max: number, maxWaitMs: number): Promise<ReadRecord[]> {
     const { runtime, router } = this.#broker
     const { signal } = this.#context
     const stepBytes = Math.max(STEP_BYTES_MIN, Math.min(max * RECORD_BYTES, STEP_BYTES_MAX))
     const startedMs = runtime.clock.monotonic()
-    /** The last round has shown that there is nothing to read, so the next one is a long poll. */
+    /** True if the last fetch found nothing to read, so the next one is a long poll. */
     let isIdle = false
     let wasIdle = false
     this.#ahead.trim()
@@ -92,7 +96,7 @@ export class TopicReader {
         .filter(({ batches }) => batches.length > 0)
         .map(({ partition, batches }) => ({ partition, from: this.#offsetOf(partition), batches: batches.flatMap(splitBatches) }))
       await this.#ahead.load(fetched, max)
-      // Batches without a wanted record, as compaction leaves them, have still moved the positions.
+      // Compacted batches with no selected records have still advanced the positions.
       if (fetched.length > 0) continue
       const waitedMs = runtime.clock.monotonic() - startedMs
       isIdle = error === undefined
@@ -103,10 +107,10 @@ export class TopicReader {
       }
       if (error === undefined) continue
       if (waitedMs >= Math.max(maxWaitMs, router.failoverMs)) throw error
-      await pause(BACKOFF_MS, runtime.timers, signal).catch(() => {})
+      await sleep(BACKOFF_MS, runtime.timers, signal).catch(() => {})
     }
     const records = await this.#ahead.take(max, signal)
-    // Records that were fetched ahead may be older than a revocation.
+    // Authorize again: the permission may have been revoked since these records were prefetched.
     this.#context.access.check('read', 'topic', this.#topic.name)
     return records
   }
@@ -117,14 +121,14 @@ export class TopicReader {
     this.#heldBytes = 0
   }
 
-  /** Adds the partitions that the topic has gained. */
+  /** Starts reading partitions that were added to the topic. */
   #followTopic(): void {
     const { partitions } = presentTopic(this.#broker.view.image, this.#topic)
     const count = this.#followsGrowth ? partitions.length : this.#positions.size
     if (count > PARTITIONS_MAX)
       throw new TidemarkError(
         'INVALID_REQUEST',
-        `${count} partitions in one request, at most ${PARTITIONS_MAX} are read: name some by partition=0,1`,
+        `cannot read ${count} partitions in one request, the maximum is ${PARTITIONS_MAX}: select some with partition=0,1`,
         { outcome: 'failed' },
       )
     if (count > this.#positions.size) for (const partition of partitions.keys()) this.#positions.set(partition, this.#offsetOf(partition))
@@ -134,14 +138,14 @@ export class TopicReader {
     return this.#positions.get(partition) ?? 0
   }
 
-  /** A leader returns no batches to a caller that is over its quota. That must not look like the end of the partition. */
+  /** A leader returns no batches to a throttled caller. Throws `BUSY` so that this is not mistaken for the end of the partition. */
   #checkQuota(results: readonly FetchResult[]): void {
     const hasQuota = Number.isFinite(this.#broker.quotas.readableBytes(this.#context))
     if (hasQuota && results.some(({ partition, highWatermark }) => this.#offsetOf(partition) < highWatermark))
-      throw new TidemarkError('BUSY', `${this.#context.access.principal} reads more than its quota allows`, { retryAfterMs: 1000 })
+      throw new TidemarkError('BUSY', `${this.#context.access.principal} has exceeded its consume quota`, { retryAfterMs: 1000 })
   }
 
-  /** Fetches from all leaders at once. A long poll ends with the first batch or error, and when the topic changes. */
+  /** Fetches from all leaders in parallel. A long poll ends at the first batch, error or change of the topic's metadata. */
   async #fetch(stepBytes: number, maxWaitMs: number): Promise<FetchResult[]> {
     const { router, view, runtime } = this.#broker
     const { name } = this.#topic
@@ -168,7 +172,7 @@ export class TopicReader {
     return results.flat()
   }
 
-  /** Never rejects: errors are among the results. No results if `signal` has aborted. */
+  /** Never rejects: errors are returned in the results. Returns no results if `signal` has aborted. */
   async #fetchFrom(leader: number, request: FetchRequest, signal: AbortSignal): Promise<readonly FetchResult[]> {
     const { router } = this.#broker
     const { access, clientId } = this.#context
@@ -203,7 +207,7 @@ export class TopicReader {
     })
   }
 
-  /** Counts batches from another node in this node's response memory. */
+  /** Charges batches from another node to this node's response memory. */
   #hold(results: readonly FetchResult[]): readonly FetchResult[] {
     const bytes = results.reduce((sum, { batches }) => sum + batches.reduce((all, { length }) => all + length, 0), 0)
     this.#memory.take(bytes)
@@ -216,7 +220,7 @@ function failed(topic: string, partition: number, error: TidemarkError): FetchRe
   return { topic, partition, error, highWatermark: 0, logStartOffset: 0, batches: [] }
 }
 
-/** An error that a retry cannot fix comes first. */
+/** Prefers a non-retriable error. */
 function firstError(results: readonly FetchResult[]): TidemarkError | undefined {
   const errors = results.flatMap(({ error }) => error ?? [])
   return errors.find(({ retriable }) => !retriable) ?? errors[0]

@@ -1,72 +1,86 @@
 /**
- * Writing for clients that know neither partitions nor leaders: picks the partition of each record, builds the batches, and passes them to
- * the nodes that lead.
+ * Writes records for clients that do no partitioning or routing of their own: picks each record's partition, builds the batches and
+ * forwards them to the leaders.
  *
- * The records of a partition are written in their order. When one of its batches fails, those behind it are not written.
+ * Records are written in order within a partition. If a batch fails, the later batches for that partition are not written.
  */
 import { checkTimestamp } from '../../log/append-checks.ts'
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/delays.ts'
+import type { DueTime } from '../../protocol/delays.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
-import type { Broker } from '../broker.ts'
 import { append } from './append.ts'
 import { presentTopic } from './current-topic.ts'
 import { ledPartition, partitionOf, refusalOf, type UnplacedRecord } from './new-records.ts'
-import { writtenByUs } from './operations/produce.ts'
+import { internalTopicError } from './operations/produce.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import { describeTopics } from '../topics/operations/topics.ts'
+import type { TopicsDeps } from '../topics/operations/topics.ts'
+import type { AppendDeps } from './append.ts'
+import type { NodeServices } from '../membership/services.ts'
 
-/** A batch ends with the record with which it would grow beyond this. */
+export type TopicWriterDeps = Pick<NodeServices, 'time'> & TopicsDeps & AppendDeps
+
+/** Target maximum batch size. */
 const BATCH_BYTES = 1024 * 1024
 
 export interface NewRecord extends UnplacedRecord {
   readonly timestampMs: number
-  /** Undefined: it is written at once. */
+  /** Set for a delayed record. */
   readonly due?: DueTime | undefined
 }
 
 export interface WrittenRecord {
-  /** Undefined: the record is delayed, and gets its place when it is due. */
+  /** Undefined for a delayed record, which is assigned a partition when it is due. */
   readonly partition: number | undefined
-  /** Undefined with an error, and for a delayed record. */
+  /** Undefined on error and for a delayed record. */
   readonly offset: number | undefined
   /** When a delayed record is due. */
   readonly deliverAtMs?: number
-  /** Its `outcome` says whether the record may have been written all the same. */
+  /** The error's `outcome` indicates whether the record may have been written anyway. */
   readonly error: TidemarkError | undefined
 }
 
 export interface WriteOptions {
   /** How long to retry a batch. */
   readonly retryMs: number
-  /** Writes only if the partition ends there. All records are written or none, so they have to fit into one batch of one partition. */
+  /**
+   * For a conditional write, the required log end offset. The write is atomic, so the records must fit into one batch for one partition.
+   */
   readonly expectedOffset?: number | undefined
 }
 
+/** Stores records until they are due. Resolves with one result per record, in order. */
+export type DelayedWrite = (topic: TopicMetadata, records: readonly NewRecord[]) => Promise<WrittenRecord[]>
+
 export class TopicWriter {
   readonly #context: RequestContext
-  readonly #broker: Broker
+  readonly #broker: TopicWriterDeps
   readonly #topic: TopicMetadata
+  readonly #delay: DelayedWrite
 
-  private constructor(context: RequestContext, broker: Broker, topic: TopicMetadata) {
+  private constructor(context: RequestContext, broker: TopicWriterDeps, topic: TopicMetadata, delay: DelayedWrite) {
     this.#context = context
     this.#broker = broker
     this.#topic = topic
+    this.#delay = delay
   }
 
-  /** Makes the topic where nodes do so. Rejects with `UNKNOWN_TOPIC` and the like. */
-  static async open(context: RequestContext, broker: Broker, name: string): Promise<TopicWriter> {
+  /** Creates a missing topic if `auto_create_topics` is on. Otherwise rejects with `UNKNOWN_TOPIC`. */
+  static async open(context: RequestContext, broker: TopicWriterDeps, name: string, delay: DelayedWrite): Promise<TopicWriter> {
     context.access.check('write', 'topic', name)
-    if (isInternalTopic(name)) throw writtenByUs(name)
-    const asked = { topics: [name], create: [name], all: false, current: false, maxWaitMs: 0, afterVersion: 0 }
-    const [described] = (await describeTopics(context, broker, asked)).topics
+    if (isInternalTopic(name)) throw internalTopicError(name)
+    const request = { topics: [name], create: [name], all: false, current: false, maxWaitMs: 0, afterVersion: 0 }
+    const [described] = (await describeTopics(context, broker, request)).topics
     if (described?.topic === undefined) throw described?.error ?? new TidemarkError('UNKNOWN_TOPIC')
-    return new TopicWriter(context, broker, described.topic)
+    return new TopicWriter(context, broker, described.topic, delay)
   }
 
-  /** Why the topic does not take a record; undefined: it does. A record that is refused would take its batch with it. */
+  /**
+   * Returns the error that the topic would reject the record with, if any. Checked per record, because one invalid record would fail its
+   * whole batch.
+   */
   refusalOf(record: NewRecord): TidemarkError | undefined {
     const topic = presentTopic(this.#broker.view.image, this.#topic)
     const { name, config } = topic
@@ -91,34 +105,14 @@ export class TopicWriter {
     const later = records.filter(({ due }) => due !== undefined)
     if (later.length === 0) return this.#writeNow(records, options)
     if (options.expectedOffset !== undefined)
-      throw new TidemarkError('INVALID_REQUEST', 'a delayed record cannot expect an offset', { outcome: 'failed' })
-    const kept = await this.#delay(later)
+      throw new TidemarkError('INVALID_REQUEST', 'a conditional write cannot contain delayed records', { outcome: 'failed' })
+    const kept = await this.#delay(this.#topic, later)
     const written = await this.#writeNow(
       records.filter(({ due }) => due === undefined),
       options,
     )
     const [immediate, delayed] = [written.values(), kept.values()]
     return records.map(({ due }) => (due === undefined ? immediate : delayed).next().value as WrittenRecord)
-  }
-
-  /** Has the records kept until they are due. */
-  async #delay(records: readonly NewRecord[]): Promise<WrittenRecord[]> {
-    const { delayRecords } = await import('../schedules/operations/delayed-records.ts')
-    await this.#broker.lazySchedules.load()
-    const results: WrittenRecord[] = []
-    for (let from = 0; from < records.length; from += DELAYED_RECORDS_MAX) {
-      const part = records.slice(from, from + DELAYED_RECORDS_MAX)
-      const delayed = part.map(({ due, ...record }) => ({ ...record, due: { atMs: due?.atMs ?? 0 }, originalDelayMs: due?.delayMs }))
-      const request = { topic: this.#topic.name, topicId: this.#topic.topicId, producer: undefined, records: delayed }
-      const told = await delayRecords(this.#context, this.#broker, request).catch(delayError)
-      for (const at of part.keys())
-        results.push({
-          partition: undefined,
-          offset: undefined,
-          ...(TidemarkError.is(told) ? { error: told } : { error: undefined, deliverAtMs: told[at] as number }),
-        })
-    }
-    return results
   }
 
   async #writeNow(records: readonly NewRecord[], options: WriteOptions): Promise<WrittenRecord[]> {
@@ -130,7 +124,7 @@ export class TopicWriter {
     const keyless = ledPartition(topic, Math.floor(random.float() * Number.MAX_SAFE_INTEGER))
     const byPartition = Map.groupBy(records.keys(), (index) => partitionOf(topic, records[index] as NewRecord, () => keyless))
     if (expectedOffset !== undefined && byPartition.size > 1)
-      throw new TidemarkError('INVALID_REQUEST', 'only records of one partition can expect an offset', { outcome: 'failed' })
+      throw new TidemarkError('INVALID_REQUEST', 'all records of a conditional write must go to one partition', { outcome: 'failed' })
     await Promise.all(
       [...byPartition].map(async ([partition, indexes]) => {
         const own = indexes.map((index) => records[index] as NewRecord)
@@ -145,8 +139,8 @@ export class TopicWriter {
               TidemarkError.from(error),
             ))
           const isError = TidemarkError.is(written)
-          indexes.slice(at, at + count).forEach((index, place) => {
-            results[index] = { partition, offset: isError ? undefined : written + place, error: isError ? written : undefined }
+          indexes.slice(at, at + count).forEach((index, indexInBatch) => {
+            results[index] = { partition, offset: isError ? undefined : written + indexInBatch, error: isError ? written : undefined }
           })
           at += count
           if (isError) failed = withOutcome(written, 'failed')
@@ -173,13 +167,7 @@ export class TopicWriter {
   }
 }
 
-/** The router gives an outcome to every error after the records have left this node's checks. */
-function delayError(caught: unknown): TidemarkError {
-  const error = TidemarkError.from(caught)
-  return withOutcome(error, error.outcome ?? 'failed')
-}
-
-/** A batch ends before the record with which it would exceed `bytesMax`. */
+/** Splits records into batches of at most `bytesMax`. A larger record gets a batch of its own. */
 function* batchesOf(records: readonly NewRecord[], bytesMax: number): Generator<BatchBuilder, void, undefined> {
   let builder = new BatchBuilder()
   for (const { key, value, headers, timestampMs } of records) {

@@ -23,7 +23,7 @@ export function addClusterConfig(cluster: Command): void {
     .description('show or change the cluster-wide topic defaults and the replication throttles')
     .option('-c, --config <key=value>', 'a setting to change, such as retention.ms=30d; may be repeated', collect)
     .option('--reset <key>', 'a setting to reset to its built-in default; may be repeated', collect)
-    .option('--node <id>', 'the throttles of one node instead of the cluster-wide settings')
+    .option('--node <id>', 'show or change the throttles of this node instead of the cluster-wide settings')
     .option('--dry-run', 'validate the change without applying it')
     .action((flags: ConfigFlags, command: Command) => configure(flags, command.optsWithGlobals()))
 }
@@ -51,7 +51,7 @@ function configure({ config = [], reset = [], node, dryRun = false }: ConfigFlag
   })
 }
 
-/** The records that the current defaults keep and the changed ones delete. */
+/** Describes the records that the current defaults retain but the new defaults would delete. */
 function newDeletions(current: readonly ConfigEntry[], set: Readonly<Record<string, string>>, reset: readonly string[]): string[] {
   const entries = current.map(({ key, value }) => [key, value] as const)
   const resetKeys = reset.map(clusterKeyOf)

@@ -1,4 +1,4 @@
-/** `tidemark cluster nodes | drain | undrain | remove-controller | remove-node`: lists the nodes of a cluster, and takes them out of it. */
+/** `tidemark cluster nodes | drain | undrain | remove-controller | remove-node`: lists and decommissions nodes. */
 import type { Command } from 'commander'
 import type { NodeInfo, Tidemark } from '../../client/index.ts'
 import { formatSize } from '../../protocol/units.ts'
@@ -7,45 +7,47 @@ import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { type ThrottleFlags, throttleOf, throttleNote, THROTTLE_OPTION } from './throttle-option.ts'
-import { noteIfUnled } from '../terminal/no-controller-warning.ts'
+import { warnIfNoController } from '../terminal/no-controller-warning.ts'
 
-const LOOK_EVERY_MS = 500
+const POLL_INTERVAL_MS = 500
 
-export function addNodeVerbs(cluster: Command): void {
+export function addNodeCommands(cluster: Command): void {
   cluster
     .command('nodes')
-    .description('the nodes, and how much each leads and holds')
+    .description('list the nodes with their leader and replica counts')
     .action((_flags: object, command: Command) => nodes(command.optsWithGlobals()))
   cluster
     .command('drain <node>')
-    .description('move everything off a node')
-    .option('--wait <duration>', 'wait so long until it is empty')
+    .description('reassign all replicas of a node to other nodes')
+    .option('--wait <duration>', 'wait up to this long for the node to be empty')
     .option(...THROTTLE_OPTION)
     .action((node: string, flags: { wait?: string }, command: Command) =>
-      drain(wholeNumber(node, 'the node'), flags.wait, command.optsWithGlobals()),
+      drain(wholeNumber(node, 'the node id'), flags.wait, command.optsWithGlobals()),
     )
   cluster
     .command('undrain <node>')
-    .description('let a drained node get replicas again')
+    .description('allow replicas on a drained node again')
     .option(...THROTTLE_OPTION)
     .action((node: string, flags: ThrottleFlags, command: Command) => {
       const throttle = throttleOf(flags)
-      return withClient(command.optsWithGlobals(), ({ admin }) => admin.cluster.undrainNode(wholeNumber(node, 'the node'), { throttle }))
+      return withClient(command.optsWithGlobals(), ({ admin }) => admin.cluster.undrainNode(wholeNumber(node, 'the node id'), { throttle }))
     })
   cluster
     .command('remove-controller <node>')
-    .description('take away the vote of a controller, while enough are alive to agree')
-    .action((node: string, _flags: object, command: Command) => removeController(wholeNumber(node, 'the node'), command.optsWithGlobals()))
+    .description('remove a controller from the quorum; a majority must be alive')
+    .action((node: string, _flags: object, command: Command) =>
+      removeController(wholeNumber(node, 'the node id'), command.optsWithGlobals()),
+    )
   cluster
     .command('remove-node <node>')
-    .description('forget a node that is stopped and empty')
-    .action((node: string, _flags: object, command: Command) => remove(wholeNumber(node, 'the node'), command.optsWithGlobals()))
+    .description('unregister a node that is stopped and has no replicas')
+    .action((node: string, _flags: object, command: Command) => remove(wholeNumber(node, 'the node id'), command.optsWithGlobals()))
 }
 
 function nodes(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const [cluster, topics] = await Promise.all([admin.describeCluster(), admin.listTopics()])
-    noteIfUnled(cluster)
+    warnIfNoController(cluster)
     const partitions = topics.flatMap((topic) => topic.partitions)
     await printRows(
       cluster.nodes.map(({ nodeId, host, port, rack, version, ...node }) => {
@@ -53,7 +55,7 @@ function nodes(options: GlobalOptions): Promise<void> {
         return {
           node: nodeId,
           address: `${host}:${port}`,
-          // Only for programs. People see it in the state.
+          // Only for machine-readable output. In a table, the state column shows it.
           ...(options.output !== 'table' && { alive: node.alive }),
           state: stateOf(node, replicas),
           controller: nodeId === cluster.controllerId,
@@ -69,7 +71,7 @@ function nodes(options: GlobalOptions): Promise<void> {
   })
 }
 
-/** The state of a node in a word or two. `replicas`: how many it has, if that is known. */
+/** A short label for the node's state. `replicas` is its replica count, if known. */
 export function stateOf(
   { alive, shuttingDown, draining, diskMissingBytes }: Pick<NodeInfo, 'alive' | 'shuttingDown' | 'draining' | 'diskMissingBytes'>,
   replicas?: number,
@@ -82,11 +84,11 @@ export function stateOf(
 
 async function drain(nodeId: number, wait: string | undefined, options: GlobalOptions & ThrottleFlags): Promise<void> {
   const throttle = throttleOf(options)
-  await confirm(`move everything off node ${nodeId}`, options)
+  await confirm(`Reassign all replicas of node ${nodeId} to other nodes`, options)
   await withClient(options, async (tm) => {
     await tm.admin.cluster.drainNode(nodeId, { throttle })
     if (wait === undefined) {
-      note(`node ${nodeId} is being emptied${throttleNote(throttle)}; \`tidemark cluster reassign list\` shows what is under way`)
+      note(`draining node ${nodeId}${throttleNote(throttle)}; \`tidemark cluster reassign list\` shows the progress`)
       return
     }
     const deadlineMs = performance.now() + durationOf(wait, '--wait')
@@ -101,27 +103,27 @@ async function drain(nodeId: number, wait: string | undefined, options: GlobalOp
         process.exitCode = 1
         return
       }
-      await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY_MS))
+      await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS))
     }
   })
 }
 
 async function removeController(nodeId: number, options: GlobalOptions): Promise<void> {
-  await confirm(`take away the vote of node ${nodeId}`, options)
+  await confirm(`Remove node ${nodeId} from the controller quorum`, options)
   await withClient(options, async ({ admin }) => {
     await admin.cluster.removeController(nodeId)
     const { members } = await admin.cluster.describeQuorum()
-    note(`node ${nodeId} votes no more; ${plural(members.filter(({ voter }) => voter).length, 'controller')} left`)
+    note(`node ${nodeId} was removed from the quorum; ${plural(members.filter(({ voter }) => voter).length, 'controller')} left`)
   })
 }
 
 async function remove(nodeId: number, options: GlobalOptions): Promise<void> {
-  await confirm(`forget node ${nodeId}`, options)
+  await confirm(`Remove node ${nodeId} from the cluster`, options)
   await withClient(options, async ({ admin }) => {
     const [{ nodes }, { members }] = await Promise.all([admin.describeCluster(), admin.cluster.describeQuorum()])
     const isMember = members.some((member) => member.nodeId === nodeId)
-    // The cluster refuses to remove a node that is alive or holds a replica, and this comes first so that such a node keeps its vote. A
-    // node that was removed before but still votes only loses its vote.
+    // Unregister first: the cluster rejects this for a node that is alive or has replicas, and such a node must stay in the quorum. A node
+    // that is already unregistered but still a voter is only removed from the quorum.
     if (!isMember || nodes.some((node) => node.nodeId === nodeId)) await admin.cluster.removeNode(nodeId)
     if (isMember) await admin.cluster.removeController(nodeId)
     note(`node ${nodeId} is no longer part of the cluster`)

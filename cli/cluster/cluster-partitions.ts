@@ -1,4 +1,4 @@
-/** `tidemark cluster leaders | reassign | quorum`: shows and changes which nodes lead partitions, hold replicas and vote. */
+/** `tidemark cluster leaders | reassign | quorum`: leader elections, partition reassignments and the state of the controller quorum. */
 import type { Command } from 'commander'
 import type { Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -8,50 +8,50 @@ import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printRows } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
 import { formatRate, type ThrottleFlags, throttleOf, throttleNote, THROTTLE_OPTION } from './throttle-option.ts'
-import { noteIfUnled } from '../terminal/no-controller-warning.ts'
+import { warnIfNoController } from '../terminal/no-controller-warning.ts'
 
 interface ElectFlags {
   readonly topic?: readonly string[]
   readonly unclean?: boolean
 }
 
-export function addPartitionVerbs(cluster: Command): void {
-  const leaders = cluster.command('leaders').description('who leads each partition')
+export function addPartitionCommands(cluster: Command): void {
+  const leaders = cluster.command('leaders').description('list or elect partition leaders')
   leaders.command('list', { isDefault: true }).action((_flags: object, command: Command) => listLeaders(command.optsWithGlobals()))
   leaders
     .command('elect')
-    .description('give partitions back to the first of their replicas')
-    .option('--topic <name>', 'of this topic only; may be repeated', collect)
-    .option('--unclean', 'where nobody is left that has everything: let one lead that may lack records')
+    .description('elect the preferred leader (the first replica) of each partition')
+    .option('--topic <name>', 'only partitions of this topic; may be repeated', collect)
+    .option('--unclean', 'if no in-sync replica is available, elect an out-of-sync replica; this can lose records')
     .action((flags: ElectFlags, command: Command) => elect(flags, command.optsWithGlobals()))
-  const reassign = cluster.command('reassign').description('move replicas to other nodes')
+  const reassign = cluster.command('reassign').description('list, start or cancel partition reassignments')
   reassign
     .command('list', { isDefault: true })
-    .description('the moves under way')
-    .action((_flags: object, command: Command) => moves(command.optsWithGlobals()))
+    .description('list the reassignments in progress')
+    .action((_flags: object, command: Command) => listReassignments(command.optsWithGlobals()))
   reassign
     .command('move <topic> <partition> <nodes>')
-    .description('put the replicas of a partition on these nodes, such as 1,2,3, the preferred leader first')
+    .description('reassign a partition to these nodes, such as 1,2,3; the first is the preferred leader')
     .option(...THROTTLE_OPTION)
     .action((topic: string, partition: string, nodes: string, _flags: object, command: Command) =>
       move(topic, wholeNumber(partition, 'the partition'), nodesOf(nodes), command.optsWithGlobals()),
     )
   reassign
     .command('cancel <topic> <partition>')
-    .description('give up a move and go back to where the replicas were')
+    .description('cancel a reassignment and restore the original replicas')
     .action((topic: string, partition: string, _flags: object, command: Command) =>
       move(topic, wholeNumber(partition, 'the partition'), undefined, command.optsWithGlobals()),
     )
   cluster
     .command('quorum')
-    .description('the controllers: who leads them, how far each is')
+    .description('show the controllers, their roles and their replication progress')
     .action((_flags: object, command: Command) => quorum(command.optsWithGlobals()))
 }
 
 function listLeaders(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const [cluster, topics] = await Promise.all([admin.describeCluster(), admin.listTopics()])
-    noteIfUnled(cluster)
+    warnIfNoController(cluster)
     await printRows(
       topics.flatMap(({ name, partitions }) =>
         partitions.map(({ partition, leader, leaderEpoch, replicas, isr }) => ({
@@ -70,38 +70,38 @@ function listLeaders(options: GlobalOptions): Promise<void> {
 }
 
 async function elect({ topic = [], unclean }: ElectFlags, options: GlobalOptions): Promise<void> {
-  if (unclean === true) await confirm('let replicas lead that may lack acknowledged records, which are then lost for good', options)
+  if (unclean === true) await confirm('Elect out-of-sync replicas as leaders, which can permanently lose acknowledged records', options)
   await withClient(options, async ({ admin }) => {
     const results = await admin.cluster.electLeaders(
       topic.map((name) => ({ topic: name })),
       { unclean: unclean === true },
     )
-    const rows = results.map(({ error = '', ...result }) => ({ ...result, error: isAsItShouldBe(error) ? '' : error }))
+    const rows = results.map(({ error = '', ...result }) => ({ ...result, error: isElectionNotNeeded(error) ? '' : error }))
     await printRows(rows, options.output)
     if (rows.some(({ error }) => error !== '')) process.exitCode = EXIT.failed
-    if (rows.length === 0) await sayWhyNone(admin, topic, unclean === true)
+    if (rows.length === 0) await explainNoElections(admin, topic, unclean === true)
   })
 }
 
-/** Explains why there was nothing to elect: all partitions have a leader, or no node is alive that could lead the others. */
-async function sayWhyNone(admin: Tidemark['admin'], names: readonly string[], isUnclean: boolean): Promise<void> {
+/** Explains an empty election result: either all partitions have a leader, or no eligible replica is alive. */
+async function explainNoElections(admin: Tidemark['admin'], names: readonly string[], isUnclean: boolean): Promise<void> {
   const topics = (await admin.listTopics()).filter(({ name }) => names.length === 0 || names.includes(name))
-  const unled = topics.flatMap(({ name, partitions }) =>
+  const leaderless = topics.flatMap(({ name, partitions }) =>
     partitions.filter(({ leader }) => leader < 0).map(({ partition, replicas }) => ({ place: `${name}-${partition}`, replicas })),
   )
-  if (unled.length === 0) note('nothing to do: every partition is led as it should be')
-  for (const { place, replicas } of unled) {
+  if (leaderless.length === 0) note('nothing to do: no partition needs an election')
+  for (const { place, replicas } of leaderless) {
     const start = `start node ${replicas.join(' or ')}`
-    note(`${place} has no leader: ${start}${isUnclean ? ', none of them is alive' : ', or see --unclean'}`)
+    note(`${place} has no leader: ${start}${isUnclean ? '; no replica is alive' : ', or see --unclean'}`)
   }
-  if (unled.length > 0) process.exitCode = EXIT.failed
+  if (leaderless.length > 0) process.exitCode = EXIT.failed
 }
 
-function isAsItShouldBe(error: string): boolean {
+function isElectionNotNeeded(error: string): boolean {
   return error.startsWith('ELECTION_NOT_NEEDED:')
 }
 
-function moves(options: GlobalOptions): Promise<void> {
+function listReassignments(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const rows = (await admin.cluster.reassignments()).map(
       ({ topic, partition, replicas, adding, removing, isr, throttleBytesPerSecond }) => ({
@@ -129,8 +129,8 @@ function move(
     await admin.cluster.reassign(topic, partition, replicas, { throttle })
     note(
       replicas === undefined
-        ? `${topic}-${partition} goes back to where it was`
-        : `${topic}-${partition} is moving to ${replicas.join(', ')}${throttleNote(throttle)}`,
+        ? `cancelled the reassignment of ${topic}-${partition}; restoring the original replicas`
+        : `reassigning ${topic}-${partition} to ${replicas.join(', ')}${throttleNote(throttle)}`,
     )
   })
 }
@@ -153,7 +153,7 @@ function quorum(options: GlobalOptions): Promise<void> {
 }
 
 function nodesOf(text: string): number[] {
-  const nodes = text.split(',').map((part) => wholeNumber(part.trim(), 'a node'))
-  if (new Set(nodes).size !== nodes.length) throw new TidemarkError('USAGE', `${text} names a node twice`)
+  const nodes = text.split(',').map((part) => wholeNumber(part.trim(), 'a node id'))
+  if (new Set(nodes).size !== nodes.length) throw new TidemarkError('USAGE', `${text} contains a duplicate node id`)
   return nodes
 }

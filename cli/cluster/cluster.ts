@@ -1,39 +1,38 @@
-/** `tidemark cluster …` */
+/** `tidemark cluster`: the `status` and `health` commands, and registration of the other subcommands. */
 import type { Command } from 'commander'
 import type { ClusterDescription, Tidemark, TopicDescription } from '../../client/index.ts'
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { durationOf } from '../terminal/arguments.ts'
 import { addClusterConfig } from './cluster-config.ts'
-import { addNodeVerbs, stateOf } from './cluster-nodes.ts'
-import { addPartitionVerbs } from './cluster-partitions.ts'
+import { addNodeCommands, stateOf } from './cluster-nodes.ts'
+import { addPartitionCommands } from './cluster-partitions.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
-import { askHealth } from './node-health.ts'
+import { fetchHealth } from './node-health.ts'
 import { note, printOne, printRows } from '../terminal/output.ts'
-import { noteIfUnled } from '../terminal/no-controller-warning.ts'
+import { warnIfNoController } from '../terminal/no-controller-warning.ts'
 
-/** The pause between two checks while the command waits for a healthy cluster. */
-const LOOK_EVERY_MS = 200
-/** Nobody reads a longer list. */
-const REASONS_SHOWN = 10
-/** How long one check may take. A node that has not answered by then is not healthy. */
-const LOOK_MAX_MS = 3000
+/** Interval between health checks with `--wait`. */
+const POLL_INTERVAL_MS = 200
+const MAX_REASONS_SHOWN = 10
+/** Timeout of one health check. A node that has not responded by then counts as unhealthy. */
+const CHECK_TIMEOUT_MS = 3000
 
 export function addCluster(program: Command): void {
-  const cluster = program.command('cluster').description('the state of the cluster')
+  const cluster = program.command('cluster').description('inspect and manage the cluster')
   cluster
     .command('status')
-    .description('the nodes of the cluster')
+    .description('show the cluster id, feature level and nodes')
     .action((_flags: object, command: Command) => status(command.optsWithGlobals()))
   cluster
     .command('health')
-    .description('whether everything works; ends with 10 when not')
-    .option('--wait <duration>', 'wait so long for it')
+    .description('check the health of the cluster; exits with status 10 if it is unhealthy')
+    .option('--wait <duration>', 'wait up to this long for the cluster to become healthy')
     .action((flags: { wait?: string }, command: Command) => health(flags.wait, command.optsWithGlobals()))
   addClusterConfig(cluster)
-  addNodeVerbs(cluster)
-  addPartitionVerbs(cluster)
+  addNodeCommands(cluster)
+  addPartitionCommands(cluster)
 }
 
 function status(options: GlobalOptions): Promise<void> {
@@ -44,7 +43,7 @@ function status(options: GlobalOptions): Promise<void> {
       return
     }
     note(`cluster ${cluster.clusterId}${cluster.featureLevel === undefined ? '' : `, feature level ${cluster.featureLevel}`}`)
-    noteIfUnled(cluster)
+    warnIfNoController(cluster)
     await printRows(
       cluster.nodes.map(({ nodeId, host, port, rack, version, roles, ...node }) => ({
         node: nodeId,
@@ -65,35 +64,35 @@ async function health(wait: string | undefined, options: GlobalOptions): Promise
   const deadlineMs = performance.now() + (wait === undefined ? 0 : durationOf(wait, '--wait'))
   for (;;) {
     const warnings: string[] = []
-    const reasons = await look(options, warnings)
+    const reasons = await findProblems(options, warnings)
     if (reasons.length === 0 || performance.now() >= deadlineMs) {
       const status = reasons.length === 0 ? 'healthy' : 'unhealthy'
       if (options.output !== 'table') await printOne({ status, reasons, ...(warnings.length > 0 && { warnings }) }, options.output)
-      else await printOne({ status, ...(reasons.length > 0 && { reasons: inShort(reasons) }) }, 'table')
+      else await printOne({ status, ...(reasons.length > 0 && { reasons: summarize(reasons) }) }, 'table')
       if (options.output === 'table') for (const warning of warnings) note(`warning: ${warning}`)
       if (reasons.length > 0) process.exitCode = EXIT.unhealthy
       return
     }
-    await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY_MS))
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS))
   }
 }
 
-function inShort(reasons: readonly string[]): string {
-  const left = reasons.length - REASONS_SHOWN
-  return [...reasons.slice(0, REASONS_SHOWN), ...(left > 0 ? [`and ${left} more, which --output json has`] : [])].join('; ')
+function summarize(reasons: readonly string[]): string {
+  const left = reasons.length - MAX_REASONS_SHOWN
+  return [...reasons.slice(0, MAX_REASONS_SHOWN), ...(left > 0 ? [`and ${left} more (use --output json to see all)`] : [])].join('; ')
 }
 
-/** Returns what is wrong. Empty: the cluster is healthy. Adds the warnings of the nodes to `warnings`. */
-async function look(options: GlobalOptions, warnings: string[]): Promise<string[]> {
-  const timeoutMs = Math.min(LOOK_MAX_MS, durationOf(options.timeout, '--timeout'))
+/** Returns the cluster's problems, or an empty list if it is healthy. Appends the nodes' warnings to `warnings`. */
+async function findProblems(options: GlobalOptions, warnings: string[]): Promise<string[]> {
+  const timeoutMs = Math.min(CHECK_TIMEOUT_MS, durationOf(options.timeout, '--timeout'))
   try {
     return await withClient({ ...options, timeout: `${timeoutMs}ms` }, async (tm: Tidemark) => {
       const cluster = await tm.admin.describeCluster()
       const topics = await tm.admin.listTopics()
-      // Partitions that cannot be written or read come first, because a long list is cut.
+      // Offline partitions come early, because a long list is truncated.
       return [
         ...clusterReasons(cluster),
-        ...topics.flatMap(unledReasons),
+        ...topics.flatMap(leaderlessReasons),
         ...(await nodeReasons(cluster, options, warnings)),
         ...topics.flatMap(replicaReasons),
       ]
@@ -108,7 +107,7 @@ function clusterReasons(cluster: ClusterDescription): string[] {
   return cluster.controllerId < 0 ? ['there is no active controller', ...silent] : silent
 }
 
-function unledReasons({ name, partitions }: TopicDescription): string[] {
+function leaderlessReasons({ name, partitions }: TopicDescription): string[] {
   return partitions.filter(({ leader }) => leader < 0).map(({ partition }) => `${name}-${partition} has no leader`)
 }
 
@@ -118,29 +117,31 @@ function replicaReasons({ name, partitions }: TopicDescription): string[] {
     .map(({ partition, isr, replicas }) => `${name}-${partition} has ${isr.length} of ${replicas.length} replicas in sync`)
 }
 
-/** What each node says about itself. */
+/** Collects the problems that each node reports on `/healthz`. */
 async function nodeReasons(cluster: ClusterDescription, options: GlobalOptions, warnings: string[]): Promise<string[]> {
-  const answers = await Promise.all(
+  const results = await Promise.all(
     cluster.nodes.map(async ({ nodeId, host, port }) => {
       const address = formatAddress(host, port)
       try {
-        const { status, reasons, warnings: own = [] } = await askHealth(address, options, LOOK_MAX_MS)
+        const { status, reasons, warnings: own = [] } = await fetchHealth(address, options, CHECK_TIMEOUT_MS)
         warnings.push(...own.map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`))
         if (reasons === undefined)
-          return status === 'healthy' ? [] : [`node ${nodeId} is not well, and says why to those who may describe the cluster`]
-        // The partitions were named above already.
-        const news = reasons.filter(({ code }) => code !== 'UNDER_REPLICATED')
-        return news.map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`)
+          return status === 'healthy'
+            ? []
+            : [`node ${nodeId} is unhealthy; viewing the reasons requires the describe permission on the cluster`]
+        // `replicaReasons` already reports under-replicated partitions.
+        const otherReasons = reasons.filter(({ code }) => code !== 'UNDER_REPLICATED')
+        return otherReasons.map(({ code, message }) => `node ${nodeId}: ${message} [${code}]`)
       } catch (error) {
-        return [`node ${nodeId} (${address}) does not answer${whyOf(error)}`]
+        return [`node ${nodeId} (${address}) does not respond${failureSuffix(error)}`]
       }
     }),
   )
-  return answers.flat()
+  return results.flat()
 }
 
-/** The word of the system for the reason, if there is one. */
-function whyOf(error: unknown): string {
+/** A message suffix with the system error code, or with the timeout if there is no code. */
+function failureSuffix(error: unknown): string {
   const { code } = error as NodeJS.ErrnoException
-  return code === undefined || code === 'ABORT_ERR' ? ` within ${LOOK_MAX_MS / 1000} s` : ` (${code})`
+  return code === undefined || code === 'ABORT_ERR' ? ` within ${CHECK_TIMEOUT_MS / 1000} s` : ` (${code})`
 }

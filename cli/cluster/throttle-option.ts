@@ -1,4 +1,4 @@
-/** `--throttle`, for the commands that move replicas. */
+/** The `--throttle` option of the commands that reassign replicas. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatSize } from '../../protocol/units.ts'
 import { sizeOf } from '../terminal/arguments.ts'
@@ -9,7 +9,7 @@ export interface ThrottleFlags {
 
 export const THROTTLE_OPTION = [
   '--throttle <rate>',
-  'copy replicas at no more than this many bytes per second and node, such as 10MiB; `off` removes the limit',
+  'limit replication to this many bytes per second per node, such as 10MiB; `off` removes the limit',
 ] as const
 
 /** Bytes per second, written as a size with or without `/s`. Throws `USAGE`. */
@@ -24,7 +24,7 @@ export function formatRate(bytesPerSecond: number | undefined): string {
   return bytesPerSecond === undefined ? '' : `${formatSize(bytesPerSecond)}/s`
 }
 
-/** The end of a sentence that confirms a move. */
+/** The throttle suffix for a message that confirms a reassignment. */
 export function throttleNote(throttle: number | 'off' | undefined): string {
   return typeof throttle === 'number' ? `, throttled to ${formatRate(throttle)}` : ''
 }

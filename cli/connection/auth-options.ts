@@ -1,11 +1,11 @@
-/** Logging in on the command line: the options that all commands have, and what they mean together. */
+/** The global authentication options and their precedence rules. */
 import { resolve } from 'node:path'
 import { type Command, Option } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { askSecret, readSecretFile } from '../terminal/secret-input.ts'
+import { promptSecret, readSecretFile } from '../terminal/secret-input.ts'
 
-/** As commander names the options, and as contexts keep them: secrets stay in their files. */
-export interface LoginFlags {
+/** The options under commander's names, which contexts also store. Holds file paths only, not secrets. */
+export interface AuthFlags {
   readonly user?: string | undefined
   readonly passwordFile?: string | undefined
   readonly tokenFile?: string | undefined
@@ -15,19 +15,25 @@ type Credentials = { readonly user: string; readonly password: string } | { read
 
 const FLAGS = ['user', 'passwordFile', 'tokenFile'] as const
 
-export function addLoginOptions(program: Command): Command {
+export function addAuthOptions(program: Command): Command {
   return program
-    .addOption(new Option('--user <name>', 'log in as this user; without a file, the password is asked for').env('TIDEMARK_USER'))
-    .addOption(new Option('--password-file <file>', 'the password of that user (or TIDEMARK_PASSWORD)').env('TIDEMARK_PASSWORD_FILE'))
-    .addOption(new Option('--token-file <file>', 'log in with the token in this file (or TIDEMARK_TOKEN)').env('TIDEMARK_TOKEN_FILE'))
+    .addOption(new Option('--user <name>', 'authenticate as this user; prompts for the password if none is provided').env('TIDEMARK_USER'))
+    .addOption(
+      new Option('--password-file <file>', "file that contains the user's password (or set TIDEMARK_PASSWORD)").env(
+        'TIDEMARK_PASSWORD_FILE',
+      ),
+    )
+    .addOption(
+      new Option('--token-file <file>', 'authenticate with the token in this file (or set TIDEMARK_TOKEN)').env('TIDEMARK_TOKEN_FILE'),
+    )
 }
 
-/** What was typed, without what the environment says. */
-export function typedLogin(program: Command): LoginFlags | undefined {
-  const typed = loginFrom(program, 'cli')
-  checkLogin(typed)
-  if (typed === undefined) return undefined
-  const { user, passwordFile, tokenFile } = typed
+/** The options given on the command line, ignoring the environment. */
+export function explicitAuthFlags(program: Command): AuthFlags | undefined {
+  const fromCli = authFlagsFrom(program, 'cli')
+  validateAuthFlags(fromCli)
+  if (fromCli === undefined) return undefined
+  const { user, passwordFile, tokenFile } = fromCli
   return {
     ...(user !== undefined && { user }),
     ...(passwordFile !== undefined && { passwordFile: resolve(passwordFile) }),
@@ -36,54 +42,55 @@ export function typedLogin(program: Command): LoginFlags | undefined {
 }
 
 /**
- * What was typed beats the environment, and that beats what the context in use has. They are not mixed: a password must not go to another
- * cluster, nor be taken for that of another user. Only a typed user without a file gets the one of the environment.
+ * Selects the credentials. Precedence: command line, environment, current context. Sources are not merged, so that a password is not sent
+ * to the wrong cluster or for the wrong user. The one exception is `--user` without `--password-file`, which can use the password from the
+ * environment.
  */
-export function chooseLogin(program: Command, ofContext: LoginFlags | undefined): void {
-  const typed = loginFrom(program, 'cli')
-  const given = loginFrom(program, 'env')
-  let chosen = typed ?? given ?? (process.env.TIDEMARK_TOKEN ? undefined : ofContext)
-  if (typed?.user !== undefined && typed.passwordFile === undefined && isOfEnvironment(typed.user))
-    chosen = { ...typed, passwordFile: given?.passwordFile }
-  checkLogin(chosen)
+export function selectCredentials(program: Command, fromContext: AuthFlags | undefined): void {
+  const fromCli = authFlagsFrom(program, 'cli')
+  const provided = authFlagsFrom(program, 'env')
+  let chosen = fromCli ?? provided ?? (process.env.TIDEMARK_TOKEN ? undefined : fromContext)
+  if (fromCli?.user !== undefined && fromCli.passwordFile === undefined && isEnvironmentUser(fromCli.user))
+    chosen = { ...fromCli, passwordFile: provided?.passwordFile }
+  validateAuthFlags(chosen)
   for (const name of FLAGS) program.setOptionValueWithSource(name, chosen?.[name], 'config')
 }
 
-/** Whether the password that the environment may have is of this user. */
-function isOfEnvironment(user: string): boolean {
+/** Whether a password in the environment applies to this user. */
+function isEnvironmentUser(user: string): boolean {
   return (process.env.TIDEMARK_USER || user) === user
 }
 
-function loginFrom(program: Command, source: 'cli' | 'env'): LoginFlags | undefined {
-  const flags = program.opts<LoginFlags>()
-  const given = FLAGS.filter((name) => program.getOptionValueSource(name) === source && flags[name] !== '')
-  return given.length === 0 ? undefined : Object.fromEntries(given.map((name) => [name, flags[name]]))
+function authFlagsFrom(program: Command, source: 'cli' | 'env'): AuthFlags | undefined {
+  const flags = program.opts<AuthFlags>()
+  const provided = FLAGS.filter((name) => program.getOptionValueSource(name) === source && flags[name] !== '')
+  return provided.length === 0 ? undefined : Object.fromEntries(provided.map((name) => [name, flags[name]]))
 }
 
-function checkLogin({ user, passwordFile, tokenFile }: LoginFlags = {}): void {
+function validateAuthFlags({ user, passwordFile, tokenFile }: AuthFlags = {}): void {
   if (tokenFile !== undefined && (user !== undefined || passwordFile !== undefined))
-    throw new TidemarkError('USAGE', 'either --user with a password, or --token-file')
+    throw new TidemarkError('USAGE', '--token-file cannot be combined with --user or --password-file')
   if (passwordFile !== undefined && user === undefined)
-    throw new TidemarkError('USAGE', '--password-file has the password that you log in with: say whose it is with --user')
+    throw new TidemarkError('USAGE', '--password-file is the password to authenticate with, so it requires --user')
 }
 
-/** Asked for once, however often the command connects. */
-const typedPasswords = new Map<string, string>()
+/** Caches prompted passwords, so that a command that connects several times prompts only once. */
+const promptedPasswords = new Map<string, string>()
 
-/** The option of `connect`. Undefined: without logging in. Throws `USAGE` for a file that cannot be read. `mayAsk`: for the password. */
-export async function readLogin({ user, passwordFile, tokenFile }: LoginFlags, mayAsk: boolean): Promise<Credentials | undefined> {
+/** Returns the `auth` option for `connect`, or undefined for anonymous access. Throws `USAGE` if a file is unreadable. */
+export async function readCredentials({ user, passwordFile, tokenFile }: AuthFlags, mayPrompt: boolean): Promise<Credentials | undefined> {
   if (tokenFile !== undefined) return { token: readSecretFile('--token-file', tokenFile) }
   if (user === undefined) {
     const { TIDEMARK_TOKEN: token = '' } = process.env
     return token === '' ? undefined : { token }
   }
   if (passwordFile !== undefined) return { user, password: readSecretFile('--password-file', passwordFile) }
-  const fromEnvironment = isOfEnvironment(user) ? process.env.TIDEMARK_PASSWORD : undefined
-  const known = fromEnvironment || typedPasswords.get(user)
+  const fromEnvironment = isEnvironmentUser(user) ? process.env.TIDEMARK_PASSWORD : undefined
+  const known = fromEnvironment || promptedPasswords.get(user)
   if (known !== undefined) return { user, password: known }
-  const missing = `there is no password for ${user}: name its file with --password-file, or set TIDEMARK_PASSWORD`
-  if (!mayAsk) throw new TidemarkError('USAGE', missing)
-  const password = await askSecret(`password of ${user}: `, missing)
-  typedPasswords.set(user, password)
+  const missing = `no password for user ${user}: pass --password-file or set TIDEMARK_PASSWORD`
+  if (!mayPrompt) throw new TidemarkError('USAGE', missing)
+  const password = await promptSecret(`password for ${user}: `, missing)
+  promptedPasswords.set(user, password)
   return { user, password }
 }

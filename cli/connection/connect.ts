@@ -1,26 +1,26 @@
-/** Finds the cluster that a command is meant for, and connects to it. */
+/** Connects a command to its cluster and handles interrupts. */
 import type { Tidemark } from '../../client/index.ts'
 import { durationOf } from '../terminal/arguments.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { onInterrupt } from '../terminal/interrupts.ts'
-import { type LoginFlags, readLogin } from './auth-options.ts'
+import { type AuthFlags, readCredentials } from './auth-options.ts'
 import { note, type OutputFormat } from '../terminal/output.ts'
 import { readTlsFiles, type TlsFlags, tlsFilesOf } from './tls-options.ts'
 
-/** The options that all commands have. */
-export interface GlobalOptions extends TlsFlags, LoginFlags {
+/** Options accepted by every command. */
+export interface GlobalOptions extends TlsFlags, AuthFlags {
   readonly bootstrap: string
   readonly output: OutputFormat
   readonly yes?: boolean
   readonly debug?: boolean
-  /** Nobody looks at the terminal: a missing password is an error. */
+  /** Disables prompts, so a missing password is an error. */
   readonly isSilent?: boolean
-  /** How long one command may take, such as `30s`. */
+  /** Request timeout, such as `30s`. */
   readonly timeout: string
 }
 
-/** Commands that a damaged or missing context must not stop. */
-export const TALKS_TO_NOBODY: ReadonlySet<string> = new Set([
+/** Commands that do not use a context, so a missing or invalid context must not make them fail. */
+export const COMMANDS_WITHOUT_CONTEXT: ReadonlySet<string> = new Set([
   'dev',
   'serve',
   'quorum',
@@ -34,16 +34,16 @@ export const TALKS_TO_NOBODY: ReadonlySet<string> = new Set([
 
 export const BOOTSTRAP_DEFAULT = '127.0.0.1:9092'
 
-/** Short, because nobody wants to wait longer only to learn that no node runs. */
-const CONNECT_MAX_MS = 5000
+/** Kept short so that a command fails quickly when no node is running. */
+const CONNECT_TIMEOUT_MS = 5000
 
-/** Connects, calls `work`, and closes the connection in any case. */
+/** Connects, calls `work`, and closes the connection even if `work` throws. */
 export async function withClient<T>(options: GlobalOptions, work: (tm: Tidemark) => Promise<T>): Promise<T> {
   const timeout = durationOf(options.timeout, '--timeout')
   const tls = readTlsFiles(tlsFilesOf(options))
-  const auth = await readLogin(options, options.isSilent !== true)
+  const auth = await readCredentials(options, options.isSilent !== true)
   const { connect } = await import('../../client/index.ts')
-  const connectTimeout = Math.min(timeout, CONNECT_MAX_MS)
+  const connectTimeout = Math.min(timeout, CONNECT_TIMEOUT_MS)
   const tm = await connect(options.bootstrap, { requestTimeout: timeout, connectTimeout, tls, ...(auth !== undefined && { auth }) })
   try {
     return await work(tm)
@@ -52,19 +52,20 @@ export async function withClient<T>(options: GlobalOptions, work: (tm: Tidemark)
   }
 }
 
-/** How long work may go on after an interrupt, or when nobody reads the output: a commit, the farewell to a group, records under way. */
-export const INTERRUPTED_MAX_MS = 1000
+/** Grace period after an interrupt or a closed standard output, for committing, leaving the group and finishing in-flight records. */
+export const INTERRUPT_GRACE_MS = 1000
 
 /**
- * Aborts at the first Ctrl-C or SIGTERM. The process then ends soon, whether or not the cluster answers. A second Ctrl-C ends it at once.
+ * Returns a signal that aborts on the first Ctrl-C or SIGTERM. The process then exits within the grace period even if the cluster does not
+ * respond. A second Ctrl-C exits immediately.
  */
 export function interruptSignal(): AbortSignal {
   const abort = new AbortController()
   onInterrupt(() => {
     setTimeout(() => {
-      note(`interrupted; not everything that was under way came to its end within ${INTERRUPTED_MAX_MS / 1000} s`)
+      note(`interrupted; some operations did not finish within ${INTERRUPT_GRACE_MS / 1000} s`)
       process.exit(EXIT.interrupted)
-    }, INTERRUPTED_MAX_MS).unref()
+    }, INTERRUPT_GRACE_MS).unref()
     abort.abort()
   })
   return abort.signal

@@ -1,26 +1,24 @@
-/**
- * The file in which a user keeps the names and addresses of clusters: `tidemark/contexts.json` in $XDG_CONFIG_HOME, ~/.config or %APPDATA%.
- */
+/** Reads and writes the user's saved contexts: `tidemark/contexts.json` in $XDG_CONFIG_HOME, ~/.config or %APPDATA%. */
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { decodeText } from '../../protocol/text-files.ts'
 import type { TlsFiles } from './tls-options.ts'
-import type { LoginFlags } from './auth-options.ts'
+import type { AuthFlags } from './auth-options.ts'
 
 export interface KnownCluster {
   readonly addresses: string
-  /** Undefined: it is reached without TLS. */
+  /** Undefined for plaintext connections. */
   readonly tls?: TlsFiles | undefined
-  /** Who logs in, and the file with the secret. Undefined: nobody. */
-  readonly login?: LoginFlags | undefined
+  /** The user name and the path of the password or token file. Undefined for anonymous access. */
+  readonly login?: AuthFlags | undefined
 }
 
 export interface Contexts {
   /** The name of the cluster that commands use by default. */
   readonly current: string | undefined
-  /** By name. */
+  /** Keyed by context name. */
   readonly clusters: ReadonlyMap<string, KnownCluster>
 }
 
@@ -38,41 +36,43 @@ export function readContexts(): Contexts {
   } catch (error) {
     if (TidemarkError.is(error)) throw error
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return { current: undefined, clusters: new Map() }
-    throw new TidemarkError('INVALID_CONFIG', `${path} cannot be read: ${(error as Error).message}; mend it or remove it`, { cause: error })
+    throw new TidemarkError('INVALID_CONFIG', `${path} cannot be read: ${(error as Error).message}; fix or delete the file`, {
+      cause: error,
+    })
   }
 }
 
 function tlsOf(found: unknown): TlsFiles | undefined {
-  return textsIn(found, ['ca', 'cert', 'key'])
+  return pickStrings(found, ['ca', 'cert', 'key'])
 }
 
-function loginOf(found: unknown): LoginFlags | undefined {
-  return textsIn(found, ['user', 'passwordFile', 'tokenFile'])
+function loginOf(found: unknown): AuthFlags | undefined {
+  return pickStrings(found, ['user', 'passwordFile', 'tokenFile'])
 }
 
-function textsIn(found: unknown, names: readonly string[]): Readonly<Record<string, string>> | undefined {
+function pickStrings(found: unknown, names: readonly string[]): Readonly<Record<string, string>> | undefined {
   if (typeof found !== 'object' || found === null) return undefined
   const texts = Object.entries(found).filter((entry): entry is [string, string] => typeof entry[1] === 'string')
   return Object.fromEntries(texts.filter(([name]) => names.includes(name)))
 }
 
-/** Replaces the file as a whole, so that a crash never leaves half of it. */
+/** Replaces the file atomically, so a crash cannot leave it partially written. */
 export function writeContexts({ current, clusters }: Contexts): void {
   const path = contextsFile()
-  const fresh = `${path}.${process.pid}`
+  const temporaryPath = `${path}.${process.pid}`
   mkdirSync(dirname(path), { recursive: true })
   const addresses = [...clusters].map(([name, cluster]) => [name, cluster.addresses])
   const tls = [...clusters].flatMap(([name, cluster]) => (cluster.tls === undefined ? [] : [[name, cluster.tls]]))
   const logins = [...clusters].flatMap(([name, { login }]) => (login === undefined ? [] : [[name, login]]))
-  // Beside the addresses, where versions that know neither pass them over.
+  // `tls` and `logins` are separate top-level keys, so older versions that do not support them ignore them.
   const content = {
     current,
     clusters: Object.fromEntries(addresses),
     ...(tls.length > 0 && { tls: Object.fromEntries(tls) }),
     ...(logins.length > 0 && { logins: Object.fromEntries(logins) }),
   }
-  writeFileSync(fresh, `${JSON.stringify(content, undefined, 2)}\n`, { mode: 0o600 })
-  renameSync(fresh, path)
+  writeFileSync(temporaryPath, `${JSON.stringify(content, undefined, 2)}\n`, { mode: 0o600 })
+  renameSync(temporaryPath, path)
 }
 
 function contextsFile(): string {

@@ -1,62 +1,62 @@
-/** `tidemark context …`: gives names to clusters, so that nobody has to type their addresses. */
+/** `tidemark context`: saves the connection settings of clusters under names. */
 import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/topic-config.ts'
-import { BOOTSTRAP_DEFAULT, type GlobalOptions, TALKS_TO_NOBODY } from './connect.ts'
+import { BOOTSTRAP_DEFAULT, type GlobalOptions, COMMANDS_WITHOUT_CONTEXT } from './connect.ts'
 import { type Contexts, type KnownCluster, readContexts, writeContexts } from './contexts-file.ts'
-import { chooseLogin, type LoginFlags, readLogin, typedLogin } from './auth-options.ts'
+import { selectCredentials, type AuthFlags, readCredentials, explicitAuthFlags } from './auth-options.ts'
 import { note, printRows } from '../terminal/output.ts'
-import { readTlsFiles, type TlsFiles, tlsFilesOf, typedTlsFlags } from './tls-options.ts'
+import { readTlsFiles, type TlsFiles, tlsFilesOf, explicitTlsFlags } from './tls-options.ts'
 
 export function addContexts(program: Command): void {
-  const context = program.command('context').description('clusters by name')
+  const context = program.command('context').description('manage saved connection settings for clusters')
   context
     .command('add <name> [addresses]')
     .description(
-      'remember the addresses of a cluster, with the options for TLS and logging in given here; the first one is used from then on',
+      'save the addresses of a cluster with the TLS and authentication options given here; the first context becomes the default',
     )
     .action((name: string, addresses: string | undefined) =>
-      add(name, addresses ?? typedBootstrap(program), tlsFilesOf(typedTlsFlags(program)), typedLogin(program)),
+      add(name, addresses ?? explicitBootstrap(program), tlsFilesOf(explicitTlsFlags(program)), explicitAuthFlags(program)),
     )
-  context.command('use <name>').description('talk to this cluster from now on').action(use)
+  context.command('use <name>').description('make a context the default').action(use)
   context
     .command('list')
-    .description('the clusters that are remembered')
+    .description('list the saved contexts')
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
-  context.command('remove <name>').description('forget a cluster').action(remove)
+  context.command('remove <name>').description('delete a saved context').action(remove)
   program.hook('preAction', (_program, command) => {
-    if (!TALKS_TO_NOBODY.has(topLevelName(command))) chooseCluster(program)
+    if (!COMMANDS_WITHOUT_CONTEXT.has(topLevelName(command))) chooseCluster(program)
   })
 }
 
-/** Throws `USAGE` when nobody has said where the cluster is. */
-function typedBootstrap(program: Command): string {
+/** Throws `USAGE` unless `--bootstrap` was given on the command line. */
+function explicitBootstrap(program: Command): string {
   if (program.getOptionValueSource('bootstrap') === 'cli') return program.getOptionValue('bootstrap') as string
-  throw new TidemarkError('USAGE', 'say where the cluster is: the addresses of its nodes are missing')
+  throw new TidemarkError('USAGE', 'the cluster addresses are missing: pass them as an argument or with --bootstrap')
 }
 
-/** The addresses of the cluster in use. Undefined: there is none, or the file cannot be read. */
+/** The addresses of the current context. Undefined if there is none or the file is unreadable. */
 export function currentAddresses(): string | undefined {
   try {
-    return clusterInUse(readContexts())?.addresses
+    return currentCluster(readContexts())?.addresses
   } catch {
     return undefined
   }
 }
 
-/** A flag beats the environment, the environment beats the context in use, and that beats the default address. */
+/** Precedence: flags, environment, current context, default address. */
 function chooseCluster(program: Command): void {
   const source = program.getOptionValueSource('bootstrap')
   const { context } = program.opts<{ readonly context?: string }>()
   const contextSource = program.getOptionValueSource('context')
-  if (source === 'cli' && contextSource === 'cli') throw new TidemarkError('USAGE', 'either --bootstrap or --context')
+  if (source === 'cli' && contextSource === 'cli') throw new TidemarkError('USAGE', '--bootstrap and --context cannot be combined')
   if (source === 'cli' || (source === 'env' && contextSource !== 'cli')) {
-    chooseLogin(program, undefined)
+    selectCredentials(program, undefined)
     return
   }
-  const cluster = context === undefined ? clusterInUse(readContexts()) : clusterOf(readContexts(), context)
+  const cluster = context === undefined ? currentCluster(readContexts()) : clusterOf(readContexts(), context)
   program.setOptionValueWithSource('bootstrap', cluster?.addresses ?? BOOTSTRAP_DEFAULT, 'config')
-  chooseLogin(program, cluster?.login)
+  selectCredentials(program, cluster?.login)
   if (cluster?.tls === undefined) return
   const { ca, cert, key } = cluster.tls
   program.setOptionValueWithSource('tls', true, 'config')
@@ -68,7 +68,7 @@ function topLevelName(command: Command): string {
   return command.parent === null || command.parent.parent === null ? command.name() : topLevelName(command.parent)
 }
 
-function clusterInUse({ current, clusters }: Contexts): KnownCluster | undefined {
+function currentCluster({ current, clusters }: Contexts): KnownCluster | undefined {
   return current === undefined ? undefined : clusters.get(current)
 }
 
@@ -79,24 +79,24 @@ function clusterOf({ clusters }: Contexts, name: string): KnownCluster {
   throw new TidemarkError('USAGE', `no context named ${JSON.stringify(name)}${nearest === undefined ? '' : `; did you mean ${nearest}?`}`)
 }
 
-async function add(name: string, addresses: string, tls: TlsFiles | undefined, login: LoginFlags | undefined): Promise<void> {
+async function add(name: string, addresses: string, tls: TlsFiles | undefined, login: AuthFlags | undefined): Promise<void> {
   const { parseBootstrap } = await import('../../client/addresses.ts')
   const { current, clusters } = readContexts()
   readTlsFiles(tls)
-  // A file that cannot be read is noticed now. A password without one is asked for each time.
-  if (login?.passwordFile !== undefined || login?.tokenFile !== undefined) await readLogin(login, false)
+  // Fail now if a credentials file is unreadable. Without a file, each command prompts for the password.
+  if (login?.passwordFile !== undefined || login?.tokenFile !== undefined) await readCredentials(login, false)
   writeContexts({
     current: current ?? name,
     clusters: new Map([...clusters, [name, { addresses: parseBootstrap(addresses).join(','), tls, login }]]),
   })
-  note(`${name} is ${addresses}${current === undefined ? ' and in use' : ''}`)
+  note(`saved context ${name} (${addresses})${current === undefined ? ' as the default' : ''}`)
 }
 
 function use(name: string): void {
   const contexts = readContexts()
   const { addresses } = clusterOf(contexts, name)
   writeContexts({ ...contexts, current: name })
-  note(`${name} (${addresses}) is in use`)
+  note(`using context ${name} (${addresses})`)
 }
 
 async function list(options: GlobalOptions): Promise<void> {
@@ -112,5 +112,5 @@ function remove(name: string): void {
   clusterOf(contexts, name)
   const clusters = new Map([...contexts.clusters].filter(([other]) => other !== name))
   writeContexts({ current: contexts.current === name ? undefined : contexts.current, clusters })
-  note(`${name} is forgotten`)
+  note(`removed context ${name}`)
 }

@@ -1,4 +1,4 @@
-/** `tidemark config …`: shows and explains the settings of nodes and topics. */
+/** `tidemark config`: prints and documents node and topic settings. */
 import { styleText } from 'node:util'
 import type { Command } from 'commander'
 import type { AllowedType } from '../../protocol/allowed-values.ts'
@@ -7,13 +7,13 @@ import { addNodeOptions, loadFromFlags, type NodeFlags, nodeFlagsOf } from './no
 import { printRows, write } from '../terminal/output.ts'
 
 export function addConfig(program: Command): void {
-  const config = program.command('config').description('settings: what they are and where they come from')
-  addNodeOptions(config.command('print').description('every setting of a node with its value, and where the value comes from')).action(
+  const config = program.command('config').description('show and describe settings')
+  addNodeOptions(config.command('print').description('print the value and source of each node setting')).action(
     (_flags: NodeFlags, command: Command) => print(nodeFlagsOf(command), command.optsWithGlobals()),
   )
   config
     .command('describe')
-    .description('every setting of nodes and topics, with default and meaning')
+    .description('describe all node and topic settings and their defaults')
     .action((_flags: object, command: Command) => describe(command.optsWithGlobals()))
 }
 
@@ -31,12 +31,12 @@ interface Setting {
   readonly text: string
 }
 
-type Described = {
+type SettingDescription = {
   readonly of: 'node' | 'topic'
   readonly key: string
   readonly default: string
   readonly allowed: string
-  /** The variable of the environment. Empty for a setting of a topic. */
+  /** The environment variable. Empty for topic settings. */
   readonly environment: string
   readonly text: string
 }
@@ -47,14 +47,14 @@ async function describe(options: GlobalOptions): Promise<void> {
   else await printRows(settings, options.output)
 }
 
-async function allSettings(): Promise<readonly Described[]> {
+async function allSettings(): Promise<readonly SettingDescription[]> {
   const [{ environmentName }, { NODE_SETTINGS }, { TOPIC_SETTINGS }, { allowedValues }] = await Promise.all([
     import('../../broker/config/config.ts'),
     import('../../broker/config/node-settings.ts'),
     import('../../protocol/topic-config.ts'),
     import('../../protocol/allowed-values.ts'),
   ])
-  const described = (of: Described['of'], key: string, { type, defaultText, text }: Setting): Described => {
+  const described = (of: SettingDescription['of'], key: string, { type, defaultText, text }: Setting): SettingDescription => {
     const { range, words } = allowedValues(type)
     const allowed = [...(range === undefined ? [] : [range]), ...words].join(', ')
     return { of, key, default: defaultText, allowed, environment: of === 'node' ? environmentName(key) : '', text }
@@ -65,8 +65,8 @@ async function allSettings(): Promise<readonly Described[]> {
   ]
 }
 
-/** Formats a setting for a terminal. The explanations are too long for a table. */
-function entry({ of, key, default: defaultText, allowed, environment, text }: Described, width: number): string {
+/** Formats a setting as a paragraph, because the descriptions are too long for a terminal table. */
+function entry({ of, key, default: defaultText, allowed, environment, text }: SettingDescription, width: number): string {
   const facts = [
     `default ${defaultText === '' ? 'empty' : defaultText}`,
     `allowed ${allowed}`,

@@ -1,4 +1,4 @@
-/** `tidemark dev --nodes n`: a cluster on this machine, each node a process of its own. */
+/** `tidemark dev --nodes n`: runs a local cluster with one process per node. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import net from 'node:net'
@@ -8,27 +8,26 @@ import { PROGRAM } from '../command-line.ts'
 import { quoted } from '../terminal/arguments.ts'
 import { onInterrupt } from '../terminal/interrupts.ts'
 
-/** How long the nodes may take until all of them are ready. */
 const READY_TIMEOUT_MS = 30_000
-const LOOK_EVERY_MS = 25
+const POLL_INTERVAL_MS = 25
 
 export interface DevClusterOptions {
-  /** The port of the first node. The others get the ports after it. 0: all of them get free ports. */
+  /** The first node's port; the other nodes use the following ports. With 0, each node gets a free port. */
   readonly firstPort: number
   readonly dataDir: string
-  /** Options of `serve` for each node. */
+  /** Extra `serve` arguments for each node. */
   readonly options: readonly string[]
-  /** Where push subscriptions may send, besides public addresses. */
+  /** The `push.allow` setting: non-public destinations that webhooks may use. */
   readonly pushAllow: string
-  /** How to type this program, for messages. */
+  /** The command name to show in messages. */
   readonly program: string
 }
 
 export interface DevCluster {
-  /** The address of each node, from node 1 on. */
+  /** Node addresses, ordered by node id. */
   readonly addresses: readonly string[]
   readonly processIds: readonly number[]
-  /** Resolves when a signal has ended the cluster, or the last node has ended. */
+  /** Resolves when all node processes have exited. */
   readonly ended: Promise<unknown>
 }
 
@@ -53,17 +52,17 @@ export async function startDevCluster(
   onInterrupt(stop)
   const ended = Promise.all(
     nodes.map((node, at) =>
-      untilEnded(node, (how) => {
-        const again = `${program} ${(lines[at] ?? []).map(quoted).join(' ')}`
+      waitForExit(node, (exitReason) => {
+        const restartCommand = `${program} ${(lines[at] ?? []).map(quoted).join(' ')}`
         if (isReady && !isInterrupted)
           process.stderr.write(
-            `node ${at + 1} has ended (${how}); the others go on. To start it again, in a terminal of its own:\n\n  ${again}\n\n`,
+            `node ${at + 1} exited (${exitReason}); the other nodes keep running. To restart it, run this in another terminal:\n\n  ${restartCommand}\n\n`,
           )
       }),
     ),
   )
   try {
-    await Promise.all(ports.map((port, at) => untilReady(nodes[at] as ChildProcess, at + 1, port)))
+    await Promise.all(ports.map((port, at) => waitUntilReady(nodes[at] as ChildProcess, at + 1, port)))
     isReady = true
   } catch (error) {
     const wasInterrupted = isInterrupted
@@ -75,7 +74,7 @@ export async function startDevCluster(
 }
 
 function startNode(line: readonly string[], pushAllow: string): ChildProcess {
-  // In a process group of its own, so that Ctrl-C reaches only this process. It then stops the nodes in order.
+  // A separate process group keeps Ctrl-C from reaching the node directly. This process stops the nodes gracefully instead.
   return spawn(process.execPath, [PROGRAM, ...line], {
     stdio: ['ignore', 'ignore', 'inherit'],
     env: { TIDEMARK_LOG_LEVEL: 'warn', TIDEMARK_AUTO_CREATE_TOPICS: 'true', TIDEMARK_PUSH_ALLOW: pushAllow, ...process.env },
@@ -83,35 +82,35 @@ function startNode(line: readonly string[], pushAllow: string): ChildProcess {
   })
 }
 
-async function untilEnded(node: ChildProcess, tell: (how: string) => void): Promise<void> {
+async function waitForExit(node: ChildProcess, onExit: (exitReason: string) => void): Promise<void> {
   const [code, signal] = (await once(node, 'exit')) as [number | null, NodeJS.Signals | null]
-  tell(signal ?? `exit code ${code}`)
+  onExit(signal ?? `exit code ${code}`)
 }
 
-async function untilReady(node: ChildProcess, nodeId: number, port: number): Promise<void> {
+async function waitUntilReady(node: ChildProcess, nodeId: number, port: number): Promise<void> {
   const deadlineMs = performance.now() + READY_TIMEOUT_MS
   while (performance.now() < deadlineMs) {
     if (node.exitCode !== null || node.signalCode !== null)
-      throw new TidemarkError('UNAVAILABLE', `node ${nodeId} ended before it was ready`)
+      throw new TidemarkError('UNAVAILABLE', `node ${nodeId} exited before it was ready`)
     const isReady = await fetch(`http://127.0.0.1:${port}/readyz`).then(
       (response) => response.ok,
       () => false,
     )
     if (isReady) return
-    await new Promise((resolve) => setTimeout(resolve, LOOK_EVERY_MS))
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS))
   }
   throw new TidemarkError('REQUEST_TIMED_OUT', `node ${nodeId} was not ready after ${READY_TIMEOUT_MS / 1000} s`)
 }
 
 /**
- * Returns the port `wanted` if it is free, or any free port if that is 0. Throws `ADDRESS_IN_USE`. A node would find that out late, because
- * it waits for the others first.
+ * Returns `requested` if that port is free, or any free port if it is 0. Throws `ADDRESS_IN_USE`. The check is done here because a node
+ * waits for its peers first and would report the conflict late.
  */
-async function freePort(wanted: number): Promise<number> {
+async function freePort(requested: number): Promise<number> {
   const server = net.createServer()
-  server.listen(wanted, '127.0.0.1')
+  server.listen(requested, '127.0.0.1')
   await once(server, 'listening').catch((cause: unknown) => {
-    throw new TidemarkError('ADDRESS_IN_USE', `127.0.0.1:${wanted} is taken; choose other ports with --port`, { cause })
+    throw new TidemarkError('ADDRESS_IN_USE', `127.0.0.1:${requested} is already in use; choose other ports with --port`, { cause })
   })
   const { port } = server.address() as net.AddressInfo
   server.close()

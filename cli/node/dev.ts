@@ -1,4 +1,4 @@
-/** `tidemark dev`: starts a local node, or a few, with default settings and topics that create themselves, and says what to type next. */
+/** `tidemark dev`: runs a local node or cluster with default settings and automatic topic creation, and prints example commands. */
 import { mkdtempSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { wholeNumber } from '../terminal/arguments.ts'
 import { commandFor, commandName } from '../command-line.ts'
 import { addNodeOptions, loadFromFlags, type NodeFlags } from './node-options.ts'
 
-/** For a cluster. A single node takes it from its settings. */
+/** Used with `--nodes`. A single node uses the `data_dir` setting. */
 const DATA_DIR_DEFAULT = './tidemark-data'
 const PORT_DEFAULT = 9092
 
@@ -21,53 +21,55 @@ interface DevFlags extends NodeFlags {
 
 const DEFAULTS = { log_level: 'warn', auto_create_topics: 'true' }
 
-/** As many as a laptop runs without trouble. */
+/** About as many as a laptop can run comfortably. */
 const NODES_MAX = 9
 
 export function addDev(program: Command): void {
-  addNodeOptions(program.command('dev').description('run a local node, its data kept in ./tidemark-data'))
-    .option('--port <number>', 'the port to listen on; 0 takes any free one')
-    .option('--nodes <number>', 'run a cluster of so many nodes, each a process of its own, on this port and those behind it')
-    .option('--temporary', 'keep the data in a temporary directory, removed when the node stops')
+  addNodeOptions(program.command('dev').description('run a local development node that stores its data in ./tidemark-data'))
+    .option('--port <number>', 'port to listen on; 0 picks a free port')
+    .option('--nodes <number>', 'run a cluster of this many nodes, one process each, on consecutive ports')
+    .option('--temporary', 'store the data in a temporary directory that is deleted on exit')
     .action(dev)
 }
 
 async function dev(flags: DevFlags): Promise<void> {
   const start =
-    flags.nodes === undefined ? (withData: DevFlags, fate: string) => run({ ...withData, ...listenOf(flags) }, fate) : runCluster
+    flags.nodes === undefined
+      ? (withData: DevFlags, dataLifetime: string) => run({ ...withData, ...listenOf(flags) }, dataLifetime)
+      : runCluster
   if (!flags.temporary) return start(flags, 'survives restarts')
-  if (flags.dataDir !== undefined) throw new TidemarkError('USAGE', 'either --temporary or --data-dir')
+  if (flags.dataDir !== undefined) throw new TidemarkError('USAGE', '--temporary and --data-dir cannot be combined')
   const dataDir = mkdtempSync(join(tmpdir(), 'tidemark-'))
   try {
-    await start({ ...flags, dataDir }, 'is gone when it stops')
+    await start({ ...flags, dataDir }, 'is deleted on exit')
   } finally {
     const { removeUnused } = await import('./temporary-data.ts')
     await removeUnused(dataDir)
   }
 }
 
-async function run(flags: NodeFlags, fate: string): Promise<void> {
+async function run(flags: NodeFlags, dataLifetime: string): Promise<void> {
   const [{ runNode }, { isLoopback, isWildcard, THIS_MACHINE }] = await Promise.all([
     import('./run-node.ts'),
     import('../../broker/config/setting-values.ts'),
   ])
-  const forTrying = await loadFromFlags(flags, { ...DEFAULTS, 'push.allow': THIS_MACHINE.join(',') })
-  // Whoever comes from elsewhere must not reach what only this machine does.
-  const isForThisMachine = forTrying.config.listen.every(({ host }) => isLoopback(host))
-  const loaded = isForThisMachine ? forTrying : await loadFromFlags(flags, DEFAULTS)
+  const withLocalWebhooks = await loadFromFlags(flags, { ...DEFAULTS, 'push.allow': THIS_MACHINE.join(',') })
+  // Allow webhooks to localhost only if the node listens on loopback. Otherwise remote clients could use them to reach local services.
+  const isLoopbackOnly = withLocalWebhooks.config.listen.every(({ host }) => isLoopback(host))
+  const loaded = isLoopbackOnly ? withLocalWebhooks : await loadFromFlags(flags, DEFAULTS)
   await runNode(loaded, (node) => {
-    // A node that listens on every address is reached on this one, too.
+    // A node that listens on a wildcard address is also reachable on loopback.
     const host = isWildcard(node.host) ? '127.0.0.1' : node.host
     const address = formatAddress(host, node.port)
-    process.stdout.write(welcome([address], `its data is in ${loaded.config.dataDir} and ${fate}`))
+    process.stdout.write(welcome([address], `its data is in ${loaded.config.dataDir} and ${dataLifetime}`))
   })
 }
 
-async function runCluster(flags: DevFlags, fate: string): Promise<void> {
+async function runCluster(flags: DevFlags, dataLifetime: string): Promise<void> {
   const count = wholeNumber(flags.nodes ?? '', '--nodes')
-  if (count < 1 || count > NODES_MAX) throw new TidemarkError('USAGE', `--nodes is 1 to ${NODES_MAX}, not ${count}`)
+  if (count < 1 || count > NODES_MAX) throw new TidemarkError('USAGE', `--nodes must be between 1 and ${NODES_MAX}, not ${count}`)
   if (flags.listen !== undefined || flags.nodeId !== undefined || flags.advertise !== undefined)
-    throw new TidemarkError('USAGE', 'with --nodes, say where with --port')
+    throw new TidemarkError('USAGE', '--nodes cannot be combined with --listen, --advertise or --node-id; use --port to choose the ports')
   const [{ startDevCluster }, { THIS_MACHINE }] = await Promise.all([
     import('./dev-cluster.ts'),
     import('../../broker/config/setting-values.ts'),
@@ -82,14 +84,14 @@ async function runCluster(flags: DevFlags, fate: string): Promise<void> {
     pushAllow: THIS_MACHINE.join(','),
   })
   const { addresses, processIds } = cluster
-  process.stdout.write(welcome(addresses, `${count} nodes; their data is in ${dataDir} and ${fate}`))
+  process.stdout.write(welcome(addresses, `${count} nodes; their data is in ${dataDir} and ${dataLifetime}`))
   process.stdout.write(
-    `To see one of them fail, kill its process (nodes 1 to ${count}: ${processIds.join(', ')}); how to start it again is said then.\n\n`,
+    `To simulate a failure, kill one of the processes (nodes 1 to ${count}: ${processIds.join(', ')}). Its restart command is printed when it exits.\n\n`,
   )
   await cluster.ended
 }
 
-/** The options that are passed on to each node of a cluster. */
+/** The options to forward to each node of the cluster. */
 function optionsOf({ config, insecure, logLevel, logFormat, set = [] }: NodeFlags): string[] {
   const given = Object.entries({ '--config': config, '--log-level': logLevel, '--log-format': logFormat })
   return [
@@ -99,10 +101,10 @@ function optionsOf({ config, insecure, logLevel, logFormat, set = [] }: NodeFlag
   ]
 }
 
-/** `--port` is short for `--listen` with an address of this machine. */
+/** `--port` is shorthand for `--listen 127.0.0.1:PORT`. */
 function listenOf(flags: DevFlags): { readonly listen?: string } {
   if (flags.port === undefined) return {}
-  if (flags.listen !== undefined) throw new TidemarkError('USAGE', 'either --port or --listen')
+  if (flags.listen !== undefined) throw new TidemarkError('USAGE', '--port and --listen cannot be combined')
   return { listen: `127.0.0.1:${wholeNumber(flags.port, '--port')}` }
 }
 
@@ -110,12 +112,12 @@ function welcome(addresses: readonly string[], data: string): string {
   const [address = ''] = addresses
   const isCluster = addresses.length > 1
   const tidemark = isCluster ? commandName() : commandFor(address)
-  // With the address of one node only, the whole cluster would seem to be gone when that node is.
+  // List all nodes, so that the example commands keep working when one node is down.
   const all = isCluster ? `  export TIDEMARK_BOOTSTRAP=${addresses.join(',')}\n` : ''
   return `
 tidemark runs at ${addresses.join(', ')}; ${data}. Ctrl-C stops it.
 
-Look at it: http://${address}/
+Console: http://${address}/
 
 In a second terminal, in this directory:
 

@@ -1,33 +1,33 @@
 /**
- * Gives buffers a memory limit of their own.
+ * Tunes how V8 accounts for buffer memory.
  *
- * Buffers lie outside the heap of V8, but V8 counts them towards the limit of its heap. With the small heap of a node that limit is a few
- * dozen megabytes. So a node that moves a gigabyte of batches would have its whole heap collected some two hundred times, for next to
+ * Buffers are allocated outside the V8 heap, but by default they trigger full collections against a limit that is only a few dozen
+ * megabytes for a node's small heap. Transferring one gigabyte of batches would cause about two hundred full collections that free almost
  * nothing.
  *
- * The setting costs up to 100 MiB of memory while a node is busy, and none while it is idle. That requires a cap on growth: on a machine with
- * much memory, V8 lets garbage grow to four times the live data, and the live data of a loaded node includes its full byte budgets.
+ * The V8 flag set here costs up to 100 MiB under load and nothing when idle. That bound requires a cap on heap growth: on a machine with
+ * plenty of memory, V8 lets garbage grow to four times the live data, and under load the live data includes the node's full memory budgets.
  */
 import { createRequire } from 'node:module'
 
-/** With less memory the setting is not used: more collections are better than a process that the kernel ends. */
+/** The flag is not set on smaller machines, where more frequent collections are preferable to an OOM kill. */
 const MEMORY_MIN_BYTES = 1024 * 1024 * 1024
 
-/** The V8 of Node 22 does not know the setting, and would print a warning. */
-const V8_NEEDED = 13
+/** The V8 version in Node 22 does not support the flag and would print a warning. */
+const MIN_V8_VERSION = 13
 
-/** How much the heap and the buffers may grow between two full collections. 0 would leave it to V8. */
+/** Allowed growth of the heap and buffers between two full collections. With 0, V8 chooses. */
 const GROWTH_PERCENT = 100
 
-/** Takes effect at once; `false` takes it back. Modules are loaded here and not at the top, because nothing waits for this. */
-export function countBuffersApart(isApart = true): void {
-  if (Number.parseInt(process.versions.v8, 10) < V8_NEEDED) return
+/** Takes effect immediately; `false` restores V8's defaults. Loads its modules lazily to keep them off the startup path. */
+export function tuneBufferAccounting(isEnabled = true): void {
+  if (Number.parseInt(process.versions.v8, 10) < MIN_V8_VERSION) return
   const require = createRequire(import.meta.url)
   const v8 = require('node:v8') as typeof import('node:v8')
   const { totalmem } = require('node:os') as typeof import('node:os')
-  // The limit of the control group. It is 0 or larger than the memory of the machine when there is none.
+  // The cgroup memory limit. Without a limit, it is 0 or exceeds the machine's memory.
   const allowedBytes = process.constrainedMemory() || Number.POSITIVE_INFINITY
   if (Math.min(allowedBytes, totalmem()) < MEMORY_MIN_BYTES) return
-  v8.setFlagsFromString(`--${isApart ? '' : 'no-'}external-memory-accounted-in-global-limit`)
-  v8.setFlagsFromString(`--heap-growing-percent=${isApart ? GROWTH_PERCENT : 0}`)
+  v8.setFlagsFromString(`--${isEnabled ? '' : 'no-'}external-memory-accounted-in-global-limit`)
+  v8.setFlagsFromString(`--heap-growing-percent=${isEnabled ? GROWTH_PERCENT : 0}`)
 }

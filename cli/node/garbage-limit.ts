@@ -9,7 +9,7 @@ import type { Timer, Timers } from '../../runtime/runtime.ts'
 
 const MIB = 1024 * 1024
 
-/** A smaller process is left to V8, so ordinary load causes no forced collection. */
+/** No collection is forced below this resident size, so ordinary load is unaffected. */
 const RESIDENT_BYTES_MIN = 448 * MIB
 
 /** Buffers may grow by this much beyond their lowest level since the last forced collection. */
@@ -52,7 +52,7 @@ const THIS_PROCESS: ProcessMemory = {
 
 export function limitGarbage(timers: Pick<Timers, 'after'>, memory: ProcessMemory = THIS_PROCESS): Timer {
   let lowestBytes = 0
-  /** Returns whether the process is large. */
+  /** Returns whether the resident size is above the threshold. */
   const collectIfDue = (): boolean => {
     if (memory.residentBytes() <= RESIDENT_BYTES_MIN) return false
     const bytes = memory.bufferBytes()

@@ -1,4 +1,4 @@
-/** `tidemark log …`: looks into the files of logs, without a node. */
+/** `tidemark log`: inspects log files offline, without a running node. */
 import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { plural } from '../terminal/arguments.ts'
@@ -7,14 +7,14 @@ import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printRows, type Row } from '../terminal/output.ts'
 
 export function addLog(program: Command): void {
-  const log = program.command('log').description('look at segments and data directories offline')
+  const log = program.command('log').description('inspect and verify segments and data directories offline')
   log
     .command('dump <segment>')
     .description('print the batches of a .log file')
     .action((segment: string, _flags: object, command: Command) => dump(segment, command.optsWithGlobals()))
   log
     .command('verify <directory>')
-    .description('check every batch, index and snapshot of a data directory or a partition')
+    .description('verify every batch, index and snapshot in a data directory or partition directory')
     .action((directory: string, _flags: object, command: Command) => verify(directory, command.optsWithGlobals()))
 }
 
@@ -27,7 +27,8 @@ async function dump(segment: string, options: GlobalOptions): Promise<void> {
     import('../../protocol/batch-header.ts'),
   ])
   if ((await nodeFiles.stat(segment)) === undefined) throw missing(segment)
-  if (!segment.endsWith(LOG_SUFFIX)) throw new TidemarkError('USAGE', `${segment} is not a segment: the name of one ends in ${LOG_SUFFIX}`)
+  if (!segment.endsWith(LOG_SUFFIX))
+    throw new TidemarkError('USAGE', `${segment} is not a segment: segment file names end in ${LOG_SUFFIX}`)
   const rows: Row[] = []
   for await (const item of dumpSegment(nodeFiles, segment)) {
     if (item.kind === 'damage') {
@@ -61,7 +62,7 @@ async function verify(directory: string, options: GlobalOptions): Promise<void> 
   if ((await nodeFiles.stat(directory)) === undefined) throw missing(directory)
   const isPartition = (await nodeFiles.stat(`${directory}/partition.json`)) !== undefined
   if (!isPartition && (await nodeFiles.stat(`${directory}/topics`)) === undefined)
-    throw new TidemarkError('USAGE', `${directory} is neither a data directory nor a partition of one`)
+    throw new TidemarkError('USAGE', `${directory} is neither a data directory nor a partition directory`)
   const partitions = isPartition
     ? [await verifyPartition(nodeFiles, directory)]
     : await Array.fromAsync(verifyDataDir(nodeFiles, directory))
@@ -73,11 +74,11 @@ async function verify(directory: string, options: GlobalOptions): Promise<void> 
   const damageCount = findings.filter(({ severity }) => severity === 'damage').length
   const batchCount = partitions.reduce((sum, partition) => sum + partition.batchCount, 0)
   note(
-    `${plural(partitions.length, 'partition')}, ${plural(batchCount, 'batch', 'batches')}: ${plural(damageCount, 'damage')}, ${plural(findings.length - damageCount, 'thing')} the next start repairs`,
+    `${plural(partitions.length, 'partition')}, ${plural(batchCount, 'batch', 'batches')}: ${plural(damageCount, 'corruption')}, ${plural(findings.length - damageCount, 'problem')} that the next start repairs`,
   )
   if (damageCount > 0) process.exitCode = EXIT.failed
 }
 
 function missing(path: string): TidemarkError {
-  return new TidemarkError('USAGE', `there is no ${path}`)
+  return new TidemarkError('USAGE', `${path} does not exist`)
 }

@@ -1,23 +1,23 @@
 /**
- * Takes checksums from the package `@node-rs/crc32` where it is installed: its native code needs less than half of the time. Clients load no
- * native code.
+ * Switches CRC32C to the native `@node-rs/crc32` package if it is installed, which is more than twice as fast. Only nodes do this; clients
+ * load no native code.
  *
- * Loading it takes 3 MiB of memory, so a node does it when the first record comes that gains from it.
+ * Loading the package costs 3 MiB of memory, so it is deferred until the first record large enough to benefit.
  */
 import { createRequire } from 'node:module'
 import { type Crc32c, onFirstLongCrc32c, useNativeCrc32c } from '../../protocol/crc32c.ts'
 
-/** That record does not wait. */
+/** The package loads in a later tick, so the record that triggers the load is not delayed. */
 export function useNativeChecksumOnceNeeded(): void {
   onFirstLongCrc32c(() => setImmediate(useNativeChecksum))
 }
 
-/** Without the package, or for a processor it was not built for, everything works the same. */
+/** Does nothing if the package is missing or has no build for this CPU. */
 function useNativeChecksum(): void {
   try {
     const { crc32c } = createRequire(import.meta.url)('@node-rs/crc32') as { readonly crc32c: Crc32c }
     useNativeCrc32c(crc32c)
   } catch {
-    // The checksums go on as they are.
+    // Keep the built-in implementation.
   }
 }

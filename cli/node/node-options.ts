@@ -5,7 +5,7 @@ import type { LoadedConfig } from '../../broker/config/config.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { decodeText } from '../../protocol/text-files.ts'
 import { collect, pairOf } from '../terminal/arguments.ts'
-import { type TlsFlags, typedTlsFlags } from '../connection/tls-options.ts'
+import { type TlsFlags, explicitTlsFlags } from '../connection/tls-options.ts'
 
 const FILE_DEFAULT = 'tidemark.yaml'
 
@@ -23,28 +23,28 @@ export interface NodeFlags extends Omit<TlsFlags, 'tls'> {
 
 export function addNodeOptions(command: Command): Command {
   return command
-    .option('--config <file>', `settings, as YAML (default: ./${FILE_DEFAULT} when there is one)`)
+    .option('--config <file>', `YAML configuration file (default: ./${FILE_DEFAULT} if it exists)`)
     .option('--listen <address>', 'address and port to listen on')
-    .option('--advertise <address>', 'address clients are told to dial')
-    .option('--data-dir <directory>', 'where everything is stored')
-    .option('--node-id <number>', 'the number of this node')
-    .option('--insecure', 'allow listening beyond this machine without authentication')
+    .option('--advertise <address>', 'address that clients and other nodes connect to')
+    .option('--data-dir <directory>', 'data directory')
+    .option('--node-id <number>', 'id of this node, unique in the cluster')
+    .option('--insecure', 'allow listening on non-loopback addresses without authentication')
     .option('--log-level <level>', 'debug, info, warn, error or silent')
     .option('--log-format <format>', 'auto, json or pretty')
-    .option('--set <key=value>', 'any other setting, see `tidemark config describe`; may be repeated', collect)
+    .option('--set <key=value>', 'set any setting listed by `tidemark config describe`; may be repeated', collect)
 }
 
 /**
- * The flags of a command about a node. All commands take `--tls-cert` and the like, for their own connections; here they are settings of
- * the node.
+ * Collects the flags of a command that configures a node. For these commands, the global `--tls-*` options set the node's TLS settings
+ * instead of configuring a client connection.
  */
 export function nodeFlagsOf(command: Command): NodeFlags {
   let program = command
   while (program.parent !== null) program = program.parent
-  return { ...command.opts<NodeFlags>(), ...typedTlsFlags(program) }
+  return { ...command.opts<NodeFlags>(), ...explicitTlsFlags(program) }
 }
 
-/** Loads and validates the settings. `defaults` are those of the command. Flags, environment and file override them. */
+/** Loads and validates the settings. `defaults` are command-specific defaults, which flags, the environment and the file override. */
 export async function loadFromFlags(flags: NodeFlags, defaults: Readonly<Record<string, string>> = {}): Promise<LoadedConfig> {
   const { loadNodeConfig } = await import('../../broker/config/config.ts')
   const filePath = flags.config ?? (existsSync(FILE_DEFAULT) ? FILE_DEFAULT : undefined)
@@ -81,7 +81,7 @@ async function readYaml(path: string): Promise<unknown> {
     return parse(decodeText(readFileSync(path), path))
   } catch (error) {
     if (TidemarkError.is(error)) throw error
-    // The parser shows the place in further lines. The first line says what is wrong.
+    // Keep only the first line of the parser's message. The other lines show the source excerpt.
     const [why = ''] = (error instanceof Error ? error.message : String(error)).split('\n')
     throw new TidemarkError('INVALID_CONFIG', `${path} cannot be read: ${why.replace(/:$/, '')}`, { cause: error })
   }

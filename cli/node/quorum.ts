@@ -1,6 +1,6 @@
 /**
- * `tidemark quorum …`: shows the quorum state of a controller that is stopped, and makes a new quorum of it when a majority of the
- * controllers is lost for good.
+ * `tidemark quorum`: inspects the Raft state of a stopped controller, and rebuilds the quorum from it after a majority of the controllers
+ * is permanently lost.
  */
 import type { Command } from 'commander'
 import type { StoppedController } from '../../broker/membership/stopped-controller.ts'
@@ -16,26 +16,29 @@ interface QuorumOptions extends GlobalOptions {
   readonly dataDir: string
 }
 
-/** How many names a message lists at most. */
+/** Maximum number of partitions listed in a message. */
 const SHOWN_MAX = 10
 
 export function addQuorum(program: Command): void {
-  const quorum = program
-    .command('quorum')
-    .description('the quorum state of a stopped controller, and a new quorum from the one that is left')
+  const quorum = program.command('quorum').description('inspect a stopped controller, or recover a lost quorum from it')
   quorum
     .command('inspect')
-    .description('how far a stopped controller is: the one with the highest last term, then the highest last entry, has the most')
-    .requiredOption('--data-dir <directory>', 'of the node')
+    .description(
+      'show the Raft state of a stopped controller; the most up-to-date one has the highest last term, then the highest last entry',
+    )
+    .requiredOption('--data-dir <directory>', "the controller's data directory")
     .action((_flags: object, command: Command) => inspect(command.optsWithGlobals()))
   quorum
     .command('recover <node>')
-    .description('when a majority of the controllers is lost for good: let this one, which is stopped, decide alone')
-    .requiredOption('--data-dir <directory>', 'of the node')
-    .action((node: string, _flags: object, command: Command) => recover(wholeNumber(node, 'the node'), command.optsWithGlobals()))
+    .description('make this stopped controller the only voter, after a majority of the controllers is permanently lost')
+    .requiredOption('--data-dir <directory>', "the controller's data directory")
+    .action((node: string, _flags: object, command: Command) => recover(wholeNumber(node, 'the node id'), command.optsWithGlobals()))
 }
 
-async function use<Result>({ dataDir }: QuorumOptions, work: (controller: StoppedController) => Promise<Result>): Promise<Result> {
+async function withStoppedController<Result>(
+  { dataDir }: QuorumOptions,
+  work: (controller: StoppedController) => Promise<Result>,
+): Promise<Result> {
   const [{ StoppedController }, { nodeFiles }] = await Promise.all([
     import('../../broker/membership/stopped-controller.ts'),
     import('../../runtime/node-files.ts'),
@@ -44,7 +47,7 @@ async function use<Result>({ dataDir }: QuorumOptions, work: (controller: Stoppe
 }
 
 function inspect(options: QuorumOptions): Promise<void> {
-  return use(options, async ({ identity, state, quorum, partitions }) => {
+  return withStoppedController(options, async ({ identity, state, quorum, partitions }) => {
     const { voters, lastTerm, lastIndex, image } = quorum
     await printOne(
       {
@@ -65,22 +68,22 @@ function inspect(options: QuorumOptions): Promise<void> {
 }
 
 function recover(nodeId: number, options: QuorumOptions): Promise<void> {
-  return use(options, async (controller) => {
+  return withStoppedController(options, async (controller) => {
     const { identity } = controller
     if (identity.nodeId !== nodeId)
       throw new TidemarkError('INVALID_REQUEST', `${options.dataDir} belongs to node ${identity.nodeId}, not to node ${nodeId}`)
     const { nodeClock } = await import('../../runtime/node.ts')
     const alive = await controller.checkLost({ clock: nodeClock }, await dialOf(options))
-    tellCost(controller, alive)
+    warnAboutDataLoss(controller, alive)
     await confirm(`Make node ${nodeId} the only controller of cluster ${identity.clusterId}`, options)
     await controller.recover()
     note(
-      `node ${nodeId} decides alone from its next start on. Start it; then start the other nodes with \`join\` and its address, those of the lost ones that come back too`,
+      `node ${nodeId} will be the only voter when it next starts. Start it, then start the other nodes, including lost nodes that return, with \`join\` set to its address`,
     )
   })
 }
 
-/** Undefined: without TLS. */
+/** Returns undefined if TLS is off. */
 async function dialOf(options: QuorumOptions): Promise<Dial | undefined> {
   const tls = readTlsFiles(tlsFilesOf(options))
   if (!tls) return undefined
@@ -91,19 +94,22 @@ async function dialOf(options: QuorumOptions): Promise<Dial | undefined> {
   return dialSecurely(securityOf(tlsClientOf(tls)))
 }
 
-function tellCost({ identity: { nodeId }, quorum, others, partitions: { behind } }: StoppedController, alive: readonly number[]): void {
+function warnAboutDataLoss(
+  { identity: { nodeId }, quorum, others, partitions: { behind } }: StoppedController,
+  alive: readonly number[],
+): void {
   const lost = listOf(others.map((voter) => voter.nodeId))
   note(
-    `controllers ${lost} lose their votes. What they agreed on after entry ${quorum.lastIndex} of term ${quorum.lastTerm} is gone: topics, settings, who is in sync, and with that records that only they had`,
+    `controllers ${lost} will be removed from the quorum. Metadata that they committed after entry ${quorum.lastIndex} of term ${quorum.lastTerm} will be lost: topics, settings and ISR changes, along with records that only those nodes had`,
   )
   if (alive.length > 0)
     note(
-      `controller ${listOf(alive)} still runs: it may know more than this one. Stop it, and compare both with \`tidemark quorum inspect\` first`,
+      `controller ${listOf(alive)} is still running and may have newer metadata. Stop it and compare the controllers with \`tidemark quorum inspect\` first`,
     )
   if (behind.length > 0) {
     const more = behind.length > SHOWN_MAX ? ` and ${behind.length - SHOWN_MAX} more` : ''
     note(
-      `${plural(behind.length, 'partition')} without a replica in sync on node ${nodeId}: ${behind.slice(0, SHOWN_MAX).join(', ')}${more}. Unless a node that has them comes back, they have no leader until \`tidemark cluster leaders elect --unclean\``,
+      `${plural(behind.length, 'partition')} without an in-sync replica on node ${nodeId}: ${behind.slice(0, SHOWN_MAX).join(', ')}${more}. These stay offline until an in-sync replica returns or you run \`tidemark cluster leaders elect --unclean\``,
     )
   }
 }

@@ -1,50 +1,48 @@
 /**
- * What is done once the start of a node is over.
+ * Housekeeping after node startup: saves the code cache for the next start, then releases the memory that only startup needed.
  *
- * Memory that only the start needed is given back. V8 keeps the room that it has made, and a node with little work never makes it collect
- * again. One collection when the node is idle frees about an eighth of what the process holds.
- *
- * Compiled code is written to disk before that, for the next start.
+ * V8 keeps the heap that it has allocated, and a lightly loaded node never triggers another full collection. One forced collection while
+ * the node is idle frees about an eighth of the process's memory.
  */
 import { writeFileAtomic } from '../../runtime/atomic-file.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'
-import { countBuffersApart } from './external-memory.ts'
+import { tuneBufferAccounting } from './external-memory.ts'
 import { collectGarbage } from './garbage-limit.ts'
 import { compiledCode } from '../kept-code.ts'
 
-const LOOK_EVERY_MS = 1000
+const POLL_INTERVAL_MS = 1000
 
-/** The collection takes tens of milliseconds, so nothing may be waiting. */
+/** Event loop utilization below which the node counts as idle. The collection blocks for tens of milliseconds. */
 const IDLE_BELOW = 0.05
 
-/** Settles once, as soon as the process is idle. `stop` does at least what the next start needs. */
-export function settleOnceIdle(): { stop(): Promise<void> } {
+/** Runs the housekeeping once, as soon as the process is idle. If it has not run by then, `stop` still saves any missing code cache. */
+export function releaseMemoryWhenIdle(): { stop(): Promise<void> } {
   let before = performance.eventLoopUtilization()
-  let kept: Promise<void> | undefined
+  let saved: Promise<void> | undefined
   const timer = setInterval(() => {
     const now = performance.eventLoopUtilization()
     const { utilization } = performance.eventLoopUtilization(now, before)
     before = now
     if (utilization >= IDLE_BELOW) return
     clearInterval(timer)
-    kept = keepCompiled(true)
-    void kept.then(() => collectGarbage('last-resort'))
-  }, LOOK_EVERY_MS).unref()
+    saved = saveCodeCache(true)
+    void saved.then(() => collectGarbage('last-resort'))
+  }, POLL_INTERVAL_MS).unref()
   return {
     stop: () => {
       clearInterval(timer)
-      kept ??= keepCompiled(false)
-      return kept
+      saved ??= saveCodeCache(false)
+      return saved
     },
   }
 }
 
-/** What cannot be written is compiled again by the next start. */
-async function keepCompiled(isOver: boolean): Promise<void> {
+/** Write errors are ignored, because the next start can compile from source. */
+async function saveCodeCache(isStartupComplete: boolean): Promise<void> {
   process.getBuiltinModule('node:module').flushCompileCache?.()
-  // V8 takes code only under the settings that it was compiled with, and the next start begins without this one.
-  countBuffersApart(false)
-  const files = compiledCode(isOver)
-  countBuffersApart()
+  // V8 accepts cached code only under the flags that it was created with, and the next start begins with the default flags.
+  tuneBufferAccounting(false)
+  const files = compiledCode(isStartupComplete)
+  tuneBufferAccounting()
   for (const { directory, name, content } of files) await writeFileAtomic(nodeFiles, directory, name, content).catch(() => {})
 }

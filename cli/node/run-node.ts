@@ -1,21 +1,21 @@
-/** Runs a node until it is told to stop. */
+/** Runs a node until it receives a signal or fails. */
 import type { ConsoleFiles } from '../../broker/transport/node-network.ts'
 import type { LoadedConfig } from '../../broker/config/config.ts'
 import type { RunningNode } from '../../broker/node/server.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log } from '../../runtime/runtime.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
-import { countBuffersApart } from './external-memory.ts'
+import { tuneBufferAccounting } from './external-memory.ts'
 import { limitGarbage } from './garbage-limit.ts'
 import { onInterrupt } from '../terminal/interrupts.ts'
 import { useNativeChecksumOnceNeeded } from './native-checksum.ts'
-import { settleOnceIdle } from './release-memory.ts'
+import { releaseMemoryWhenIdle } from './release-memory.ts'
 
 const TUNED_AFTER_MS = 100
 
 /**
- * Starts the node, calls `started`, and resolves when the node has stopped. The first SIGTERM or SIGINT stops it in order, even while it
- * starts. The second one ends the process at once. The node also stops when it fails.
+ * Starts the node, calls `started`, and resolves when the node has stopped. The first SIGTERM or SIGINT triggers a graceful shutdown, even
+ * during startup; the second exits immediately. A fatal error also stops the node.
  */
 export async function runNode({ config, entries }: LoadedConfig, started: (node: RunningNode) => void | Promise<void>): Promise<void> {
   const [{ startNode }, { createLog }, { nodeRuntime }] = await Promise.all([
@@ -27,7 +27,7 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   const stop = new AbortController()
   const stopping = Promise.withResolvers<'signal'>()
   onInterrupt(() => {
-    giveUpLate(config.shutdownTimeoutMs, log)
+    forceExitAfter(config.shutdownTimeoutMs, log)
     stop.abort()
     stopping.resolve('signal')
   })
@@ -39,28 +39,28 @@ export async function runNode({ config, entries }: LoadedConfig, started: (node:
   if (node === undefined) return
   await started(node)
   useNativeChecksumOnceNeeded()
-  // The first requests do not wait for what makes the many after them cheaper.
-  const tuning = setTimeout(countBuffersApart, TUNED_AFTER_MS)
-  const settling = settleOnceIdle()
+  // Deferred so that tuning does not delay the first requests.
+  const tuning = setTimeout(tuneBufferAccounting, TUNED_AFTER_MS)
+  const housekeeping = releaseMemoryWhenIdle()
   const garbageLimit = limitGarbage(runtime.timers)
   const reason = await Promise.race([stopping.promise, node.failed])
   if (reason !== 'signal') {
     process.exitCode = EXIT.failed
-    giveUpLate(config.shutdownTimeoutMs, log)
+    forceExitAfter(config.shutdownTimeoutMs, log)
   }
   clearTimeout(tuning)
   garbageLimit.cancel()
   await node.close()
-  await settling.stop()
+  await housekeeping.stop()
 }
 
-/** Nothing of the console is loaded before somebody looks. */
+/** Loads the console code on the first request for it. */
 async function openConsole(): Promise<ConsoleFiles> {
   const files = await import('../console-files.ts')
   return files.openConsole()
 }
 
-/** Undefined: a signal came first, and the node has stopped in order. That is no failure. */
+/** Returns undefined if a signal interrupted startup and the node shut down cleanly. */
 async function startUnlessStopped(start: () => Promise<RunningNode>, stop: AbortSignal): Promise<RunningNode | undefined> {
   try {
     return await start()
@@ -70,8 +70,8 @@ async function startUnlessStopped(start: () => Promise<RunningNode>, stop: Abort
   }
 }
 
-/** Ends the process if it does not end by itself. */
-function giveUpLate(timeoutMs: number, log: Log): void {
+/** Forces the process to exit if the graceful shutdown takes longer than `timeoutMs`. */
+function forceExitAfter(timeoutMs: number, log: Log): void {
   setTimeout(() => {
     log.error('node.stop-timed-out', { timeoutMs })
     process.exit(EXIT.failed)

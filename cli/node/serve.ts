@@ -6,8 +6,7 @@ export function addServe(program: Command): void {
   addNodeOptions(program.command('serve').description('run a node')).action(async (_flags: NodeFlags, command: Command) => {
     const { runNode } = await import('./run-node.ts')
     await runNode(await loadFromFlags(nodeFlagsOf(command)), () => {})
-    // Everything that can be closed is closed. A connection that a proxy is still making cannot, and would keep the process alive until it
-    // times out.
+    // Exit explicitly: a connection attempt through a proxy cannot be cancelled and would keep the process alive until it times out.
     process.exit()
   })
 }

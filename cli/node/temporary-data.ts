@@ -1,21 +1,22 @@
-/** Removes the data of `dev --temporary`, except for directories that a node still uses because somebody has started it again by hand. */
+/** Deletes the data of `dev --temporary`, except for directories still in use by a node that was restarted manually. */
 import { existsSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { nodeFiles } from '../../runtime/node-files.ts'
 
-/** Removes a directory that belongs to one node, or has the data directories of several. Reports those that are in use, and keeps them. */
+/** `directory` is one node's data directory or the parent of several. Directories in use are kept and reported. */
 export async function removeUnused(directory: string): Promise<void> {
   if (!existsSync(directory)) return
   const names = await readdir(directory)
-  const used = await Promise.all(names.filter((name) => name.startsWith('node-')).map((name) => unlessUsed(join(directory, name))))
-  const staying = used.filter((path) => path !== undefined)
-  if (staying.length === 0) return rm(directory, { recursive: true, force: true })
-  for (const path of staying) process.stderr.write(`A node still runs on ${path}: that stays. Remove it once the node has stopped.\n`)
+  const used = await Promise.all(names.filter((name) => name.startsWith('node-')).map((name) => removeUnlessLocked(join(directory, name))))
+  const inUse = used.filter((path) => path !== undefined)
+  if (inUse.length === 0) return rm(directory, { recursive: true, force: true })
+  for (const path of inUse)
+    process.stderr.write(`Keeping ${path} because a node is still using it. Delete it after the node has stopped.\n`)
 }
 
-/** Removes the directory of a node. If it is in use, keeps it and resolves to its path. */
-async function unlessUsed(path: string): Promise<string | undefined> {
+/** Deletes a node's data directory. If the directory is locked, keeps it and resolves to its path. */
+async function removeUnlessLocked(path: string): Promise<string | undefined> {
   const { lockDataDir } = await import('../../log/data-dir.ts')
   try {
     const lock = await lockDataDir(nodeFiles, path)

@@ -1,4 +1,4 @@
-/** `tidemark bench …`: measures how fast a cluster is for this machine. */
+/** `tidemark bench`: measures a cluster's throughput and latency from this machine. */
 import { randomBytes } from 'node:crypto'
 import { type Command, Option } from 'commander'
 import type { Histogram } from 'hdr-histogram-js'
@@ -22,22 +22,22 @@ interface BenchFlags {
   readonly duration: string
 }
 
-/** The latency of one record in this many is measured. */
+/** Latency is sampled for one record in this many. */
 const SAMPLE_EVERY = 100
-/** Longer latencies count as this one. */
+/** Higher latencies are clamped to this value. */
 const LATENCY_MAX_US = 600_000_000
 
 type Bench = (tm: Tidemark, flags: BenchFlags, signal: AbortSignal, topic: BenchTopic) => Promise<Row>
 
 interface BenchTopic {
-  /** True when the topic existed before, and may have records. */
+  /** True if the topic already existed and may contain records. */
   readonly isPresent: boolean
 }
 
 const BENCHES: Readonly<Record<string, { readonly text: string; readonly run: Bench }>> = {
-  produce: { text: 'records and megabytes a second, sent and acknowledged, and how long that took', run: produce },
-  consume: { text: 'records and megabytes a second, read from the start', run: consume },
-  e2e: { text: 'time from send to receipt, at a fixed rate', run: endToEnd },
+  produce: { text: 'measure produce throughput and acknowledgement latency', run: produce },
+  consume: { text: 'measure consume throughput, reading from the earliest offset', run: consume },
+  e2e: { text: 'measure end-to-end latency at a fixed produce rate', run: endToEnd },
 }
 
 export function addBench(program: Command): void {
@@ -46,17 +46,17 @@ export function addBench(program: Command): void {
     const command = bench
       .command(name)
       .description(text)
-      .option('--topic <name>', 'the topic to use; made for the purpose and deleted afterwards', `bench-${process.pid}`)
+      .option('--topic <name>', 'topic to create for the benchmark and delete afterwards', `bench-${process.pid}`)
       .option('--keep', 'use the topic if it exists, and do not delete it')
-      .option('--size <size>', 'bytes of a value', '1KiB')
-      .option('-p, --partitions <count>', 'partitions', '1')
-      .addOption(new Option('--durability <durability>', 'when a record counts as written').choices(DURABILITIES).default('fsync'))
-      .addOption(new Option('--compression <codec>', 'how batches are compressed').choices(COMPRESSIONS).default('none'))
-      .option('--batch <size>', 'bytes of a batch', '256KiB')
+      .option('--size <size>', 'size of each record value', '1KiB')
+      .option('-p, --partitions <count>', 'number of partitions', '1')
+      .addOption(new Option('--durability <durability>', 'durability setting of the topic').choices(DURABILITIES).default('fsync'))
+      .addOption(new Option('--compression <codec>', 'compression codec').choices(COMPRESSIONS).default('none'))
+      .option('--batch <size>', 'batch size', '256KiB')
       .action((flags: BenchFlags, command: Command) => measure(run, flags, command.optsWithGlobals()))
     if (run === endToEnd)
-      command.option('--rate <count>', 'records a second', '1000').option('--duration <duration>', 'how long to send', '10s')
-    else command.option('--records <count>', 'how many records', '200000')
+      command.option('--rate <count>', 'records per second', '1000').option('--duration <duration>', 'how long to produce', '10s')
+    else command.option('--records <count>', 'number of records', '200000')
   }
 }
 
@@ -72,7 +72,7 @@ function measure(run: Bench, flags: BenchFlags, options: GlobalOptions): Promise
   })
 }
 
-/** Creates the topic, unless it exists and may be used. */
+/** Creates the topic, unless it exists and `--keep` allows reusing it. */
 async function prepare(tm: Tidemark, flags: BenchFlags, signal: AbortSignal): Promise<BenchTopic> {
   const isPresent = (await tm.admin.listTopics({ signal })).some((topic) => topic.name === flags.topic)
   if (isPresent && flags.keep) return { isPresent }
@@ -84,7 +84,7 @@ async function prepare(tm: Tidemark, flags: BenchFlags, signal: AbortSignal): Pr
   return { isPresent: false }
 }
 
-/** Sends records as fast as the producer takes them, and measures how long the acknowledgement of every hundredth takes. */
+/** Produces as fast as backpressure allows, and samples the acknowledgement latency. */
 async function produce(tm: Tidemark, flags: BenchFlags, signal: AbortSignal): Promise<Row> {
   const histogram = await createHistogram()
   const total = recordCount(flags)
@@ -98,7 +98,7 @@ async function produce(tm: Tidemark, flags: BenchFlags, signal: AbortSignal): Pr
     if (count % SAMPLE_EVERY === 0) {
       const sentMs = performance.now()
       const sample = producer.send(flags.topic, { value }, { signal }).then(() => record(histogram, performance.now() - sentMs))
-      sample.catch(() => {}) // told below
+      sample.catch(() => {}) // rethrown by `Promise.all` below
       sampled.push(sample)
       continue
     }
@@ -119,7 +119,7 @@ function recordCount(flags: BenchFlags): number {
   return total
 }
 
-/** Reads everything in a topic that existed before. In a new topic reads what was just sent. */
+/** Reads the whole topic. A newly created topic is filled first. */
 async function consume(tm: Tidemark, flags: BenchFlags, signal: AbortSignal, { isPresent }: BenchTopic): Promise<Row> {
   if (!isPresent) await produce(tm, flags, signal)
   const offsets = await tm.admin.offsets(flags.topic, { signal })
@@ -137,13 +137,16 @@ async function consume(tm: Tidemark, flags: BenchFlags, signal: AbortSignal, { i
   return throughput(count, bytes, performance.now() - startedMs)
 }
 
-/** Each record carries the time at which it was due, not the time at which it was sent: a sender that falls behind shows in the numbers. */
+/**
+ * Each record carries its scheduled send time instead of the actual one, so the results include producer delays (no coordinated omission).
+ */
 async function endToEnd(tm: Tidemark, flags: BenchFlags, signal: AbortSignal): Promise<Row> {
   const histogram = await createHistogram()
   const perSecond = wholeNumber(flags.rate, '--rate')
   const total = Math.round((perSecond * durationOf(flags.duration, '--duration')) / 1000)
-  if (total === 0) throw new TidemarkError('USAGE', '--rate and --duration leave nothing to send')
-  // Closed before the topic is deleted, also after an interrupt: what it still holds would have no topic any more.
+  if (total === 0) throw new TidemarkError('USAGE', '--rate and --duration result in no records to send')
+  // The producer is closed before the topic is deleted, even after an interrupt. Otherwise its buffered records would target a deleted
+  // topic.
   await using producer = tm.producer({ compression: flags.compression, batchBytes: sizeOf(flags.batch, '--batch') })
   const consumer = tm.consumer(flags.topic, { start: 'latest', signal })
   await consumer.positions()

@@ -1,13 +1,13 @@
-/** How `consume` prints a message: by a format such as `'%t %p %o %k %v\n'`, whose letters are those of kcat and rpk, or as JSON. */
+/** Formats records for `consume`, as JSON or with a format string such as `'%t %p %o %k %v\n'`. The placeholders follow kcat and rpk. */
 import type { Message } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { printable } from '../../protocol/printable.ts'
 import { jsonText } from '../terminal/output.ts'
 
-/** Keys and values are printed as bytes, because they need not be text. */
+/** Keys and values are printed as bytes, because they can be binary. */
 type Part = (message: Message<Buffer, Buffer>) => string | Buffer | null
 
-const LETTERS: Readonly<Record<string, Part>> = {
+const PLACEHOLDERS: Readonly<Record<string, Part>> = {
   t: (message) => message.topic,
   p: (message) => String(message.partition),
   o: (message) => String(message.offset),
@@ -27,25 +27,24 @@ const EMPTY = Buffer.alloc(0)
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', t: '\t', r: '\r', '0': '\0', '\\': '\\' }
 
 /**
- * Makes the function that prints a message. `json` is a format, too. Throws `USAGE` for an unknown letter.
+ * Returns a function that formats a message. `format` is a format string or `json`. Throws `USAGE` for an unknown placeholder.
  *
- * On a terminal (`isTerminal`), control characters in records are made visible, so that no record can command the terminal. Elsewhere the
- * bytes are printed as they are.
+ * If `isTerminal`, control characters in records are escaped to prevent terminal escape injection. Otherwise the bytes are unchanged.
  */
 export function parseConsumeFormat(format: string, isTerminal = false): (message: Message<Buffer, Buffer>) => Buffer {
   if (format === 'json') return (message) => Buffer.from(`${jsonText(message)}\n`)
   const parts: Part[] = []
   for (const [piece] of format.matchAll(/%.|\\.|[^%\\]+|[%\\]$/gs)) {
     if (piece.startsWith('%')) {
-      const letter = LETTERS[piece.slice(1)]
-      if (letter === undefined)
+      const placeholder = PLACEHOLDERS[piece.slice(1)]
+      if (placeholder === undefined)
         throw new TidemarkError(
           'USAGE',
-          `${JSON.stringify(piece)} in the format means nothing; there is ${Object.keys(LETTERS)
+          `${JSON.stringify(piece)} is not a format placeholder; expected one of ${Object.keys(PLACEHOLDERS)
             .map((one) => `%${one}`)
             .join(' ')}`,
         )
-      parts.push(isTerminal ? shown(letter) : letter)
+      parts.push(isTerminal ? escaped(placeholder) : placeholder)
     } else {
       const literal = Buffer.from(piece.startsWith('\\') ? (ESCAPES[piece.slice(1)] ?? piece) : piece)
       parts.push(() => literal)
@@ -54,7 +53,7 @@ export function parseConsumeFormat(format: string, isTerminal = false): (message
   return (message) => Buffer.concat(parts.map((part) => bytes(part(message))))
 }
 
-function shown(part: Part): Part {
+function escaped(part: Part): Part {
   return (message) => printable(bytes(part(message)).toString(), '\n\t')
 }
 

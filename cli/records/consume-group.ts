@@ -1,10 +1,10 @@
-/** `tidemark consume -g`: prints records as a member of a group, and commits what it has printed. */
+/** `tidemark consume -g`: prints records as a member of a consumer group and commits their offsets. */
 import type { GroupBatch, GroupConsumer, Message, StartPosition, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { note } from '../terminal/output.ts'
 
-export interface GroupReading {
+export interface GroupConsumeOptions {
   readonly group: string
   readonly topics: readonly string[] | RegExp
   readonly start: StartPosition | 'committed'
@@ -16,23 +16,23 @@ export interface GroupReading {
   readonly print: (messages: readonly Message<Buffer, Buffer>[]) => Promise<void>
 }
 
-export async function consumeAsMember(tm: Tidemark, reading: GroupReading): Promise<void> {
-  const { group, topics, start, most, signal, isQuiet, print } = reading
+export async function consumeAsMember(tm: Tidemark, options: GroupConsumeOptions): Promise<void> {
+  const { group, topics, start, most, signal, isQuiet, print } = options
   let left = most
   if (left === 0) return
-  // A batch counts as handled once the next one is asked for. Commits are under way while reading goes on.
+  // A batch counts as handled when the next one is requested. Commits run concurrently with reading.
   await using member = tm.consumer<Buffer, Buffer>(topics, { group, start, signal, commit: 'handled' })
-  member.on('lost', ({ partitions }) => sayLost(partitions))
+  member.on('lost', ({ partitions }) => reportLostPartitions(partitions))
   if (!isQuiet) {
-    sayOnceIdle(member, group)
-    sayPaused(member, group)
+    reportFirstIdle(member, group)
+    reportPauses(member, group)
   }
   for await (const batch of member.batches()) {
-    const wanted = batch.messages.slice(0, left)
-    await print(wanted)
-    left -= wanted.length
+    const toPrint = batch.messages.slice(0, left)
+    await print(toPrint)
+    left -= toPrint.length
     if (left > 0) continue
-    await commitLast(member, batch, wanted)
+    await commitLast(member, batch, toPrint)
     return
   }
 }
@@ -50,23 +50,23 @@ async function commitLast(
     await (printed.length === batch.messages.length ? batch.commit() : member.commit([{ topic, partition, offset: offset + 1n }]))
   } catch (error) {
     if (!TidemarkError.is(error) || error.code !== 'STALE_MEMBER_EPOCH') throw error
-    sayLost([last])
+    reportLostPartitions([last])
   }
 }
 
-function sayLost(partitions: readonly TopicPartition[]): void {
+function reportLostPartitions(partitions: readonly TopicPartition[]): void {
   const names = partitions.map(({ topic, partition }) => `${topic}-${partition}`).join(', ')
-  note(`${names} moved to another member, or the group was reset: what was printed of it last may come again`)
+  note(`lost ${names} to another member or to a group reset: the last records printed may be redelivered`)
 }
 
-function sayPaused(member: GroupConsumer<Buffer, Buffer>, group: string): void {
-  member.on('paused', ({ isPaused }) => note(isPaused ? `group ${group} is paused: this member waits` : `group ${group} goes on`))
+function reportPauses(member: GroupConsumer<Buffer, Buffer>, group: string): void {
+  member.on('paused', ({ isPaused }) => note(isPaused ? `group ${group} is paused; waiting for it to resume` : `group ${group} resumed`))
 }
 
-function sayOnceIdle(member: GroupConsumer<Buffer, Buffer>, group: string): void {
+function reportFirstIdle(member: GroupConsumer<Buffer, Buffer>, group: string): void {
   const stop = member.on('idle', ({ isIdle }) => {
     if (!isIdle) return
-    note(`group ${group} has more members than partitions: this one has none, and waits until it is needed`)
+    note(`group ${group} has more members than partitions; this member is idle until it is assigned one`)
     stop()
   })
 }

@@ -1,14 +1,14 @@
 /**
- * `--offset`: where `consume` starts and ends. The grammar is rpk's:
+ * Parses `--offset`, the start and end position of `consume`. The syntax follows rpk:
  *
  * ```
- * start            the earliest record        :end        up to the end as it is now
+ * start            the earliest record        :end        up to the current end
  * end              only new records           5           from offset 5
  * +5               5 after the start          -5          the last 5 of each partition
  * 5:10             offsets 5 to 9             @time       the first at or after a time
  * @time:time       between two times          @-1h:end    from one hour ago to now
  * ```
- * `protocol/times.ts` says what a time is.
+ * `protocol/times.ts` defines the time syntax.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { dateLength, parseTime } from '../../protocol/times.ts'
@@ -24,7 +24,7 @@ export type OffsetBound =
 
 export interface OffsetRange {
   readonly from: OffsetBound
-  /** The end is not included. Undefined: reading never ends. */
+  /** Exclusive. Undefined means that reading continues indefinitely. */
   readonly to: OffsetBound | undefined
 }
 
@@ -43,7 +43,7 @@ export function parseOffsetRange(text: string, nowMs: number): OffsetRange {
   return range
 }
 
-/** Whether the range ends before it begins, if that can be told without asking where the partitions begin and end. */
+/** Whether the range ends before it starts. Detects only the cases that do not depend on the partitions' offsets. */
 function isBackwards({ from, to }: OffsetRange): boolean {
   if (from.kind === 'absolute' && to?.kind === 'absolute') return to.offset < from.offset
   if (from.kind === 'time' && to?.kind === 'time') return to.timestampMs < from.timestampMs
@@ -51,7 +51,7 @@ function isBackwards({ from, to }: OffsetRange): boolean {
   return from.kind === 'beforeEnd' && to?.kind === 'beforeEnd' && to.count > from.count
 }
 
-/** Finds the colon between two bounds. Dates have colons of their own. */
+/** Finds the colon that separates the two bounds, skipping the colons inside a timestamp. */
 function splitAt(body: string, isTime: boolean): number {
   return body.indexOf(':', isTime ? dateLength(body) : 0)
 }
@@ -76,8 +76,8 @@ function timeBound(part: string, nowMs: number, whole: string): OffsetBound {
   return { kind: 'time', timestampMs: asUsage(() => parseTime(part, nowMs), `${JSON.stringify(whole)}: `) }
 }
 
-/** The times of a range as this program understood them, for people. Undefined: the range has no times. */
-export function understood({ from, to }: OffsetRange): string | undefined {
+/** Formats the parsed times of a range for display. Returns undefined if the range has no time bounds. */
+export function describeTimes({ from, to }: OffsetRange): string | undefined {
   const times = Object.entries({ from, to }).flatMap(([word, bound]) =>
     bound?.kind === 'time' ? [`${word} ${new Date(bound.timestampMs).toISOString()}`] : [],
   )

@@ -5,7 +5,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { wholeNumber } from '../terminal/arguments.ts'
 import { consumeAsMember } from './consume-group.ts'
 import { parseConsumeFormat } from './consume-format.ts'
-import { type OffsetBound, type OffsetRange, parseOffsetRange, understood } from './consume-offset.ts'
+import { type OffsetBound, type OffsetRange, parseOffsetRange, describeTimes } from './consume-offset.ts'
 import { type GlobalOptions, interruptSignal, withClient } from '../connection/connect.ts'
 import { note, write } from '../terminal/output.ts'
 
@@ -28,68 +28,71 @@ type Render = (message: Bytes) => Buffer
 export function addConsume(program: Command): void {
   program
     .command('consume <topics...>')
-    .description('print the records of topics, and go on as new ones come')
-    .option('--offset <range>', 'start, end, 5, +5, -5, 5:10, @time, @time:time (default: end, with -e start)')
-    .option('-r, --regex', 'every topic whose name one of these regular expressions finds')
-    .option('-p, --partitions <numbers>', 'only these partitions, separated by commas')
-    .option('-f, --format <format>', "such as '%t %p %o %k %v\\n'; also %T time, %h headers")
-    .option('-J, --json', 'an object for each record, one a line')
-    .option('-n, --num <count>', 'stop after so many records')
-    .option('-e, --exit-at-end', 'stop at the end as it is now')
-    .option('-g, --group <group>', 'as a member of this group, from where it has come to; commits what is printed')
-    .option('-q, --quiet', 'say nothing beside the records')
-    .option('--follow', 'go on as new records come (the default without -e)')
+    .description('print the records of topics and wait for new ones')
+    .option('--offset <range>', 'start position or range: start, end, 5, +5, -5, 5:10, @time, @time:time (default: end, or start with -e)')
+    .option('-r, --regex', 'treat the topic arguments as regular expressions')
+    .option('-p, --partitions <numbers>', 'read only these partitions, separated by commas')
+    .option(
+      '-f, --format <format>',
+      "output format, such as '%t %p %o %k %v\\n' (topic, partition, offset, key, value); also %T timestamp, %h headers",
+    )
+    .option('-J, --json', 'print one JSON object per record')
+    .option('-n, --num <count>', 'exit after this many records')
+    .option('-e, --exit-at-end', 'exit at the current end of the partitions')
+    .option('-g, --group <group>', 'join this consumer group, start at its committed offsets and commit the printed records')
+    .option('-q, --quiet', 'print only the records')
+    .option('--follow', 'keep waiting for new records (the default without -e)')
     .action((topics: readonly string[], flags: ConsumeFlags, command: Command) => consume(topics, flags, command.optsWithGlobals()))
 }
 
 function consume(names: readonly string[], flags: ConsumeFlags, options: GlobalOptions): Promise<void> {
-  if (flags.exitAtEnd && flags.follow) throw new TidemarkError('USAGE', 'either --exit-at-end or --follow')
-  if (flags.json && flags.format !== undefined) throw new TidemarkError('USAGE', 'either --json or --format')
+  if (flags.exitAtEnd && flags.follow) throw new TidemarkError('USAGE', '--exit-at-end and --follow cannot be combined')
+  if (flags.json && flags.format !== undefined) throw new TidemarkError('USAGE', '--json and --format cannot be combined')
   const topics = topicsOf(names, flags.regex ?? false)
   if (flags.group !== undefined) return consumeInGroup(flags.group, topics, flags, options)
   const range = parseOffsetRange(flags.offset ?? (flags.exitAtEnd ? 'start' : 'end'), Date.now())
   const partitions = flags.partitions?.split(',').map((text) => wholeNumber(text.trim(), '--partitions'))
-  const most = numberOf(flags.num)
+  const maxRecords = numberOf(flags.num)
   const render = rendererOf(flags, topics, options)
-  if (!isQuiet(flags, options)) sayWhen(range)
+  if (!isQuiet(flags, options)) reportTimeRange(range)
   return withClient(options, async (tm) => {
     const signal = interruptSignal()
-    const reading = { topics: await presentTopics(tm, topics, signal), partitions, signal }
-    if (reading.topics.length === 0) throw new TidemarkError('UNKNOWN_TOPIC', `no topic is found by ${names.join(' ')}`)
-    const consumer = await openConsumer(tm, reading, range, flags.exitAtEnd ?? false)
-    await print(consumer, most, render)
+    const target = { topics: await resolveTopics(tm, topics, signal), partitions, signal }
+    if (target.topics.length === 0) throw new TidemarkError('UNKNOWN_TOPIC', `no topic matches ${names.join(' ')}`)
+    const consumer = await openConsumer(tm, target, range, flags.exitAtEnd ?? false)
+    await print(consumer, maxRecords, render)
   })
 }
 
-/** `--offset` says where the group begins in partitions for which it has committed no offset. */
+/** `--offset` sets the start position only for partitions without a committed offset. */
 function consumeInGroup(group: string, topics: Topics, flags: ConsumeFlags, options: GlobalOptions): Promise<void> {
   if (flags.partitions !== undefined || flags.exitAtEnd)
     throw new TidemarkError(
       'USAGE',
-      'a group decides who reads what, and goes on for ever: --group goes with neither --partitions nor --exit-at-end',
+      '--group cannot be combined with --partitions or --exit-at-end: a group assigns the partitions and reads indefinitely',
     )
   const range = flags.offset === undefined ? undefined : parseOffsetRange(flags.offset, Date.now())
-  if (range?.to !== undefined) throw new TidemarkError('USAGE', 'a group reads on for ever: --offset takes no end with --group')
-  const most = numberOf(flags.num)
+  if (range?.to !== undefined)
+    throw new TidemarkError('USAGE', '--offset cannot have an end position with --group: a group reads indefinitely')
+  const maxRecords = numberOf(flags.num)
   const render = rendererOf(flags, topics, options)
-  if (range !== undefined && !isQuiet(flags, options)) sayWhen(range)
+  if (range !== undefined && !isQuiet(flags, options)) reportTimeRange(range)
   return withClient(options, async (tm) => {
     const signal = interruptSignal()
-    const reading = { topics: await presentTopics(tm, topics, signal), signal }
-    const start = range === undefined ? 'committed' : { offset: await resolve(tm, reading, range.from, true) }
+    const target = { topics: await resolveTopics(tm, topics, signal), signal }
+    const start = range === undefined ? 'committed' : { offset: await resolve(tm, target, range.from, true) }
     const print = (messages: readonly Bytes[]): Promise<void> => write(Buffer.concat(messages.map(render)))
-    await consumeAsMember(tm, { group, topics, start, most, signal, isQuiet: isQuiet(flags, options), print })
+    await consumeAsMember(tm, { group, topics, start, most: maxRecords, signal, isQuiet: isQuiet(flags, options), print })
   })
 }
 
-/** True when only the records are wanted. */
 function isQuiet(flags: ConsumeFlags, options: GlobalOptions): boolean {
   return flags.quiet === true || options.output !== 'table'
 }
 
-/** Prints the times of a range, because a date is easily meant in another time zone. */
-function sayWhen(range: OffsetRange): void {
-  const times = understood(range)
+/** Prints the parsed times, so that the user notices a time zone mistake. */
+function reportTimeRange(range: OffsetRange): void {
+  const times = describeTimes(range)
   if (times !== undefined) note(`reading ${times}`)
 }
 
@@ -97,35 +100,35 @@ function numberOf(num: string | undefined): number {
   return num === undefined ? Number.POSITIVE_INFINITY : wholeNumber(num, '--num')
 }
 
-async function print(consumer: Consumer<Buffer, Buffer>, most: number, render: Render): Promise<void> {
-  let left = most
+async function print(consumer: Consumer<Buffer, Buffer>, maxRecords: number, render: Render): Promise<void> {
+  let left = maxRecords
   if (left === 0) return
   for await (const { messages } of consumer.batches()) {
-    const wanted = messages.slice(0, left)
-    await write(Buffer.concat(wanted.map(render)))
-    left -= wanted.length
+    const toPrint = messages.slice(0, left)
+    await write(Buffer.concat(toPrint.map(render)))
+    left -= toPrint.length
     if (left <= 0) return
   }
 }
 
-/** On a terminal the name of the topic is printed before the value, if there may be several topics. */
+/** On a terminal, the default format prefixes each value with its topic if several topics can be read. */
 function rendererOf({ format, json }: ConsumeFlags, topics: Topics, { output }: GlobalOptions): Render {
   const isTerminal = process.stdout.isTTY === true
   if (format !== undefined) return parseConsumeFormat(format, isTerminal)
   if (json || output === 'json' || output === 'jsonl') return parseConsumeFormat('json')
-  if (output === 'yaml') throw new TidemarkError('USAGE', 'consume prints lines, jsonl or a format of yours, not yaml')
+  if (output === 'yaml') throw new TidemarkError('USAGE', 'consume does not support yaml output: use --json or --format')
   const isOne = !(topics instanceof RegExp) && topics.length === 1
   return parseConsumeFormat(isTerminal && !isOne ? '%t: %v\\n' : '%v\\n', isTerminal)
 }
 
-/** The names of topics, or an expression that finds them. */
+/** Topic names, or a pattern that matches them. */
 type Topics = readonly string[] | RegExp
 
 function topicsOf(names: readonly string[], isRegex: boolean): Topics {
   if (!isRegex) {
     const pattern = names.find((name) => /[*^$|()[\]+?\\]/.test(name))
     if (pattern === undefined) return names
-    throw new TidemarkError('USAGE', `${JSON.stringify(pattern)} names no topic; with --regex it is a regular expression`)
+    throw new TidemarkError('USAGE', `${JSON.stringify(pattern)} is not a topic name; pass --regex to use it as a regular expression`)
   }
   try {
     return new RegExp(names.length === 1 ? (names[0] ?? '') : names.map((name) => `(?:${name})`).join('|'))
@@ -134,26 +137,26 @@ function topicsOf(names: readonly string[], isRegex: boolean): Topics {
   }
 }
 
-/** The names of the topics that exist now. */
-async function presentTopics({ admin }: Tidemark, topics: Topics, signal: AbortSignal): Promise<readonly string[]> {
+/** Expands a pattern to the matching topics that currently exist. */
+async function resolveTopics({ admin }: Tidemark, topics: Topics, signal: AbortSignal): Promise<readonly string[]> {
   if (!(topics instanceof RegExp)) return topics
   const present = await admin.listTopics({ signal })
   return present.filter(({ name, internal }) => !internal && topics.test(name)).map(({ name }) => name)
 }
 
-/** What to read. `signal` ends the questions about it. */
-interface Reading {
+/** The topics and partitions to read. `signal` cancels the offset lookups. */
+interface ReadTarget {
   readonly topics: readonly string[]
   /** Undefined: all partitions. */
   readonly partitions?: readonly number[] | undefined
   readonly signal: AbortSignal
 }
 
-async function openConsumer(tm: Tidemark, reading: Reading, range: OffsetRange, exitAtEnd: boolean): Promise<Consumer<Buffer, Buffer>> {
-  const { topics, partitions, signal } = reading
+async function openConsumer(tm: Tidemark, target: ReadTarget, range: OffsetRange, exitAtEnd: boolean): Promise<Consumer<Buffer, Buffer>> {
+  const { topics, partitions, signal } = target
   const to = range.to ?? (exitAtEnd ? ({ kind: 'end' } as const) : undefined)
-  const start = await startOf(tm, reading, range.from)
-  const end = to === undefined ? undefined : to.kind === 'end' ? 'now' : { offset: await resolve(tm, reading, to, exitAtEnd) }
+  const start = await startOf(tm, target, range.from)
+  const end = to === undefined ? undefined : to.kind === 'end' ? 'now' : { offset: await resolve(tm, target, to, exitAtEnd) }
   return tm.consumer<Buffer, Buffer>(topics, {
     start,
     ...(end !== undefined && { end }),
@@ -162,26 +165,23 @@ async function openConsumer(tm: Tidemark, reading: Reading, range: OffsetRange, 
   })
 }
 
-/**
- * The consumer itself can look up the start and the end of partitions. It then asks only about those that it reads: others may have no
- * leader.
- */
-async function startOf(tm: Tidemark, reading: Reading, from: OffsetBound): Promise<StartPosition> {
+/** Leaves `start` and `end` to the consumer, which looks up only the partitions that it reads. Other partitions may have no leader. */
+async function startOf(tm: Tidemark, target: ReadTarget, from: OffsetBound): Promise<StartPosition> {
   if (from.kind === 'start') return 'earliest'
   if (from.kind === 'end') return 'latest'
-  return { offset: await resolve(tm, reading, from, true) }
+  return { offset: await resolve(tm, target, from, true) }
 }
 
 type OffsetOf = (topic: string, partition: number) => bigint
 
 /**
- * Turns a bound into offsets, by asking where each partition begins and ends. With `isWithinLog` no offset is beyond the end. A topic that
- * does not exist yet begins at 0: an expression may find it later, or a node may create it for its first reader.
+ * Resolves a bound to an offset for each partition. With `isWithinLog`, offsets are capped at the high watermark. A topic that does not
+ * exist yet starts at 0, because a pattern may match it later or a node may create it automatically.
  */
-async function resolve(tm: Tidemark, reading: Reading, bound: OffsetBound, isWithinLog: boolean): Promise<OffsetOf> {
+async function resolve(tm: Tidemark, target: ReadTarget, bound: OffsetBound, isWithinLog: boolean): Promise<OffsetOf> {
   const found = new Map<string, bigint>()
-  for (const topic of reading.topics) {
-    for (const { partition, earliest, highWatermark, atTime } of await boundsOf(tm, topic, reading, bound)) {
+  for (const topic of target.topics) {
+    for (const { partition, earliest, highWatermark, atTime } of await boundsOf(tm, topic, target, bound)) {
       const offset = offsetOf(bound, earliest, highWatermark, atTime)
       found.set(`${partition} ${topic}`, isWithinLog && offset > highWatermark ? highWatermark : offset)
     }
@@ -191,12 +191,12 @@ async function resolve(tm: Tidemark, reading: Reading, bound: OffsetBound, isWit
 
 type Bounds = Pick<PartitionOffsets, 'partition' | 'earliest' | 'highWatermark'> & { readonly atTime: bigint | undefined }
 
-/** Returns no bounds for a topic that does not exist. The consumer reports that, unless the topic is created then. */
-async function boundsOf({ admin }: Tidemark, topic: string, { partitions, signal }: Reading, bound: OffsetBound): Promise<Bounds[]> {
-  const asked = { signal, ...(partitions !== undefined && { partitions }) }
+/** Returns no bounds if the topic does not exist. The consumer reports that error later, unless the topic is created first. */
+async function boundsOf({ admin }: Tidemark, topic: string, { partitions, signal }: ReadTarget, bound: OffsetBound): Promise<Bounds[]> {
+  const options = { signal, ...(partitions !== undefined && { partitions }) }
   try {
-    const times = bound.kind === 'time' ? await admin.offsetsForTimestamp(topic, bound.timestampMs, asked) : []
-    const offsets = await admin.offsets(topic, asked)
+    const times = bound.kind === 'time' ? await admin.offsetsForTimestamp(topic, bound.timestampMs, options) : []
+    const offsets = await admin.offsets(topic, options)
     return offsets.map((one) => ({ ...one, atTime: times.find(({ partition }) => partition === one.partition)?.offset }))
   } catch (error) {
     if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return []

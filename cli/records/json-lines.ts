@@ -1,4 +1,7 @@
-/** Blank lines in NDJSON. They are not JSON, so as records they would fail in every consumer. In other text, a blank line is a record. */
+/**
+ * Skips blank lines in NDJSON input. They are not valid JSON, so consumers would fail to parse them. In other input, a blank line is a
+ * record.
+ */
 
 /** Input that starts with more blank lines than this is treated as plain text. */
 const LEADING_BLANKS_MAX = 1000
@@ -8,7 +11,7 @@ export function isBlank(line: Buffer): boolean {
   return line.every((byte) => byte === 0x20 || byte === 0x09 || byte === 0x0d)
 }
 
-/** Drops blank lines if the first other line is a JSON object or array, and reports each to `onSkipped`. */
+/** Drops blank lines if the first non-blank line is a JSON object or array, and reports the count to `onSkipped`. */
 export async function* withoutBlankJsonLines(
   input: AsyncIterable<Buffer[]>,
   onSkipped: (count: number) => void,

@@ -4,7 +4,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 
-/** The largest record that any topic takes. A longer line, or a larger file, is surely no record. */
+/** The largest record that any topic can accept, and therefore the limit for a line or file. */
 export const RECORD_BYTES_MAX: number = 64 * 1024 * 1024
 
 const NEWLINE = 0x0a
@@ -42,7 +42,7 @@ export async function* splitLines(
     hasNewline ||= lines.length > 0
     if (pendingBytes > maxBytes) {
       const advice = isCrOnly() ? "; if lines end with CR alone, convert the input with tr '\\r' '\\n'" : ''
-      throw new TidemarkError('USAGE', `a line has more than ${maxBytes} bytes${advice}`)
+      throw new TidemarkError('USAGE', `a line is longer than ${maxBytes} bytes${advice}`)
     }
     if (lines.length > 0) yield lines
   }

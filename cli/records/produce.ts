@@ -31,24 +31,26 @@ interface ProduceFlags {
 export function addProduce(program: Command): void {
   program
     .command('produce <topic> [files...]')
-    .description('send the lines of standard input, or of --file, as records; or whole files, each as one (-: standard input)')
-    .option('-k, --key <key>', 'the key of every record')
-    .option('--key-separator <text>', "what stands between key and value in a line, such as : or '\\t'")
-    .option('-H, --header <name=value>', 'a header of every record; may be repeated', collect)
-    .option('-Z, --tombstone', 'an empty value is none: it deletes its key where the topic is compacted')
-    .option('-f, --file <path>', 'read the lines of this file instead of standard input')
+    .description(
+      'produce each line of standard input or --file as a record, or each of the given files as one record (- is standard input)',
+    )
+    .option('-k, --key <key>', 'key for every record')
+    .option('--key-separator <text>', "separator between key and value in each line, such as : or '\\t'")
+    .option('-H, --header <name=value>', 'header to add to every record; may be repeated', collect)
+    .option('-Z, --tombstone', 'send empty values as null, which deletes the key in a compacted topic')
+    .option('-f, --file <path>', 'read lines from this file instead of standard input')
     .option(
       '--encoding <name>',
-      `how the lines are written, such as utf-16le or windows-1252; ${BYTES}: send them as they are (default: UTF-8, or as a byte order mark says)`,
+      `input encoding, such as utf-16le or windows-1252; \`${BYTES}\` sends the input unchanged (default: from the byte order mark, or UTF-8)`,
     )
-    .option('-p, --partition <number>', 'the partition of every record, whatever its key')
-    .option('--delay <duration>', 'write the records so much later, such as 15m')
-    .option('--deliver-at <time>', 'write the records at this time, such as 2027-01-31T08:00:00+01:00')
-    .option('--delivery-timeout <duration>', 'give a record up that is not acknowledged by then', '2m')
-    .option('--rate <count>', 'at most so many records a second')
-    .addOption(new Option('--acks <acks>', 'when a record counts as sent').choices(ACKS).default('all'))
-    .addOption(new Option('--compression <codec>', 'how batches are compressed').choices(COMPRESSIONS).default('none'))
-    .option('-q, --quiet', 'no summary')
+    .option('-p, --partition <number>', 'send every record to this partition, regardless of its key')
+    .option('--delay <duration>', 'deliver the records after this delay, such as 15m')
+    .option('--deliver-at <time>', 'deliver the records at this time, such as 2027-01-31T08:00:00+01:00')
+    .option('--delivery-timeout <duration>', 'fail if a record is not acknowledged within this time', '2m')
+    .option('--rate <count>', 'maximum records per second')
+    .addOption(new Option('--acks <acks>', 'acknowledgements to wait for').choices(ACKS).default('all'))
+    .addOption(new Option('--compression <codec>', 'compression codec').choices(COMPRESSIONS).default('none'))
+    .option('-q, --quiet', 'do not print the summary')
     .action((topic: string, files: readonly string[], flags: ProduceFlags, command: Command) =>
       produce(topic, files, flags, command.optsWithGlobals()),
     )
@@ -57,12 +59,18 @@ export function addProduce(program: Command): void {
 function produce(topic: string, files: readonly string[], flags: ProduceFlags, options: GlobalOptions): Promise<void> {
   checkInput(files, flags)
   const toRecord = recordMaker(flags)
-  const pace = paceOf(flags.rate)
+  const pace = createRateLimiter(flags.rate)
   const { acks, compression } = flags
   const deliveryTimeout = durationOf(flags.deliveryTimeout, '--delivery-timeout')
   return withClient(options, async (tm) => {
     const signal = interruptSignal()
-    const producer = tm.producer({ acks, idempotent: acks === 'all', compression, deliveryTimeout, onFailure: endUnless(signal) })
+    const producer = tm.producer({
+      acks,
+      idempotent: acks === 'all',
+      compression,
+      deliveryTimeout,
+      onFailure: throwUnlessInterrupted(signal),
+    })
     const startedMs = performance.now()
     let number = 0
     let count = 0
@@ -71,7 +79,7 @@ function produce(topic: string, files: readonly string[], flags: ProduceFlags, o
       for (const text of texts) {
         const record = toRecord(text, ++number)
         if (record === undefined) continue
-        await offer(producer, topic, record, signal)
+        await enqueueWhenReady(producer, topic, record, signal)
         await pace(++count)
       }
     }
@@ -82,16 +90,21 @@ function produce(topic: string, files: readonly string[], flags: ProduceFlags, o
 }
 
 /**
- * Ends the process when a record is lost, even while it waits for input. An orderly end would first send the records that were read after
- * the lost one.
+ * Returns a failure handler that terminates the process by throwing, even while it is waiting for input. A graceful shutdown would first
+ * send the records that follow the failed one.
  */
-function endUnless(interrupted: AbortSignal): (error: TidemarkError) => void {
+function throwUnlessInterrupted(interrupted: AbortSignal): (error: TidemarkError) => void {
   return (error) => {
     if (!interrupted.aborted) throw error
   }
 }
 
-async function offer(producer: Producer, topic: string, record: OutgoingRecord<Buffer, Buffer>, signal: AbortSignal): Promise<void> {
+async function enqueueWhenReady(
+  producer: Producer,
+  topic: string,
+  record: OutgoingRecord<Buffer, Buffer>,
+  signal: AbortSignal,
+): Promise<void> {
   signal.throwIfAborted()
   while (!producer.enqueue(topic, record)) await producer.ready({ topic, signal })
 }
@@ -101,11 +114,11 @@ function checkInput(files: readonly string[], { file, keySeparator, encoding }: 
   if (files.length > 0 && (file ?? keySeparator ?? encoding) !== undefined)
     throw new TidemarkError(
       'USAGE',
-      `${files.join(' ')}: each of these files is one record as it is; --file, --key-separator and --encoding are for lines`,
+      `${files.join(' ')}: each file argument is sent unchanged as one record; --file, --key-separator and --encoding apply only to line input`,
     )
 }
 
-/** Reports on standard error where the input is ambiguous. */
+/** Yields the input lines, and warns on standard error about ambiguous input. */
 async function* linesOf(flags: ProduceFlags, signal: AbortSignal): AsyncGenerator<Buffer[], void, undefined> {
   const { file, encoding, keySeparator, tombstone, quiet } = flags
   const name = file ?? 'standard input'
@@ -132,14 +145,13 @@ async function* wholeFiles(files: readonly string[], signal: AbortSignal): Async
     for await (const piece of readInput(file === '-' ? undefined : file, signal)) {
       pieces.push(piece)
       bytes += piece.length
-      if (bytes > RECORD_BYTES_MAX)
-        throw new TidemarkError('USAGE', `${file} has more than ${RECORD_BYTES_MAX} bytes, the most of a record`)
+      if (bytes > RECORD_BYTES_MAX) throw new TidemarkError('USAGE', `${file} exceeds the maximum record size of ${RECORD_BYTES_MAX} bytes`)
     }
     yield [Buffer.concat(pieces)]
   }
 }
 
-/** Throws `USAGE` when the input cannot be read, and `CANCELLED` after an interrupt, even while no input comes. */
+/** Throws `USAGE` if the input is unreadable, and `CANCELLED` on an interrupt, even while waiting for input. */
 async function* readInput(file: string | undefined, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
   const input = file === undefined ? process.stdin : createReadStream(file)
   const stop = (): void => void input.destroy(new TidemarkError('CANCELLED', 'interrupted'))
@@ -161,13 +173,16 @@ async function* readInput(file: string | undefined, signal: AbortSignal): AsyncG
 }
 
 /**
- * Makes the function that turns a line or a file into a record. If lines have keys, a blank line is skipped: files often end with one.
+ * Returns a function that converts a line or file to a record. With `--key-separator`, blank lines are skipped, because files often end
+ * with one.
  */
 export function recordMaker(
   flags: Pick<ProduceFlags, 'key' | 'keySeparator' | 'header' | 'partition' | 'tombstone' | 'delay' | 'deliverAt'>,
 ): (text: Buffer, number: number) => OutgoingRecord<Buffer, Buffer> | undefined {
-  if (flags.key !== undefined && flags.keySeparator !== undefined) throw new TidemarkError('USAGE', 'either --key or --key-separator')
-  if (flags.delay !== undefined && flags.deliverAt !== undefined) throw new TidemarkError('USAGE', 'either --delay or --deliver-at')
+  if (flags.key !== undefined && flags.keySeparator !== undefined)
+    throw new TidemarkError('USAGE', '--key and --key-separator cannot be combined')
+  if (flags.delay !== undefined && flags.deliverAt !== undefined)
+    throw new TidemarkError('USAGE', '--delay and --deliver-at cannot be combined')
   if (flags.keySeparator === '') throw new TidemarkError('USAGE', '--key-separator is empty')
   const common = {
     ...(flags.header !== undefined && { headers: headersOf(flags.header) }),
@@ -178,7 +193,7 @@ export function recordMaker(
   }
   const valueOf = (bytes: Buffer): Buffer | null => (flags.tombstone && bytes.length === 0 ? null : bytes)
   if (flags.keySeparator === undefined) return (text) => ({ ...common, value: valueOf(text) })
-  // Shells pass on the two characters that people type for a tab.
+  // Shells pass `\t` as a backslash and a `t`, not as a tab.
   const separator = Buffer.from(flags.keySeparator === '\\t' ? '\t' : flags.keySeparator)
   return (line, number) => {
     const at = line.indexOf(separator)
@@ -186,14 +201,14 @@ export function recordMaker(
     if (at < 0)
       throw new TidemarkError(
         'USAGE',
-        `line ${number} has no ${JSON.stringify(flags.keySeparator)}: ${JSON.stringify(line.toString('utf8', 0, 80))}`,
+        `line ${number} has no key separator ${JSON.stringify(flags.keySeparator)}: ${JSON.stringify(line.toString('utf8', 0, 80))}`,
       )
     return { ...common, key: line.subarray(0, at), value: valueOf(line.subarray(at + separator.length)) }
   }
 }
 
-/** Returns a function that waits, so that no more than `rate` records are sent in a second. */
-function paceOf(rate: string | undefined): (count: number) => Promise<void> {
+/** Returns a function that sleeps as needed to stay within `rate` records per second. */
+function createRateLimiter(rate: string | undefined): (count: number) => Promise<void> {
   if (rate === undefined) return async () => {}
   const perSecond = wholeNumber(rate.replace(/\/s$/, ''), '--rate')
   if (perSecond === 0) throw new TidemarkError('USAGE', '--rate must be at least 1')

@@ -1,17 +1,17 @@
 /**
- * Decodes text from pipes and record files, as the editors of people have saved it. A byte order mark names the encoding, and is no part of the
- * text. Without a mark the text is UTF-8. Input that is surely something else is refused, with advice.
+ * Decodes text input from pipes and files. A byte order mark (BOM) selects the encoding and is stripped. Without a BOM, the input is
+ * assumed to be UTF-8, and input that is clearly UTF-16 is rejected with a hint.
  */
 import { TextDecoder } from 'node:util'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { markOf, mayBecomeMark, unmarkedUtf16 } from '../../protocol/text-files.ts'
 
-/** The name for input that is not decoded. */
+/** The `--encoding` value that disables decoding. */
 export const BYTES = 'bytes'
 
 /**
- * Decodes input that is read as lines into UTF-8 without a mark. Input without a mark passes unchanged, because a record need not be text.
- * `encoding` is the encoding that the user named, or `bytes`. Throws `USAGE` with the name of the input.
+ * Converts line input to UTF-8 without a BOM. `encoding` is the value of `--encoding`. Input with neither a BOM nor an encoding passes
+ * through unchanged, because records can be binary. Throws `USAGE`, with `name` identifying the input.
  */
 export async function* decodeLines(
   input: AsyncIterable<Buffer>,
@@ -44,7 +44,7 @@ export function decoderOf(encoding: string): TextDecoder {
   } catch (cause) {
     throw new TidemarkError(
       'USAGE',
-      `--encoding is ${JSON.stringify(encoding)}, expected ${BYTES}, utf-8, utf-16le, windows-1252 or the like`,
+      `--encoding is ${JSON.stringify(encoding)}, expected ${BYTES} or an encoding such as utf-8, utf-16le or windows-1252`,
       {
         cause,
       },
@@ -52,7 +52,9 @@ export function decoderOf(encoding: string): TextDecoder {
   }
 }
 
-/** The decoder for input that begins with `head`. Undefined: the input is UTF-8, or bytes. Throws `USAGE` for UTF-16 without a mark. */
+/**
+ * Returns the decoder for input that starts with `head`, or undefined for UTF-8 and binary input. Throws `USAGE` for UTF-16 without a BOM.
+ */
 function decoderFor(head: Buffer, name: string): TextDecoder | undefined {
   const marked = markOf(head)?.[0]
   if (marked !== undefined) return marked === 'utf-8' ? undefined : decoderOf(marked)
@@ -60,7 +62,7 @@ function decoderFor(head: Buffer, name: string): TextDecoder | undefined {
   if (guess === undefined) return undefined
   throw new TidemarkError(
     'USAGE',
-    `${name} looks like ${guess} without a byte order mark: say --encoding ${guess}, or --encoding ${BYTES} to send it as it is`,
+    `${name} looks like ${guess} without a byte order mark: pass --encoding ${guess}, or --encoding ${BYTES} to send it unchanged`,
   )
 }
 
@@ -73,6 +75,6 @@ function decoded(decoder: TextDecoder, chunk: Buffer | undefined, name: string):
   try {
     return Buffer.from(chunk === undefined ? decoder.decode() : decoder.decode(chunk, { stream: true }))
   } catch (cause) {
-    throw new TidemarkError('USAGE', `${name} is not ${decoder.encoding} throughout: --encoding ${BYTES} sends it as it is`, { cause })
+    throw new TidemarkError('USAGE', `${name} is not valid ${decoder.encoding}: pass --encoding ${BYTES} to send it unchanged`, { cause })
   }
 }

@@ -1,4 +1,4 @@
-/** Parses small parts of command lines. */
+/** Parsers and helpers for command-line arguments. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { parseDuration, parseSize } from '../../protocol/units.ts'
 
@@ -9,37 +9,37 @@ export function pairOf(text: string): [string, string] {
   return [text.slice(0, at), text.slice(at + 1)]
 }
 
-/** Throws `USAGE`, with `what` as the name of the number. */
-export function wholeNumber(text: string, what: string): number {
+/** Throws `USAGE`, with `label` naming the argument. */
+export function wholeNumber(text: string, label: string): number {
   const number = Number(text)
   if (!/^\d+$/.test(text) || !Number.isSafeInteger(number))
-    throw new TidemarkError('USAGE', `${what} is ${JSON.stringify(text)}, expected a whole number`)
+    throw new TidemarkError('USAGE', `${label} is ${JSON.stringify(text)}, expected a whole number`)
   return number
 }
 
 /**
- * The milliseconds of a duration such as `30s`. Throws `USAGE` for a number without a unit, because few who type 3 mean milliseconds.
- * `what` names the duration in the message.
+ * Parses a duration such as `30s` to milliseconds. A number without a unit throws `USAGE`, because a user who types 3 rarely means
+ * milliseconds. `label` names the argument in errors.
  */
-export function durationOf(text: string, what: string): number {
-  if (Number(text) > 0) throw new TidemarkError('USAGE', `${what} is ${text}, without a unit: ${text}s or ${text}ms?`)
-  return asUsage(() => parseDuration(text, what))
+export function durationOf(text: string, label: string): number {
+  if (Number(text) > 0) throw new TidemarkError('USAGE', `${label} is ${text}, without a unit: ${text}s or ${text}ms?`)
+  return asUsage(() => parseDuration(text, label))
 }
 
-/** The bytes of a size such as `1MiB`. Throws `USAGE`, with `what` as the name of the size. */
-export function sizeOf(text: string, what: string): number {
-  return asUsage(() => parseSize(text, what))
+/** Parses a size such as `1MiB` to bytes. Throws `USAGE`, with `label` naming the argument. */
+export function sizeOf(text: string, label: string): number {
+  return asUsage(() => parseSize(text, label))
 }
 
 /**
- * Turns errors of `parse` into `USAGE`. A wrong setting of a node needs other help than a wrong option of a command. `where` is put before
- * the message.
+ * Rethrows errors from `parse` as `USAGE`, with `prefix` before the message. The parsers are shared with node settings, whose errors have a
+ * different help text.
  */
-export function asUsage<T>(parse: () => T, where = ''): T {
+export function asUsage<T>(parse: () => T, prefix = ''): T {
   try {
     return parse()
   } catch (error) {
-    throw new TidemarkError('USAGE', `${where}${(error as Error).message}`, { cause: error })
+    throw new TidemarkError('USAGE', `${prefix}${(error as Error).message}`, { cause: error })
   }
 }
 
@@ -48,15 +48,15 @@ export function collect(value: string, values: readonly string[] = []): readonly
   return [...values, value]
 }
 
-/** Throws `USAGE` for a header that is given twice, because a record has each header once. */
+/** Throws `USAGE` for a duplicate header, because header names are unique within a record. */
 export function headersOf(given: readonly string[]): Readonly<Record<string, string>> {
   const pairs = given.map(pairOf)
-  const twice = pairs.find(([name], at) => pairs.findIndex((other) => other[0] === name) < at)
-  if (twice !== undefined) throw new TidemarkError('USAGE', `header ${twice[0]} is given twice`)
+  const duplicate = pairs.find(([name], at) => pairs.findIndex((other) => other[0] === name) < at)
+  if (duplicate !== undefined) throw new TidemarkError('USAGE', `header ${duplicate[0]} is given twice`)
   return Object.fromEntries(pairs)
 }
 
-/** Quotes a text, so that a shell takes it as one word. */
+/** Quotes `text` as a single shell word. */
 export function quoted(text: string): string {
   return /^[\w./:=@,-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`
 }
@@ -65,7 +65,7 @@ export function plural(count: number, one: string, many = `${one}s`): string {
   return `${count} ${count === 1 ? one : many}`
 }
 
-/** What `--acks`, `--compression` and `--durability` take. */
+/** The allowed values of `--acks`, `--compression` and `--durability`. */
 export const ACKS: readonly string[] = ['all', 'leader', 'none']
 export const COMPRESSIONS: readonly string[] = ['none', 'gzip', 'zstd', 'lz4', 'snappy']
 export const DURABILITIES: readonly string[] = ['fsync', 'replicated', 'none']

@@ -1,6 +1,6 @@
 /**
- * `tidemark completion …`: prints completion scripts for shells. Commands and options come from the program itself, the names of topics and
- * groups from the cluster.
+ * `tidemark completion`: prints shell completion scripts. Commands and options are completed from the program definition; topic and group
+ * names are fetched from the cluster.
  */
 import type { Command, Option } from 'commander'
 import type { Tidemark } from '../../client/index.ts'
@@ -38,11 +38,11 @@ const TAKES_TOPIC = new Set([
 export function addCompletion(program: Command): void {
   program
     .command('completion <shell>')
-    .description(`the completion script of a shell: ${SHELLS.join(', ')}`)
+    .description(`print the completion script for a shell: ${SHELLS.join(', ')}`)
     .action((shell: string) => {
       return write(completionScript(shell))
     })
-  // What the scripts call: the words typed so far in, one suggestion a line out.
+  // The completion scripts call this hidden command with the words typed so far. It prints one suggestion per line.
   program
     .command('complete [words...]', { hidden: true })
     .allowUnknownOption()
@@ -59,7 +59,7 @@ export function completionScript(shell: string): string {
         '_tidemark() {',
         '  local word',
         '  COMPREPLY=()',
-        // `compgen -W` would expand the words, and what is inserted is typed: a name that others chose could be a command.
+        // Topic and group names are untrusted. `compgen -W` would expand them, and an unquoted insertion could run as a command.
         '  while IFS= read -r word; do',
         '    [[ $word == "${COMP_WORDS[COMP_CWORD]}"* ]] && COMPREPLY+=("$(printf %q "$word")")',
         '  done < <("${COMP_WORDS[0]}" complete -- "${COMP_WORDS[@]:1:COMP_CWORD-1}" 2>/dev/null)',
@@ -88,7 +88,7 @@ export function completionScript(shell: string): string {
         '',
       ].join('\n')
     default:
-      throw new TidemarkError('USAGE', `unknown shell ${JSON.stringify(shell)}, there is ${SHELLS.join(', ')}`)
+      throw new TidemarkError('USAGE', `unknown shell ${JSON.stringify(shell)}, expected one of ${SHELLS.join(', ')}`)
   }
 }
 
@@ -98,15 +98,15 @@ export async function suggest(program: Command, words: readonly string[], option
   const path: string[] = []
   const optionOf = (word: string): Option | undefined =>
     [...command.options, ...program.options].find((option) => option.long === word || option.short === word)
-  let waiting: Option | undefined
+  let pendingOption: Option | undefined
   let bootstrap = options.bootstrap
   for (const word of words) {
-    if (waiting !== undefined) {
-      if (waiting.long === '--bootstrap') bootstrap = word
-      waiting = undefined
+    if (pendingOption !== undefined) {
+      if (pendingOption.long === '--bootstrap') bootstrap = word
+      pendingOption = undefined
     } else if (word.startsWith('-')) {
       const option = optionOf(word)
-      if (option?.required) waiting = option
+      if (option?.required) pendingOption = option
     } else {
       const next = command.commands.find((child) => child.name() === word)
       if (next === undefined) continue
@@ -115,9 +115,9 @@ export async function suggest(program: Command, words: readonly string[], option
     }
   }
   const cluster = { ...options, bootstrap }
-  if (waiting?.long === '--group') return groupNames(cluster)
-  if (waiting?.long === '--topic') return topicNames(cluster)
-  if (waiting !== undefined) return [...(waiting.argChoices ?? [])]
+  if (pendingOption?.long === '--group') return groupNames(cluster)
+  if (pendingOption?.long === '--topic') return topicNames(cluster)
+  if (pendingOption !== undefined) return [...(pendingOption.argChoices ?? [])]
   const names = command.commands.filter((child) => child.name() !== 'complete').map((child) => child.name())
   const flags = [...command.options, ...program.options].map((option) => option.long).filter((long) => typeof long === 'string')
   const topics = TAKES_TOPIC.has(path.join(' ')) ? await topicNames(cluster) : []
@@ -134,11 +134,11 @@ function groupNames(options: GlobalOptions): Promise<string[]> {
   return namesOf(options, async ({ admin }) => (await admin.groups.list()).map(({ group }) => group))
 }
 
-/** Returns no names when no node answers, and prints no error: completion must not get in the way. */
+/** Returns an empty list on any error and prints nothing, so that completion does not disturb the shell. */
 async function namesOf(options: GlobalOptions, list: (tm: Tidemark) => Promise<string[]>): Promise<string[]> {
   try {
     const names = await withClient({ ...options, timeout: '1s', isSilent: true }, list)
-    // One a line, and for people to choose from.
+    // Omit names with control characters, which would break the one-per-line output or the display.
     return names.filter((name) => printable(name) === name)
   } catch {
     return []

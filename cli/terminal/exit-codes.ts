@@ -1,4 +1,4 @@
-/** The exit codes of the command. */
+/** Maps error codes to the exit status of the CLI. */
 import { ERRORS, type ErrorCode } from '../../protocol/errors.ts'
 
 export const EXIT = { ok: 0, failed: 1, usage: 2, notFound: 3, refused: 4, unhealthy: 10, interrupted: 130 } as const
@@ -16,7 +16,7 @@ const USAGE_CODES: ReadonlySet<ErrorCode> = new Set([
   'UNSUPPORTED_COMPRESSION',
 ])
 
-/** Errors of commands that are right in themselves, but not allowed as things are. */
+/** Errors for commands that are valid but conflict with the current state. */
 const REFUSED_CODES: ReadonlySet<ErrorCode> = new Set([
   'INSECURE_LISTEN',
   'TOPIC_ALREADY_EXISTS',

@@ -1,20 +1,20 @@
-/** Ctrl-C and SIGTERM, for commands that have to end in order. */
+/** SIGINT and SIGTERM handling for commands that need a graceful shutdown. */
 import { EXIT } from './exit-codes.ts'
 
 /**
- * One request to end may come as two signals, to the process and to its group: `timeout` sends them, and so do terminals with a program
- * between. Signals within this time count as one.
+ * Signals within this window count as one. A single interrupt can be delivered twice, to the process and to its process group, for example
+ * by `timeout` or by a wrapper program in a terminal.
  */
-const SAME_REQUEST_MS = 200
+const DUPLICATE_SIGNAL_WINDOW_MS = 200
 
-/** Calls `stop` at the first Ctrl-C or SIGTERM. A later one ends the process at once. */
+/** Calls `stop` on the first SIGINT or SIGTERM. A later signal exits immediately. */
 export function onInterrupt(stop: () => void): void {
   let sinceMs: number | undefined
   const interrupt = (): void => {
     if (sinceMs === undefined) {
       sinceMs = performance.now()
       stop()
-    } else if (performance.now() - sinceMs > SAME_REQUEST_MS) process.exit(EXIT.interrupted)
+    } else if (performance.now() - sinceMs > DUPLICATE_SIGNAL_WINDOW_MS) process.exit(EXIT.interrupted)
   }
   process.on('SIGINT', interrupt)
   process.on('SIGTERM', interrupt)

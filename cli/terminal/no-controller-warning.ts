@@ -1,7 +1,7 @@
-/** Warns that a cluster has no active controller. It still answers with what it knew last, which may have changed since. */
+/** Warns if the cluster has no active controller. Nodes then respond from their last known metadata, which may be stale. */
 import type { ClusterDescription } from '../../client/index.ts'
 import { note } from './output.ts'
 
-export function noteIfUnled({ controllerId }: ClusterDescription): void {
-  if (controllerId < 0) note('there is no active controller: this is what was known last, and who is shown alive may not be')
+export function warnIfNoController({ controllerId }: ClusterDescription): void {
+  if (controllerId < 0) note('there is no active controller: this metadata may be stale, and nodes shown as alive may be down')
 }

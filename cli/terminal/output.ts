@@ -1,7 +1,7 @@
 /**
- * Prints the results of commands: as a table on a terminal, as plain text elsewhere, or as data for programs.
+ * Prints command results as a table (with borders on a terminal), JSON, JSON lines or YAML.
  *
- * Control characters in texts from others are made visible, so that they cannot command the terminal.
+ * Control characters in untrusted text are escaped to prevent terminal escape injection.
  */
 import { printable } from '../../protocol/printable.ts'
 
@@ -9,10 +9,10 @@ export type OutputFormat = 'table' | 'json' | 'jsonl' | 'yaml'
 
 export const OUTPUT_FORMATS: readonly OutputFormat[] = ['table', 'json', 'jsonl', 'yaml']
 
-/** Names of fields are in camelCase. A table shows them as words. */
+/** Field names are camelCase. Table headers show them as separate words. */
 export type Row = Readonly<Record<string, unknown>>
 
-/** Prints rows in the chosen format. The columns are all fields that any row has. */
+/** Prints rows in the given format. The columns are the union of the rows' fields. */
 export async function printRows(rows: readonly Row[], format: OutputFormat): Promise<void> {
   switch (format) {
     case 'table':
@@ -30,7 +30,7 @@ export async function printRows(rows: readonly Row[], format: OutputFormat): Pro
   }
 }
 
-/** Prints one object. In a table each of its fields is a row. */
+/** Prints a single object. In table format, each field is a row. */
 export async function printOne(one: Row, format: OutputFormat): Promise<void> {
   switch (format) {
     case 'table':
@@ -48,7 +48,7 @@ export async function printOne(one: Row, format: OutputFormat): Promise<void> {
   }
 }
 
-/** Standard output takes nothing any more. The cause is `EPIPE` when nobody reads it, and `ENOSPC` when the disk behind it is full. */
+/** A write to standard output failed, for example with `EPIPE` (closed pipe) or `ENOSPC` (full disk). */
 export class OutputError extends Error {
   readonly code: string | undefined
 
@@ -69,12 +69,12 @@ export async function write(text: string | Buffer): Promise<void> {
   })
 }
 
-/** Prints a line for people on standard error, so that standard output has only data. */
+/** Prints a status message on standard error, so that standard output contains only data. */
 export function note(text: string): void {
   process.stderr.write(`${printable(text)}\n`)
 }
 
-/** JSON escapes most control characters itself. The others are escaped here. */
+/** Like `JSON.stringify`, but also escapes the control characters that it leaves unescaped. */
 export function jsonText(value: unknown, indent?: number): string {
   return printable(JSON.stringify(value, jsonValue, indent), '\n')
 }
@@ -104,7 +104,7 @@ async function prettyTable(rows: readonly Row[]): Promise<string> {
   return `${table.toString()}\n`
 }
 
-/** Columns that are aligned by spaces, with a header. */
+/** Space-aligned columns with a header row. */
 export function plainTable(rows: readonly Row[]): string {
   return rows.length === 0 ? '' : aligned(cellsOf(rows))
 }
@@ -122,7 +122,7 @@ function aligned(lines: readonly (readonly string[])[]): string {
     .join('')
 }
 
-/** The names of all fields that any row has, and then the cells of each row. */
+/** Returns the header row followed by the data rows. */
 function cellsOf(rows: readonly Row[]): readonly (readonly string[])[] {
   const columns = [...new Set(rows.flatMap((row) => Object.keys(row)))]
   return [columns.map(words), ...rows.map((row) => columns.map((column) => cell(row[column])))]

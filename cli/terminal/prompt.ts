@@ -1,22 +1,25 @@
-/** Asks the user before something is destroyed. */
+/** The confirmation prompt for destructive commands. */
 import { createInterface } from 'node:readline/promises'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { printable } from '../../protocol/printable.ts'
 import type { GlobalOptions } from '../connection/connect.ts'
 import { note } from './output.ts'
 
-/** Returns when the user has said yes, here or with `--yes`. Throws `CANCELLED` after a no, and `USAGE` when nobody can be asked. */
-export async function confirm(what: string, options: GlobalOptions): Promise<void> {
+/**
+ * Resolves if the user confirms or passed `--yes`. Throws `CANCELLED` if the user declines, and `USAGE` if standard input is not a
+ * terminal.
+ */
+export async function confirm(action: string, options: GlobalOptions): Promise<void> {
   if (options.yes) return
-  if (!process.stdin.isTTY) throw new TidemarkError('USAGE', `${what}: say --yes when nobody can be asked`)
+  if (!process.stdin.isTTY) throw new TidemarkError('USAGE', `${action}: pass --yes to confirm, because standard input is not a terminal`)
   const terminal = createInterface({ input: process.stdin, output: process.stderr })
   try {
-    // Ctrl-C and Ctrl-D close the terminal. The question would never be answered.
-    const gone = new Promise<string>((resolve) => void terminal.once('close', () => resolve('')))
-    const answer = await Promise.race([terminal.question(`${printable(what)}? [y/N] `), gone])
+    // Ctrl-C and Ctrl-D close the interface without settling `question`.
+    const closed = new Promise<string>((resolve) => void terminal.once('close', () => resolve('')))
+    const answer = await Promise.race([terminal.question(`${printable(action)}? [y/N] `), closed])
     if (!/^y(es)?$/i.test(answer.trim())) {
       note('nothing was changed')
-      throw new TidemarkError('CANCELLED', 'the answer was no')
+      throw new TidemarkError('CANCELLED', 'not confirmed')
     }
   } finally {
     terminal.close()

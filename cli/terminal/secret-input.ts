@@ -1,4 +1,4 @@
-/** Passwords and tokens as people hand them over: in files, by a pipe, or typed where nobody sees them. Never as an argument. */
+/** Reads passwords and tokens from a file, a pipe or a hidden prompt. Secrets are never accepted as arguments. */
 import { readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline/promises'
 import { Writable } from 'node:stream'
@@ -8,7 +8,7 @@ import { decodeSecret } from '../../protocol/text-files.ts'
 
 const LENGTH_MAX = 4096
 
-/** The only line of a file. `option` names the file in errors, which say nothing of what is in it. Throws `USAGE`. */
+/** Reads a one-line secret from a file. Throws `USAGE` with a message that names `option` but does not reveal the content. */
 export function readSecretFile(option: string, path: string): string {
   let bytes: Buffer
   try {
@@ -16,10 +16,10 @@ export function readSecretFile(option: string, path: string): string {
   } catch (error) {
     throw new TidemarkError('USAGE', `${option}: ${path} cannot be read: ${(error as Error).message}`, { cause: error })
   }
-  return secretIn(bytes, `${option}: ${path}`)
+  return parseSecret(bytes, `${option}: ${path}`)
 }
 
-/** The only line of standard input. Throws `USAGE`. */
+/** Reads a one-line secret from standard input. Throws `USAGE`. */
 export async function readSecretStdin(option: string): Promise<string> {
   const chunks: Buffer[] = []
   let bytes = 0
@@ -28,26 +28,28 @@ export async function readSecretStdin(option: string): Promise<string> {
     bytes += chunk.length
     if (bytes > 4 * LENGTH_MAX) break
   }
-  return secretIn(Buffer.concat(chunks), `${option}: standard input`)
+  return parseSecret(Buffer.concat(chunks), `${option}: standard input`)
 }
 
-function secretIn(bytes: Buffer, name: string): string {
+function parseSecret(bytes: Buffer, name: string): string {
   if (bytes.length > 4 * LENGTH_MAX) throw new TidemarkError('USAGE', `${name} is too long for a password or a token`)
   return decodeSecret(bytes, name, 'USAGE')
 }
 
-/** Asks on the terminal and shows nothing of the answer. Throws `USAGE` with `otherwise` when nobody can be asked, and `CANCELLED`. */
-export async function askSecret(question: string, otherwise: string): Promise<string> {
-  if (!process.stdin.isTTY) throw new TidemarkError('USAGE', otherwise)
-  const nowhere = new Writable({ write: (_chunk, _encoding, done) => done() })
-  const terminal = createInterface({ input: process.stdin, output: nowhere, terminal: true, historySize: 0 })
-  // Only now does the terminal show nothing of what is typed.
+/**
+ * Prompts without echo. Throws `USAGE` with `noTerminalMessage` if standard input is not a terminal, and `CANCELLED` on Ctrl-C or Ctrl-D.
+ */
+export async function promptSecret(question: string, noTerminalMessage: string): Promise<string> {
+  if (!process.stdin.isTTY) throw new TidemarkError('USAGE', noTerminalMessage)
+  const discard = new Writable({ write: (_chunk, _encoding, done) => done() })
+  const terminal = createInterface({ input: process.stdin, output: discard, terminal: true, historySize: 0 })
+  // Print the prompt only after echo has been disabled.
   process.stderr.write(printable(question))
   try {
-    // Ctrl-C and Ctrl-D close the terminal. The question would never be answered.
-    const gone = new Promise<undefined>((resolve) => void terminal.once('close', () => resolve(undefined)))
-    const answer = await Promise.race([terminal.question(''), gone])
-    if (answer === undefined) throw new TidemarkError('CANCELLED', 'nothing was typed')
+    // Ctrl-C and Ctrl-D close the interface without settling `question`.
+    const closed = new Promise<undefined>((resolve) => void terminal.once('close', () => resolve(undefined)))
+    const answer = await Promise.race([terminal.question(''), closed])
+    if (answer === undefined) throw new TidemarkError('CANCELLED', 'the prompt was cancelled')
     return answer
   } finally {
     terminal.close()

@@ -1,4 +1,4 @@
-/** `tidemark offsets`: shows where the partitions of a topic begin and end. */
+/** `tidemark offsets`: shows the start and end offsets of a topic's partitions. */
 import type { Command } from 'commander'
 import { durationOf } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -7,11 +7,11 @@ import { printRows, type Row } from '../terminal/output.ts'
 export function addOffsets(program: Command): void {
   program
     .command('offsets <topic>')
-    .description('earliest and latest offset, high watermark and size of each partition')
+    .description('show the earliest and latest offset, high watermark and size of each partition')
     .action((topic: string, _flags: object, command: Command) => offsets(topic, command.optsWithGlobals()))
 }
 
-/** How long to wait for a partition without a leader. It has a new one within seconds, or something is wrong. */
+/** How long to wait for a partition without a leader. A normal failover completes within seconds. */
 const LEADER_WAIT_MS = 5000
 
 function offsets(topic: string, options: GlobalOptions): Promise<void> {

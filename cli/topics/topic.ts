@@ -1,4 +1,4 @@
-/** `tidemark topic …` */
+/** `tidemark topic`: creates, describes, alters and deletes topics. */
 import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { collect, pairOf, wholeNumber } from '../terminal/arguments.ts'
@@ -19,60 +19,60 @@ interface CreateFlags {
 }
 
 export function addTopic(program: Command): void {
-  const topic = program.command('topic').description('create, look at, change and delete topics')
+  const topic = program.command('topic').description('manage topics')
 
   topic
     .command('create <name>')
     .description('create a topic')
-    .option('-p, --partitions <count>', 'partitions')
-    .option('-r, --replicas <count>', 'replicas of each partition')
-    .option('-c, --config <key=value>', 'a setting, see `tidemark config describe`; may be repeated', collect)
-    .option('--dry-run', 'check everything, create nothing')
+    .option('-p, --partitions <count>', 'number of partitions')
+    .option('-r, --replicas <count>', 'replication factor')
+    .option('-c, --config <key=value>', 'a topic setting listed by `tidemark config describe`; may be repeated', collect)
+    .option('--dry-run', 'validate the request without creating the topic')
     .action((name: string, flags: CreateFlags, command: Command) => create(name, flags, command.optsWithGlobals()))
 
   topic
     .command('list')
-    .description('all topics')
+    .description('list all topics')
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
 
   topic
     .command('describe <name>')
-    .description('partitions, leaders and settings of a topic')
+    .description('show the partitions, leaders and settings of a topic')
     .action((name: string, _flags: object, command: Command) => describe(name, command.optsWithGlobals()))
 
   topic
     .command('config <name>')
-    .description('the effective settings of a topic, including inherited ones, and the source of each')
+    .description('show the effective settings of a topic, including inherited ones, and the source of each')
     .action((name: string, _flags: object, command: Command) => showConfig(name, command.optsWithGlobals()))
 
   topic
     .command('alter <name>')
-    .description('change settings of a topic')
+    .description('change the settings of a topic')
     .option('-c, --config <key=value>', 'a setting to change; may be repeated', collect)
-    .option('--reset <key>', 'a setting that goes back to its default; may be repeated', collect)
+    .option('--reset <key>', 'a setting to reset to its default; may be repeated', collect)
     .action((name: string, flags: AlterFlags, command: Command) => alter(name, flags, command.optsWithGlobals()))
 
   topic
     .command('grow <name>')
-    .description('add partitions; keys may go to other partitions from then on')
-    .requiredOption('-p, --partitions <count>', 'partitions in all')
+    .description('add partitions; existing keys may then map to different partitions')
+    .requiredOption('-p, --partitions <count>', 'new total number of partitions')
     .action((name: string, flags: { partitions: string }, command: Command) => grow(name, flags.partitions, command.optsWithGlobals()))
 
   topic
     .command('delete <names...>')
-    .description('delete topics with all their records')
+    .description('delete topics and all their records')
     .action((names: readonly string[], _flags: object, command: Command) => remove(names, command.optsWithGlobals()))
 }
 
 function create(name: string, flags: CreateFlags, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const made = await admin.createTopic(name, {
+    const created = await admin.createTopic(name, {
       ...(flags.partitions !== undefined && { partitions: wholeNumber(flags.partitions, '--partitions') }),
       ...(flags.replicas !== undefined && { replicas: wholeNumber(flags.replicas, '--replicas') }),
       configs: Object.fromEntries((flags.config ?? []).map(pairOf)),
       validateOnly: flags.dryRun ?? false,
     })
-    const { partitions, replicas, topicId } = made
+    const { partitions, replicas, topicId } = created
     await printRows([{ topic: name, partitions, replicas, ...(!flags.dryRun && { id: topicId }) }], options.output)
     if (flags.dryRun) note('nothing was created (--dry-run)')
   })
@@ -86,7 +86,7 @@ function list(options: GlobalOptions): Promise<void> {
         topic: name,
         partitions: partitions.length,
         replicas,
-        configs: shown(configs, options),
+        configs: formatConfigs(configs, options),
       })),
       options.output,
     )
@@ -102,7 +102,7 @@ function describe(name: string, options: GlobalOptions): Promise<void> {
       return
     }
     const { topicId, partitioner, replicas, configs } = topic
-    await printRows([{ topic: name, id: topicId, partitioner, replicas, configs: shown(configs, options) }], 'table')
+    await printRows([{ topic: name, id: topicId, partitioner, replicas, configs: formatConfigs(configs, options) }], 'table')
     process.stdout.write('\n')
     await printRows(
       topic.partitions.map(
@@ -130,7 +130,7 @@ function showConfig(name: string, options: GlobalOptions): Promise<void> {
 }
 
 function alter(name: string, { config = [], reset = [] }: AlterFlags, options: GlobalOptions): Promise<void> {
-  if (config.length + reset.length === 0) throw new TidemarkError('USAGE', 'say what to change with --config or --reset')
+  if (config.length + reset.length === 0) throw new TidemarkError('USAGE', 'nothing to change: pass --config or --reset')
   return withClient(options, async ({ admin }) => {
     await admin.alterConfigs(name, { set: Object.fromEntries(config.map(pairOf)), reset })
     const entries = await admin.describeConfigs(name)
@@ -158,8 +158,8 @@ async function remove(names: readonly string[], options: GlobalOptions): Promise
   })
 }
 
-/** In a table settings are text, elsewhere an object. */
-function shown(configs: Readonly<Record<string, string>>, options: GlobalOptions): unknown {
+/** Settings are `key=value` text in a table and an object in the other formats. */
+function formatConfigs(configs: Readonly<Record<string, string>>, options: GlobalOptions): unknown {
   if (options.output !== 'table') return configs
   return Object.entries(configs)
     .map(([key, value]) => `${key}=${value}`)

@@ -1,15 +1,24 @@
-/** Judges the state of the node: whether it is alive, ready and healthy, and why not. */
-import { isoOf, spanOf } from '../../../protocol/times.ts'
+/** Computes the node's readiness, health problems and warnings. */
+import { isoOf, formatTimeSpan } from '../../../protocol/times.ts'
 import type { Access } from '../../access/access.ts'
-import type { Broker } from '../../broker.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Queues } from '../../queues/queues.ts'
+import type { NodeStatus, ServingState } from '../node-status.ts'
+
+export type HealthDeps = Pick<PartitionServices, 'config' | 'damage' | 'partitions' | 'time' | 'view'> & {
+  readonly state: ServingState
+  readonly status: NodeStatus
+  readonly lazyQueues: LazyCoordinator<Queues>
+}
 
 /** Per code. */
 const QUEUE_WARNINGS_MAX = 10
 
 export interface HealthReason {
-  /** Programs can rely on it: a code never changes. */
+  /** A stable code that programs can match on. */
   readonly code: string
   readonly message: string
 }
@@ -17,7 +26,7 @@ export interface HealthReason {
 export interface NodeHealth {
   /** True when the node serves requests. */
   readonly isReady: boolean
-  /** True when the node is ready, and nothing is wrong. */
+  /** True when the node is ready and `reasons` is empty. */
   readonly isHealthy: boolean
   readonly state: string
   readonly nodeId: number
@@ -26,16 +35,16 @@ export interface NodeHealth {
   readonly partitionCount: number
   /** Empty when healthy. */
   readonly reasons: readonly HealthReason[]
-  /** Problems that a person should solve, although the node does its work. */
+  /** Problems that need an operator's attention but do not make the node unhealthy. */
   readonly warnings: readonly HealthReason[]
 }
 
-/** Whether the node takes requests. This looks at no partition, so it is cheap enough to be asked often. */
-export function isNodeReady(broker: Broker): boolean {
-  return broker.state === 'serving' && !broker.isFenced()
+/** Whether the node accepts requests. Inspects no partitions, so it is cheap enough for frequent probes. */
+export function isNodeReady(broker: HealthDeps): boolean {
+  return broker.state === 'serving' && !broker.status.isFenced()
 }
 
-export function nodeHealth(_context: RequestContext, broker: Broker): NodeHealth {
+export function nodeHealth(_context: RequestContext, broker: HealthDeps): NodeHealth {
   const isReady = isNodeReady(broker)
   const reasons = [
     ...stateReasons(broker),
@@ -52,60 +61,65 @@ export function nodeHealth(_context: RequestContext, broker: Broker): NodeHealth
     state: broker.state,
     nodeId: broker.config.nodeId,
     clusterId: broker.view.image.clusterId,
-    version: broker.version,
+    version: broker.status.version,
     partitionCount: broker.partitions.count,
     reasons,
     warnings: [...clockWarnings(broker), ...certificateWarnings(broker)],
   }
 }
 
-function stateReasons(broker: Broker): HealthReason[] {
+function stateReasons(broker: HealthDeps): HealthReason[] {
   if (broker.state !== 'serving') return [{ code: 'NOT_SERVING', message: `the node is ${broker.state}` }]
-  return broker.isFenced()
-    ? [{ code: 'FENCED', message: 'the controllers have not heard from this node for a session timeout, or have not let it in yet' }]
+  return broker.status.isFenced()
+    ? [
+        {
+          code: 'FENCED',
+          message:
+            'this node is fenced: the active controller has received no heartbeat within the session timeout, or has not admitted the node yet',
+        },
+      ]
     : []
 }
 
-/** Without a controller a node goes on serving what it has. But no topic is created, and no leader elected. */
-function controllerReasons(broker: Broker): HealthReason[] {
-  const silenceMs = broker.controllerSilenceMs()
+/** Without a controller, the node still serves its data, but topics cannot be created and leaders cannot be elected. */
+function controllerReasons(broker: HealthDeps): HealthReason[] {
+  const silenceMs = broker.status.controllerSilenceMs()
   if (broker.state !== 'serving' || silenceMs < broker.config.sessionTimeoutMs) return []
-  const message = `no controller has answered this node for ${Math.round(silenceMs / 1000)} s: too few of them may be alive or reachable`
+  const message = `no controller has responded to this node for ${Math.round(silenceMs / 1000)} s: a majority of them may be down or unreachable`
   return [{ code: 'NO_CONTROLLER', message }]
 }
 
-/** While a controller does not vote, the quorum survives fewer failures than the number of controllers suggests. */
-function quorumReasons(broker: Broker): HealthReason[] {
-  if (broker.state !== 'serving' || broker.hasItsVote()) return []
-  const message =
-    'this controller does not vote: it was removed from the quorum, or was not let in yet (a node started with join asks for it)'
+/** While a controller is not a voter, the quorum tolerates fewer failures than the number of controllers suggests. */
+function quorumReasons(broker: HealthDeps): HealthReason[] {
+  if (broker.state !== 'serving' || broker.status.hasVote()) return []
+  const message = 'this controller is not a voter: it was removed from the quorum or has not been added yet (start it with join to add it)'
   return [{ code: 'NOT_A_VOTER', message }]
 }
 
-/** Where two clusters claim one address, clients and nodes of both may reach the wrong one. */
-function claimReasons(broker: Broker): HealthReason[] {
-  const message = broker.claim()
+/** If two clusters use one address, clients and nodes of either may connect to the wrong cluster. */
+function claimReasons(broker: HealthDeps): HealthReason[] {
+  const message = broker.status.foreignClaim()
   return message === undefined ? [] : [{ code: 'TWO_CLUSTERS', message }]
 }
 
 /**
- * The node itself goes by the time of most clocks in the cluster. But its log lines, and other programs on the machine, go by the wrong
- * clock.
+ * Only a warning, because the node uses the cluster's majority time. Its log timestamps and other programs on the machine still use the
+ * wrong clock.
  */
-function clockWarnings({ time, config }: Broker): HealthReason[] {
+function clockWarnings({ time, config }: HealthDeps): HealthReason[] {
   const { trouble } = time
   if (trouble === undefined) return []
   const { kind, differenceMs, ownMs, clusterMs } = trouble
-  const span = spanOf(differenceMs)
+  const span = formatTimeSpan(differenceMs)
   const message =
     kind === 'undecided'
-      ? `the clocks of the nodes differ by ${span}, and too few are left to say whose is off; this node has ${isoOf(ownMs)}. Set them by NTP`
-      : `the clock of node ${config.nodeId} is ${span} ${kind === 'ahead' ? 'ahead of' : 'behind'} those of the other nodes: it has ${isoOf(ownMs)}, they have ${isoOf(clusterMs)}. Set it by NTP`
+      ? `the node clocks differ by ${span}, and there are too few nodes to determine which is wrong; this node has ${isoOf(ownMs)}. Synchronize them with NTP`
+      : `the clock of node ${config.nodeId} is ${span} ${kind === 'ahead' ? 'ahead of' : 'behind'} those of the other nodes: it has ${isoOf(ownMs)}, they have ${isoOf(clusterMs)}. Synchronize it with NTP`
   return [{ code: 'CLOCK_OFF', message }]
 }
 
-/** The warnings of the queues that this node coordinates and the caller may describe. */
-export function queueWarnings(access: Access, { lazyQueues, view }: Broker): HealthReason[] {
+/** Warnings for the queues that this node coordinates and the caller has permission to describe. */
+export function queueWarnings(access: Access, { lazyQueues, view }: HealthDeps): HealthReason[] {
   const queues = lazyQueues.present?.coordinator.list(undefined, undefined).queues ?? []
   const all = queues.flatMap(({ group, topicId, warnings }) => {
     const topic = view.image.topicNamesById.get(topicId)
@@ -119,19 +133,19 @@ export function queueWarnings(access: Access, { lazyQueues, view }: Broker): Hea
   })
 }
 
-function certificateWarnings(broker: Broker): HealthReason[] {
-  return (broker.certificate()?.warnings ?? []).map((message) => ({ code: 'CERTIFICATE', message }))
+function certificateWarnings(broker: HealthDeps): HealthReason[] {
+  return (broker.status.certificate()?.warnings ?? []).map((message) => ({ code: 'CERTIFICATE', message }))
 }
 
-function storageReasons(broker: Broker): HealthReason[] {
-  const trouble = broker.storageTrouble()
+function storageReasons(broker: HealthDeps): HealthReason[] {
+  const trouble = broker.status.storageError()
   return trouble === undefined ? [] : [{ code: trouble.code, message: trouble.message }]
 }
 
-function partitionReasons(broker: Broker): HealthReason[] {
+function partitionReasons(broker: HealthDeps): HealthReason[] {
   const failures = broker.partitions.failures()
   const isFailed = (topic: string, partition: number): boolean => failures.some((one) => one.topic === topic && one.partition === partition)
-  // A partition that could not be opened may be among the damaged as well. It is named once.
+  // A partition that failed to open may also be listed as damaged. Report it only once.
   const damaged = (broker.damage()?.list() ?? []).filter(({ topic, partition }) => !isFailed(topic, partition))
   return [...failures, ...damaged].map(({ topic, partition, error }) => ({
     code: error.code,
@@ -139,18 +153,21 @@ function partitionReasons(broker: Broker): HealthReason[] {
   }))
 }
 
-/** The leader reports it, because a replica that falls behind may not know. One reason stands for all partitions, with an example. */
-function replicaReasons(broker: Broker): HealthReason[] {
+/**
+ * Reported by the leader, because a lagging follower may not know that it left the ISR. A single reason covers all partitions and names one
+ * example.
+ */
+function replicaReasons(broker: HealthDeps): HealthReason[] {
   const [example, ...others] = underReplicated(broker)
   if (example === undefined) return []
   const { name, metadata } = example
   const missing = metadata.replicas.filter((id) => !metadata.isr.includes(id))
-  const more = others.length === 0 ? '' : `, and ${others.length} more partitions that this node leads lack replicas`
+  const more = others.length === 0 ? '' : `, and ${others.length} more partitions that this node leads are under-replicated`
   const message = `${name} has ${metadata.isr.length} of ${metadata.replicas.length} replicas in sync, without node ${missing.join(', ')}${more}`
   return [{ code: 'UNDER_REPLICATED', message }]
 }
 
 /** Partitions that this node leads without all of their replicas in sync. */
-export function underReplicated(broker: Broker): Partition[] {
+export function underReplicated(broker: HealthDeps): Partition[] {
   return [...broker.partitions.open()].filter(({ isLeader, metadata }) => isLeader && metadata.isr.length < metadata.replicas.length)
 }

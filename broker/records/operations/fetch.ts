@@ -1,48 +1,49 @@
 /**
- * Reading: a long poll over any number of partitions.
+ * The fetch operation: a long poll over any number of partitions, served in request order.
  *
- * It is answered at once when there are enough bytes, or as many as the limits let through, when a partition has an error, and when the
- * request does not want to wait. Else it parks until the commit that satisfies it, and reads again. Partitions are served in the order of
- * the request.
+ * A fetch completes immediately if `minBytes` are available, if the size limits are reached, if a partition has an error, or if `maxWaitMs`
+ * is 0. Otherwise it is parked until a commit satisfies it, and then reads again.
  *
- * Batches are never cut. The first one is returned even when it is larger than the limits, so that no record can block a consumer.
+ * Batches are never split. The first batch is returned even if it exceeds the limits, so that a large record cannot block a consumer.
  */
 import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Broker } from '../../broker.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { givenUp, leadershipUnknown } from '../../partitions/partition-errors.ts'
 import type { ParkedFetch } from '../../partitions/purgatory.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
 
-/**
- * How many bytes of batches a client gets that does not say how much it takes. gRPC clients refuse messages of more than 4 MiB unless they
- * are told otherwise.
- */
-const PLAIN_ANSWER_BYTES = 3 * 1024 * 1024
+export type FetchDeps = Pick<
+  PartitionServices,
+  'catchUp' | 'checkServing' | 'config' | 'counters' | 'damage' | 'isStopping' | 'partitions' | 'purgatory' | 'quotas' | 'runtime'
+>
 
-/** How many partitions one request may name. A client with more sends several requests. */
+/** The response size for requests without `maxBytes`. By default, gRPC clients reject messages larger than 4 MiB. */
+const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
+
+/** Maximum partitions per request. A client with more must send several requests. */
 export const FETCH_PARTITIONS_MAX = 10_000
 
 export interface FetchPartition {
   readonly topic: string
-  /** Undefined: the topic of that name, whichever it is. */
+  /** If undefined, the topic is identified by name only. */
   readonly topicId: string | undefined
   readonly partition: number
-  /** Undefined: not checked. */
+  /** Undefined skips the leader epoch check. */
   readonly leaderEpoch: number | undefined
-  /** The leader epoch of the batch read last, which ended just before `offset`. Undefined: not checked. */
+  /** The leader epoch of the last batch read, which ended just before `offset`. Undefined skips the truncation check. */
   readonly lastEpoch: number | undefined
   readonly offset: number
-  /** 0: only the limit of the whole request counts. */
+  /** 0 means that only the request's limit applies. */
   readonly maxBytes: number
-  /** The client got damaged records from `offset` before. They are read from the disk this time, and not from memory. */
+  /** Set if the client previously received a corrupt batch at `offset`. The read then bypasses the cache. */
   readonly isSuspect: boolean
 }
 
-/** A partition of which nothing is known but its name. */
+/** A fetch entry without a topic id, epoch checks or a size limit. */
 export function fetchPartition(topic: string, partition: number, offset: number): FetchPartition {
   return { topic, topicId: undefined, partition, leaderEpoch: undefined, lastEpoch: undefined, offset, maxBytes: 0, isSuspect: false }
 }
@@ -50,7 +51,7 @@ export function fetchPartition(topic: string, partition: number, offset: number)
 export interface FetchRequest {
   readonly maxWaitMs: number
   readonly minBytes: number
-  /** 0: as much as any gRPC client takes. */
+  /** 0 selects `DEFAULT_RESPONSE_BYTES`. */
   readonly maxBytes: number
   readonly partitions: readonly FetchPartition[]
 }
@@ -66,26 +67,26 @@ export interface FetchResult {
 
 export interface FetchAnswer {
   readonly results: FetchResult[]
-  /** Bytes of batches. They belong to the `ResponseShare` of the caller until the caller releases them. */
+  /** Total size of the batches, charged to the caller's `ResponseShare` until the caller releases it. */
   readonly bytes: number
 }
 
-/** A fetch under way. */
+/** A fetch in progress. */
 export interface PendingFetch {
-  /** Forgets the fetch. `done` is not called any more. */
+  /** Cancels the fetch. `done` is not called afterwards. */
   cancel(): void
 }
 
 /**
- * Starts a fetch; calls `done` once, perhaps before it returns. Throws while the node does not serve. The bytes of the answer are taken
- * from `memory`; whoever sends the answer releases them.
+ * Starts a fetch and calls `done` once, possibly synchronously. Throws if the node is not serving. The response bytes are charged to
+ * `memory`, and the caller must release them after sending the response.
  */
 export function fetch(
   context: RequestContext,
-  broker: Broker,
+  broker: FetchDeps,
   memory: ResponseShare,
   request: FetchRequest,
-  done: (answer: FetchAnswer) => void,
+  done: (response: FetchAnswer) => void,
 ): PendingFetch {
   broker.checkServing()
   const operation = new FetchOperation(context, broker, memory, request, done)
@@ -95,33 +96,39 @@ export function fetch(
 
 class FetchOperation implements PendingFetch {
   readonly #context: RequestContext
-  readonly #broker: Broker
+  readonly #broker: FetchDeps
   readonly #memory: ResponseShare
   readonly #request: FetchRequest
-  readonly #done: (answer: FetchAnswer) => void
+  readonly #done: (response: FetchAnswer) => void
   readonly #deadlineMs: number
   readonly #maxBytes: number
   readonly #minBytes: number
   #parked: ParkedFetch | undefined
-  /** What the quota of the caller lets through now; 0: nothing, not even a first batch. */
+  /** Bytes that the caller's quota currently allows. At 0, not even a first batch is returned. */
   #quotaBytes = Number.POSITIVE_INFINITY
-  #isOver = false
+  #isDone = false
 
-  constructor(context: RequestContext, broker: Broker, memory: ResponseShare, request: FetchRequest, done: (answer: FetchAnswer) => void) {
+  constructor(
+    context: RequestContext,
+    broker: FetchDeps,
+    memory: ResponseShare,
+    request: FetchRequest,
+    done: (response: FetchAnswer) => void,
+  ) {
     const { limits } = broker.config
     this.#context = context
     this.#broker = broker
     this.#memory = memory
     this.#request = request
     this.#done = done
-    this.#maxBytes = Math.min(request.maxBytes || PLAIN_ANSWER_BYTES, limits.fetchBytesMax)
+    this.#maxBytes = Math.min(request.maxBytes || DEFAULT_RESPONSE_BYTES, limits.fetchBytesMax)
     this.#minBytes = Math.min(Math.max(1, request.minBytes), this.#maxBytes)
     this.#deadlineMs = broker.runtime.clock.monotonic() + Math.min(request.maxWaitMs, limits.fetchMaxWaitMs)
   }
 
   start(): void {
     if (this.#request.partitions.length > FETCH_PARTITIONS_MAX) {
-      this.#answerRefused(
+      this.#respondWithError(
         new TidemarkError(
           'LIMIT_EXCEEDED',
           `${this.#request.partitions.length} partitions in one fetch, at most ${FETCH_PARTITIONS_MAX} are allowed`,
@@ -129,22 +136,24 @@ class FetchOperation implements PendingFetch {
       )
       return
     }
-    this.#readWhenRoom()
+    this.#readWhenMemoryAvailable()
   }
 
   cancel(): void {
-    this.#isOver = true
+    this.#isDone = true
     if (this.#parked !== undefined) this.#broker.purgatory.remove(this.#parked)
     this.#parked = undefined
   }
 
-  #readWhenRoom(): void {
+  #readWhenMemoryAvailable(): void {
     this.#memory.whenRoom(() => {
-      if (!this.#isOver && !this.#waitForQuota()) this.#read(0, [], 0)
+      if (!this.#isDone && !this.#waitForQuota()) this.#read(0, [], 0)
     })
   }
 
-  /** Whether the fetch waits until its caller may read again. When its time is up before, it is answered without batches. */
+  /**
+   * Parks the fetch and returns true if the caller is over its quota. If the deadline passes first, the fetch completes without batches.
+   */
   #waitForQuota(): boolean {
     const { quotas, runtime, purgatory, isStopping } = this.#broker
     this.#quotaBytes = quotas.readableBytes(this.#context)
@@ -157,7 +166,8 @@ class FetchOperation implements PendingFetch {
   }
 
   /**
-   * Reads the partitions from `first` on. Stays synchronous as long as the tail cache has the records. A read from disk continues later.
+   * Reads the partitions starting at index `first`. Stays synchronous while the tail cache has the records, and resumes asynchronously
+   * after a disk read.
    */
   #read(first: number, results: FetchResult[], bytesBefore: number): void {
     const { partitions } = this.#request
@@ -169,7 +179,7 @@ class FetchOperation implements PendingFetch {
       const isFirst = bytes === 0 && this.#quotaBytes > 0
       const result = this.#readCached(entry, budgetBytes, isFirst)
       if (result === undefined) {
-        void this.#readLate(entry, budgetBytes, isFirst).then((late) => this.#resume(index, late, results, bytes))
+        void this.#readAsync(entry, budgetBytes, isFirst).then((late) => this.#resume(index, late, results, bytes))
         return
       }
       results.push(result)
@@ -179,22 +189,22 @@ class FetchOperation implements PendingFetch {
   }
 
   #resume(index: number, late: FetchResult, results: FetchResult[], bytesBefore: number): void {
-    if (this.#isOver) return
+    if (this.#isDone) return
     results.push(late)
     this.#read(index + 1, results, bytesBefore + totalBytes(late.batches))
   }
 
-  /** Undefined: the answer needs the disk, or the controller. */
+  /** Returns undefined if the result requires a disk read or a check with the controller. */
   #readCached(entry: FetchPartition, budgetBytes: number, isFirst: boolean): FetchResult | undefined {
     try {
-      // Also when a fetch was parked: its caller may have lost the right meanwhile.
+      // Authorize on every read, because the permission may have been revoked while the fetch was parked.
       this.#context.access.check('read', 'topic', entry.topic)
       const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
       partition.checkLeadership(entry.leaderEpoch)
       partition.checkWatermarkKnown()
       if (isBeyondEnd(partition, entry)) return undefined
       partition.log.checkOffset(entry.offset)
-      checkContinues(partition, entry)
+      checkNotTruncated(partition, entry)
       if (entry.offset >= partition.highWatermark || (budgetBytes <= 0 && !isFirst)) return resultOf(partition, [])
       const batches = entry.isSuspect ? undefined : partition.log.readCached(entry.offset, budgetBytes, partition.highWatermark)
       return batches === undefined ? undefined : resultOf(partition, withinBudget(batches, budgetBytes, isFirst))
@@ -203,22 +213,22 @@ class FetchOperation implements PendingFetch {
     }
   }
 
-  #readLate(entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
+  #readAsync(entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
     const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
-    return isBeyondEnd(partition, entry) ? this.#makeSureOfEnd(entry) : this.#readFromDisk(entry, budgetBytes, isFirst)
+    return isBeyondEnd(partition, entry) ? this.#confirmOutOfRange(entry) : this.#readFromDisk(entry, budgetBytes, isFirst)
   }
 
   /**
-   * A leader that is cut off lacks what its successor has committed. Before it says that an offset is beyond the end, it makes sure that it
-   * still leads.
+   * A leader that is cut off from the cluster lacks the records that its successor has committed. It therefore confirms its leadership
+   * before reporting an offset as out of range.
    */
-  async #makeSureOfEnd(entry: FetchPartition): Promise<FetchResult> {
+  async #confirmOutOfRange(entry: FetchPartition): Promise<FetchResult> {
     try {
-      const isPresent = await this.#broker.catchUp.present()
+      const isCurrent = await this.#broker.catchUp.present()
       const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
       partition.checkLeadership(entry.leaderEpoch)
       partition.checkWatermarkKnown()
-      if (!isPresent) throw leadershipUnknown(partition.name, this.#broker.config.nodeId)
+      if (!isCurrent) throw leadershipUnknown(partition.name, this.#broker.config.nodeId)
       partition.log.checkOffset(entry.offset)
       return resultOf(partition, [])
     } catch (error) {
@@ -227,7 +237,7 @@ class FetchOperation implements PendingFetch {
   }
 
   async #readFromDisk(entry: FetchPartition, budgetBytes: number, isFirst: boolean): Promise<FetchResult> {
-    // The budget of the answer is taken before the disk works, so that many cold reads at once stay within bounds.
+    // Reserve the memory before reading, so that many concurrent disk reads stay within the budget.
     this.#memory.take(budgetBytes)
     try {
       const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
@@ -250,41 +260,41 @@ class FetchOperation implements PendingFetch {
       results.some(({ error }) => error !== undefined) ||
       (bytes > 0 && results.some((result, index) => isCutShort(result, this.#request.partitions[index] as FetchPartition)))
     if (isDue || this.#broker.runtime.clock.monotonic() >= this.#deadlineMs || this.#broker.isStopping) {
-      this.#answer(results, bytes)
+      this.#respond(results, bytes)
       return
     }
     try {
-      const places = this.#request.partitions.map((entry) => this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId))
-      // While one partition was read from disk, another may have committed records that were not there when it was read.
-      if (places.some((partition, index) => partition.highWatermark !== results[index]?.highWatermark)) {
-        this.#readWhenRoom()
+      const partitions = this.#request.partitions.map((entry) => this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId))
+      // Another partition may have committed new records during a disk read.
+      if (partitions.some((partition, index) => partition.highWatermark !== results[index]?.highWatermark)) {
+        this.#readWhenMemoryAvailable()
         return
       }
-      this.#park(places, this.#minBytes - bytes, this.#deadlineMs)
+      this.#park(partitions, this.#minBytes - bytes, this.#deadlineMs)
     } catch (error) {
-      this.#answerRefused(TidemarkError.from(error))
+      this.#respondWithError(TidemarkError.from(error))
     }
   }
 
-  /** A function of its own: a callback made in `#finish` would keep the results alive as long as the fetch is parked. */
-  #park(places: readonly Partition[], missingBytes: number, untilMs: number): void {
-    this.#parked = this.#broker.purgatory.park(places, missingBytes, untilMs, () => {
+  /** A separate method, because a closure created in `#finish` would retain the results for as long as the fetch is parked. */
+  #park(partitions: readonly Partition[], missingBytes: number, untilMs: number): void {
+    this.#parked = this.#broker.purgatory.park(partitions, missingBytes, untilMs, () => {
       this.#parked = undefined
-      this.#readWhenRoom()
+      this.#readWhenMemoryAvailable()
     })
   }
 
-  #answer(results: FetchResult[], bytes: number): void {
-    this.#isOver = true
+  #respond(results: FetchResult[], bytes: number): void {
+    this.#isDone = true
     this.#memory.take(bytes)
     this.#broker.counters.fetchedBytes += bytes
     this.#broker.quotas.count('consumer_byte_rate', this.#context, bytes)
     this.#done({ results, bytes })
   }
 
-  #answerRefused(error: TidemarkError): void {
+  #respondWithError(error: TidemarkError): void {
     const [first] = this.#request.partitions
-    this.#answer(first === undefined ? [] : [failedResult(first, error)], 0)
+    this.#respond(first === undefined ? [] : [failedResult(first, error)], 0)
   }
 }
 
@@ -292,25 +302,25 @@ function isBeyondEnd({ log }: Partition, { offset }: FetchPartition): boolean {
   return offset > log.logEndOffset
 }
 
-/** The records before the offset must be those that the consumer has read. A log that lost its end and grew again has others there. */
-function checkContinues({ log, name }: Partition, { offset, lastEpoch }: FetchPartition): void {
+/** Throws `LOG_TRUNCATED` if the log has diverged from what the consumer read, which happens when it is truncated and then grows again. */
+function checkNotTruncated({ log, name }: Partition, { offset, lastEpoch }: FetchPartition): void {
   if (lastEpoch === undefined || offset <= log.logStartOffset) return
   const { endOffset } = log.epochEnd(lastEpoch)
   if (endOffset >= offset && lastEpoch <= log.leaderEpochs.latest) return
   throw new TidemarkError(
     'LOG_TRUNCATED',
-    `what was read of ${name} up to offset ${offset} in leader epoch ${lastEpoch} is not in it any more: they part at ${Math.min(endOffset, offset)}`,
+    `the records read from ${name} up to offset ${offset} in leader epoch ${lastEpoch} were truncated: the log diverges at offset ${Math.min(endOffset, offset)}`,
   )
 }
 
-/** Only the first batch of an answer may pass the budget. */
+/** Only the first batch of a response may exceed the budget. */
 function withinBudget(batches: Buffer[], budgetBytes: number, isFirst: boolean): Buffer[] {
   return !isFirst && totalBytes(batches) > budgetBytes ? [] : batches
 }
 
 /**
- * True when there is more to read than the answer has. Batches are never cut, so what the limits let through may stay below `minBytes` for
- * ever. Such a fetch must not be parked.
+ * True if the size limits left committed records out of the result. Such a fetch must not be parked: batches are never split, so it might
+ * never reach `minBytes`.
  */
 function isCutShort({ batches, highWatermark }: FetchResult, { offset }: FetchPartition): boolean {
   const last = batches.at(-1)

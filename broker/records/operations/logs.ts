@@ -1,4 +1,4 @@
-/** Questions about logs, and the removal of their oldest records. */
+/** Log operations: ListOffsets, leader epoch end offsets, DeleteRecords and DescribeLogs. */
 import type { LogDescription } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
@@ -6,31 +6,40 @@ import { createDeferred } from '../../../runtime/deferred.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { OffsetLookups } from '../offset-lookups.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
 
-/** A little less than clients wait for an answer. A client that asks again finds the records deleted, or waits for the rest. */
-const DELETE_MAX_MS = 4000
+export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'runtime'> & {
+  readonly offsetLookups: OffsetLookups
+}
 
-/** Partitions in one question. */
+/**
+ * How long DeleteRecords waits for the followers; slightly less than the client's request timeout. A retry either finds the records deleted
+ * or keeps waiting.
+ */
+const DELETE_TIMEOUT_MS = 4000
+
+/** Maximum partitions per request. */
 const PARTITIONS_MAX = 10_000
 
-/** A place in a log whose offset is wanted. */
+/** A log position to resolve to an offset. */
 export type OffsetTarget =
-  /** The log start offset, the high watermark, the record with the largest timestamp. */
+  /** The log start offset, the high watermark, or the record with the largest timestamp. */
   | { readonly kind: 'earliest' | 'latest' | 'max-timestamp' }
-  /** The first record whose timestamp is this or later. */
+  /** The first record with a timestamp at or after this one. */
   | { readonly kind: 'timestamp'; readonly timestampMs: number }
-  /** The first record at this offset or behind it, for its timestamp. */
+  /** The first record at or after this offset, used to get its timestamp. */
   | { readonly kind: 'offset'; readonly offset: number }
-  /** A place that only newer versions know. It is refused for its partition alone, and the others are answered. */
+  /** A position type from a newer version. Only its partition fails; the others are still served. */
   | { readonly kind: 'unknown'; readonly name: string }
 
 export interface ListOffsetsPartition {
   readonly topic: string
   readonly partition: number
-  /** Undefined: not checked. */
+  /** Undefined skips the leader epoch check. */
   readonly leaderEpoch: number | undefined
   readonly target: OffsetTarget
 }
@@ -39,18 +48,18 @@ export interface ListOffsetsResult {
   readonly topic: string
   readonly partition: number
   readonly error: TidemarkError | undefined
-  /** Undefined: no such record. `timestampMs` is undefined where no record was looked for. */
+  /** Undefined if there is no such record. `timestampMs` is undefined for `earliest` and `latest`. */
   readonly found: { readonly offset: number; readonly timestampMs: number | undefined } | undefined
-  /** Undefined with an error. */
+  /** Undefined on error. */
   readonly leaderEpoch: number | undefined
 }
 
 export interface DeleteRecordsPartition {
   readonly topic: string
-  /** Undefined: the topic of that name, whichever it is. */
+  /** If undefined, the topic is identified by name only. */
   readonly topicId: string | undefined
   readonly partition: number
-  /** Records below this offset go. Undefined: the request names none, and is refused. */
+  /** Records below this offset are deleted. Undefined if the request omits it, which is an error. */
   readonly before: number | 'high-watermark' | undefined
 }
 
@@ -58,14 +67,14 @@ export interface DeleteRecordsResult {
   readonly topic: string
   readonly partition: number
   readonly error: TidemarkError | undefined
-  /** As it is now; undefined with an error. */
+  /** The new log start offset. Undefined on error. */
   readonly logStartOffset: number | undefined
 }
 
 export interface PartitionLogDescription extends LogDescription {
   readonly topic: string
   readonly partition: number
-  /** Why the high watermark may be too low: this node does not lead, or does not know yet how far earlier leaders committed. */
+  /** Set if the high watermark may be too low: this node is not the leader, or is a new leader that has not established it yet. */
   readonly error: TidemarkError | undefined
   readonly highWatermark: number
 }
@@ -73,7 +82,7 @@ export interface PartitionLogDescription extends LogDescription {
 /** One result per entry, in order. */
 export async function listOffsets(
   { access }: RequestContext,
-  broker: Broker,
+  broker: LogsDeps,
   partitions: readonly ListOffsetsPartition[],
 ): Promise<readonly ListOffsetsResult[]> {
   return onlyAllowed(
@@ -84,8 +93,8 @@ export async function listOffsets(
   )
 }
 
-/** The same for the node itself, whoever made it ask. */
-export async function findOffsets(broker: Broker, partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]> {
+/** Like `listOffsets`, but without authorization, for the node's own lookups. */
+export async function findOffsets(broker: LogsDeps, partitions: readonly ListOffsetsPartition[]): Promise<ListOffsetsResult[]> {
   broker.checkServing()
   checkCount('partitions', partitions.length, PARTITIONS_MAX)
   return Promise.all(
@@ -103,7 +112,7 @@ export async function findOffsets(broker: Broker, partitions: readonly ListOffse
   )
 }
 
-async function findOffset({ offsetLookups }: Broker, partition: Partition, target: OffsetTarget): Promise<ListOffsetsResult['found']> {
+async function findOffset({ offsetLookups }: LogsDeps, partition: Partition, target: OffsetTarget): Promise<ListOffsetsResult['found']> {
   const { log } = partition
   if (target.kind === 'earliest') return { offset: log.logStartOffset, timestampMs: undefined }
   partition.checkWatermarkKnown()
@@ -112,9 +121,9 @@ async function findOffset({ offsetLookups }: Broker, partition: Partition, targe
     case 'latest':
       return { offset: highWatermark, timestampMs: undefined }
     case 'max-timestamp':
-      return offsetLookups.inTurn(() => log.offsetOfMaxTimestamp(highWatermark))
+      return offsetLookups.runLimited(() => log.offsetOfMaxTimestamp(highWatermark))
     case 'timestamp':
-      return offsetLookups.inTurn(() => log.offsetForTimestamp(target.timestampMs, highWatermark))
+      return offsetLookups.runLimited(() => log.offsetForTimestamp(target.timestampMs, highWatermark))
     case 'offset':
       return offsetLookups.recordAt(partition, target.offset)
     case 'unknown':
@@ -122,30 +131,30 @@ async function findOffset({ offsetLookups }: Broker, partition: Partition, targe
   }
 }
 
-export interface EpochQuestion {
+export interface EpochQuery {
   readonly topic: string
   readonly partition: number
-  /** That the sender knows. Undefined: not checked. */
+  /** The client's known leader epoch. Undefined skips the check. */
   readonly leaderEpoch: number | undefined
-  /** Whose end is wanted. */
+  /** The epoch whose end offset is requested. */
   readonly epoch: number
 }
 
 export interface EpochEnd {
   readonly partition: number
   readonly error: TidemarkError | undefined
-  /**
-   * The largest epoch up to the one that was asked about, and the offset at which the next begins. Undefined: nothing is known of such an
-   * epoch.
-   */
+  /** The largest epoch not above the requested one, and the start offset of the next epoch. Undefined if the requested epoch is unknown. */
   readonly end: { readonly epoch: number; readonly endOffset: number } | undefined
 }
 
-/** Where leader epochs end: what a reader had beyond the end of its epoch is not in the log any more. One result per entry, in order. */
-export async function epochEnds({ access }: RequestContext, broker: Broker, questions: readonly EpochQuestion[]): Promise<EpochEnd[]> {
+/**
+ * Returns the end offsets of leader epochs, for truncation detection: records that a consumer read beyond the end of their epoch are no
+ * longer in the log. One result per entry, in order.
+ */
+export async function epochEnds({ access }: RequestContext, broker: LogsDeps, queries: readonly EpochQuery[]): Promise<EpochEnd[]> {
   broker.checkServing()
-  checkCount('partitions', questions.length, PARTITIONS_MAX)
-  const ends = questions.map(async ({ topic, partition: number, leaderEpoch, epoch }): Promise<EpochEnd> => {
+  checkCount('partitions', queries.length, PARTITIONS_MAX)
+  const ends = queries.map(async ({ topic, partition: number, leaderEpoch, epoch }): Promise<EpochEnd> => {
     try {
       access.check('describe', 'topic', topic)
       await broker.catchUp.knowingAll([{ topic, partition: number }])
@@ -160,10 +169,10 @@ export async function epochEnds({ access }: RequestContext, broker: Broker, ques
   return Promise.all(ends)
 }
 
-/** Moves log start offsets forward. One result per entry, in order. */
+/** Advances log start offsets. One result per entry, in order. */
 export async function deleteRecords(
   context: RequestContext,
-  broker: Broker,
+  broker: LogsDeps,
   partitions: readonly DeleteRecordsPartition[],
 ): Promise<DeleteRecordsResult[]> {
   broker.checkServing()
@@ -177,10 +186,10 @@ export async function deleteRecords(
         const partition = broker.partitions.find(topic, number, topicId)
         partition.checkLeadership(undefined)
         const logStartOffset = await partition.log.deleteRecordsBefore(newLogStart(partition, before))
-        // The records are gone from the leader now, even if waiting for the followers fails.
+        // Audit now: the records are deleted on the leader even if waiting for the followers fails.
         const details = `partition ${number} below ${logStartOffset}`
         broker.audit?.changed(context, { action: 'delete-records', type: 'topic', name: topic, details })
-        await deletedEverywhere(broker, partition, logStartOffset)
+        await waitForReplicasToDelete(broker, partition, logStartOffset)
         return { topic, partition: number, error: undefined, logStartOffset }
       } catch (error) {
         return { topic, partition: number, error: TidemarkError.from(error), logStartOffset: undefined }
@@ -189,15 +198,15 @@ export async function deleteRecords(
   )
 }
 
-/** Resolves when every replica has deleted the records. A replica that kept them would bring them back when it leads. */
-function deletedEverywhere({ runtime }: Broker, partition: Partition, logStartOffset: number): Promise<void> {
+/** Resolves when every replica has deleted the records. Otherwise they could reappear after a failover. */
+function waitForReplicasToDelete({ runtime }: LogsDeps, partition: Partition, logStartOffset: number): Promise<void> {
   const { promise, resolve, reject } = createDeferred<void>()
-  partition.when('deleted', logStartOffset, runtime.clock.monotonic() + DELETE_MAX_MS, (error) => (error ? reject(error) : resolve()))
+  partition.when('deleted', logStartOffset, runtime.clock.monotonic() + DELETE_TIMEOUT_MS, (error) => (error ? reject(error) : resolve()))
   return promise
 }
 
 function newLogStart(partition: Partition, before: DeleteRecordsPartition['before']): number {
-  if (before === undefined) throw new TidemarkError('INVALID_REQUEST', 'deleting records needs an offset, or all')
+  if (before === undefined) throw new TidemarkError('INVALID_REQUEST', 'deleting records requires either an offset or `all`')
   const { highWatermark, name } = partition
   partition.checkWatermarkKnown()
   if (before === 'high-watermark') return highWatermark
@@ -209,10 +218,10 @@ function newLogStart(partition: Partition, before: DeleteRecordsPartition['befor
   return before
 }
 
-/** The logs this node holds of `topics`; of all topics when none is named. Those that the caller may not see are left out. */
+/** Describes this node's logs of `topics`, or of all topics if the list is empty. Omits topics that the caller may not describe. */
 export async function describeLogs(
   { access }: RequestContext,
-  broker: Broker,
+  broker: LogsDeps,
   topics: readonly string[],
 ): Promise<PartitionLogDescription[]> {
   broker.checkServing()
@@ -229,13 +238,13 @@ export async function describeLogs(
 
 export interface DataDirDescription {
   readonly path: string
-  /** Of the file system. Each is undefined if the file system does not report it. */
+  /** Free and total space of the file system. Each is undefined if the file system does not report it. */
   readonly freeBytes: number | undefined
   readonly totalBytes: number | undefined
 }
 
-/** Where this node stores everything. */
-export async function describeDataDir({ access }: RequestContext, { config, runtime }: Broker): Promise<DataDirDescription> {
+/** The path and disk space of this node's data directory. */
+export async function describeDataDir({ access }: RequestContext, { config, runtime }: LogsDeps): Promise<DataDirDescription> {
   access.check('describe', 'cluster', CLUSTER_NAME)
   const path = config.dataDir
   const [freeBytes, totalBytes] = await Promise.all([
@@ -251,7 +260,7 @@ export interface DiskUsage extends Omit<DataDirDescription, 'path'> {
 }
 
 /** Sums segment sizes that are already in memory, so it reads no directory. */
-export async function describeDiskUsage(context: RequestContext, broker: Broker): Promise<DiskUsage> {
+export async function describeDiskUsage(context: RequestContext, broker: LogsDeps): Promise<DiskUsage> {
   broker.checkServing()
   const { freeBytes, totalBytes } = await describeDataDir(context, broker)
   let logBytes = 0
@@ -263,13 +272,13 @@ export function describePartition(partition: Partition): PartitionLogDescription
   return {
     topic: partition.topic,
     partition: partition.partition,
-    error: objectionTo(partition),
+    error: highWatermarkError(partition),
     highWatermark: partition.highWatermark,
     ...partition.log.describe(),
   }
 }
 
-function objectionTo(partition: Partition): TidemarkError | undefined {
+function highWatermarkError(partition: Partition): TidemarkError | undefined {
   try {
     partition.checkLeadership(undefined)
     partition.checkWatermarkKnown()
@@ -277,9 +286,4 @@ function objectionTo(partition: Partition): TidemarkError | undefined {
   } catch (error) {
     return TidemarkError.from(error)
   }
-}
-
-/** Throws `LIMIT_EXCEEDED`. */
-export function checkCount(what: string, count: number, max: number): void {
-  if (count > max) throw new TidemarkError('LIMIT_EXCEEDED', `${count} ${what} in one request, at most ${max} are allowed`)
 }

@@ -1,47 +1,53 @@
 /**
- * Writing: checks what the node allows, appends each batch to its partition, and answers when all of them are acknowledged.
+ * The produce operation: checks permissions and limits, appends each batch to its partition, and responds when all batches are
+ * acknowledged.
  *
- * Every batch is appended before `produce` returns, in the order of the request. So the requests of one stream reach a partition in the
- * order in which they were sent.
+ * All batches are appended synchronously, in request order, before `produce` returns. The requests of one stream therefore reach a
+ * partition in the order in which they were sent.
  */
 import { checkTimestampUnit } from '../../../log/append-checks.ts'
 import { hasNodeProducerId } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
-import type { Broker } from '../../broker.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import type { FirstBatches } from '../first-batches.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
+
+export type ProduceDeps = Pick<
+  PartitionServices,
+  'checkServing' | 'counters' | 'partitions' | 'produceBudget' | 'producerIds' | 'quotas' | 'runtime' | 'view'
+>
 
 export type Acks = 'all' | 'leader' | 'none'
 
-/** How long an acknowledgement may take if the request does not say. */
+/** The acknowledgement timeout for requests that specify none. */
 export const PRODUCE_TIMEOUT_DEFAULT_MS = 30_000
 export const PRODUCE_TIMEOUT_MAX_MS = 600_000
 
 export interface ProducePartition {
   readonly topic: string
-  /** Undefined: the topic of that name, whichever it is. */
+  /** If undefined, the topic is identified by name only. */
   readonly topicId: string | undefined
   readonly partition: number
-  /** Undefined: not checked. */
+  /** Undefined skips the leader epoch check. */
   readonly leaderEpoch: number | undefined
   readonly batch: Buffer
-  /** Where the partition has to end for the batch to be written. Undefined: anywhere. */
+  /** For a conditional append, the required log end offset. */
   readonly expectedOffset?: number | undefined
 }
 
 export interface ProduceRequest {
   readonly acks: Acks
-  /** 0: `PRODUCE_TIMEOUT_DEFAULT_MS`. */
+  /** 0 selects `PRODUCE_TIMEOUT_DEFAULT_MS`. */
   readonly timeoutMs: number
   readonly partitions: readonly ProducePartition[]
-  /** The request has waited for room. One that has not gets none that others wait for. */
+  /** True if the request has already queued for memory. Other requests cannot take memory that queued requests are waiting for. */
   readonly hasWaited?: boolean
-  /** This node has built the batches, so they may have a producer id that is reserved for nodes. No transport sets it. */
+  /** True if this node built the batches, which may then use a producer id reserved for nodes. Transports never set it. */
   readonly isFromNode?: boolean
-  /** Timestamps that look like seconds or microseconds are stored as they are, as in Kafka. */
+  /** Accept timestamps that look like seconds or microseconds and store them unchanged, as Kafka does. */
   readonly allowsAnyTimeUnit?: boolean
   /** Per-connection state for producers that pipeline batches before their first acknowledgement. */
   readonly firstBatches?: FirstBatches
@@ -54,31 +60,33 @@ export interface ProduceResult {
   readonly baseOffset: number
   readonly logStartOffset: number
   readonly logAppendTimeMs: number
-  /** How many partitions the topic has, as far as this node knows. 0: nothing was appended. */
+  /** The topic's partition count as known to this node. 0 if nothing was appended. */
   readonly partitionCount: number
-  /** True when this request has written nothing of the batch. */
+  /** True if this request definitely wrote no part of the batch. */
   readonly notWritten?: boolean
 }
 
-/** Returns an id that no other producer has had. By this id the node recognises batches that are sent twice. */
-export async function initProducer(context: RequestContext, broker: Broker): Promise<{ producerId: number; producerEpoch: number }> {
+/** Issues a unique producer id, which leaders use to deduplicate retried batches. */
+export async function initProducer(context: RequestContext, broker: ProduceDeps): Promise<{ producerId: number; producerEpoch: number }> {
   broker.checkServing()
   if (!context.access.allowsSome('write', 'topic')) context.access.check('idempotent-write', 'cluster', CLUSTER_NAME)
   return { producerId: await broker.producerIds.take(), producerEpoch: 0 }
 }
 
-/**
- * Calls `done` once, perhaps before it returns, with a result per partition in the order of the request. Throws while the node does not
- * serve.
- */
-export function produce(context: RequestContext, broker: Broker, request: ProduceRequest, done: (results: ProduceResult[]) => void): void {
+/** Calls `done` once, possibly synchronously, with one result per partition in request order. Throws if the node is not serving. */
+export function produce(
+  context: RequestContext,
+  broker: ProduceDeps,
+  request: ProduceRequest,
+  done: (results: ProduceResult[]) => void,
+): void {
   broker.checkServing()
   const startedMs = broker.runtime.clock.monotonic()
   const deadlineMs = startedMs + Math.min(request.timeoutMs || PRODUCE_TIMEOUT_DEFAULT_MS, PRODUCE_TIMEOUT_MAX_MS)
   const { partitions } = request
   const results = new Array<ProduceResult>(partitions.length)
   const seen = partitions.length > 1 ? new Set<string>() : undefined
-  // A Kafka client is told how long to wait, and its connection is not read meanwhile.
+  // Kafka clients are throttled instead of rejected: they receive a throttle time, and the node pauses their connection.
   const overQuota = request.hasWaited ? undefined : broker.quotas.refusal(context)
   let openCount = partitions.length
   const settle = (index: number, result: ProduceResult): void => {
@@ -99,7 +107,7 @@ export function produce(context: RequestContext, broker: Broker, request: Produc
         index,
         failedResult(
           entry,
-          new TidemarkError('INVALID_REQUEST', `${entry.topic}-${entry.partition} is named twice in one request`, { outcome: 'failed' }),
+          new TidemarkError('INVALID_REQUEST', `${entry.topic}-${entry.partition} appears twice in one request`, { outcome: 'failed' }),
         ),
       )
     } else if (overQuota !== undefined) {
@@ -112,7 +120,7 @@ export function produce(context: RequestContext, broker: Broker, request: Produc
 
 function appendOne(
   context: RequestContext,
-  broker: Broker,
+  broker: ProduceDeps,
   entry: ProducePartition,
   { acks, hasWaited = false, isFromNode = false, allowsAnyTimeUnit = false, firstBatches }: ProduceRequest,
   deadlineMs: number,
@@ -123,14 +131,14 @@ function appendOne(
   let release: (() => void) | undefined
   try {
     context.access.check('write', 'topic', entry.topic)
-    // Nodes write the audit to wherever its leader is.
-    if (isInternalTopic(entry.topic) && !(context.isForwarded && entry.topic === AUDIT_TOPIC)) throw writtenByUs(entry.topic)
-    // Nodes forward only batches that they have built, never those of a client.
+    // Exception: nodes forward audit records to the leader of the audit topic.
+    if (isInternalTopic(entry.topic) && !(context.isForwarded && entry.topic === AUDIT_TOPIC)) throw internalTopicError(entry.topic)
+    // A forwarded batch is always one that a node built, never a client's own batch.
     if (hasNodeProducerId(entry.batch) && !isFromNode && !context.isForwarded) throw reservedProducerId()
     partition = broker.partitions.find(entry.topic, entry.partition, entry.topicId)
     partition.checkLeadership(entry.leaderEpoch)
     if (acks === 'all') partition.checkEnoughReplicas()
-    checkEnd(partition, entry)
+    checkExpectedOffset(partition, entry)
     if (!allowsAnyTimeUnit && partition.config.timestampType === 'create') checkTimestampUnit(entry.batch)
     firstBatches?.check(entry, partition, broker.view.image)
     release = admit(context, broker, partition, bytes, hasWaited)
@@ -163,12 +171,12 @@ function appendOne(
 }
 
 /**
- * Takes the bytes from the budgets of the node, the connection and the partition. Returns a function that gives them back. Throws `BUSY`,
- * and then takes none.
+ * Reserves the bytes in the node, connection and partition budgets, and returns a function that releases them. Throws `BUSY` without
+ * reserving anything if one of them is full.
  */
 function admit(
   { budget: connection }: RequestContext,
-  broker: Broker,
+  broker: ProduceDeps,
   partition: Partition,
   bytes: number,
   hasWaited: boolean,
@@ -177,7 +185,7 @@ function admit(
   for (const budget of budgets) {
     if (!budget.fits(bytes) || !(hasWaited || budget.isOpen)) throw budget.refuse(bytes)
   }
-  // A batch that timed out is not in the budgets any more, but may still wait to be written. The queue of a disk that hangs must not grow.
+  // A timed-out batch has released its budget but may still be queued for writing. This check keeps that queue bounded when a disk hangs.
   if (partition.log.unwrittenBytes > partition.budget.maxBytes) throw partition.budget.refuse(bytes)
   for (const budget of budgets) {
     if (hasWaited) budget.take(bytes)
@@ -191,15 +199,15 @@ function admit(
   }
 }
 
-/** Nothing comes between this check and the append. */
-function checkEnd({ log, name }: Partition, { expectedOffset }: ProducePartition): void {
+/** Must be followed synchronously by the append, so that the log end offset cannot change in between. */
+function checkExpectedOffset({ log, name }: Partition, { expectedOffset }: ProducePartition): void {
   if (expectedOffset !== undefined && expectedOffset !== log.logEndOffset)
-    throw new TidemarkError('UNEXPECTED_OFFSET', `${name} ends at offset ${log.logEndOffset}, and not at ${expectedOffset}`, {
+    throw new TidemarkError('UNEXPECTED_OFFSET', `${name} ends at offset ${log.logEndOffset}, expected ${expectedOffset}`, {
       outcome: 'failed',
     })
 }
 
-export function writtenByUs(topic: string): TidemarkError {
+export function internalTopicError(topic: string): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal: only tidemark writes to it`, { outcome: 'failed' })
 }
 
@@ -220,11 +228,11 @@ function failedResult(entry: ProducePartition, error: TidemarkError): ProduceRes
   return { topic, partition, error, baseOffset: 0, logStartOffset: 0, logAppendTimeMs: 0, partitionCount: 0, notWritten: true }
 }
 
-/** The result for a sender that wants no acknowledgement. It tells nothing about the records. */
+/** The placeholder result for `acks=none`. It carries no information about the records. */
 function ignoredResult({ topic, partition }: ProducePartition, partitionCount: number): ProduceResult {
   return { topic, partition, error: undefined, baseOffset: 0, logStartOffset: 0, logAppendTimeMs: 0, partitionCount }
 }
 
-function partitionCountOf(broker: Broker, topic: string): number {
+function partitionCountOf(broker: ProduceDeps, topic: string): number {
   return broker.view.image.topics.get(topic)?.partitions.length ?? 0
 }

@@ -1,4 +1,4 @@
-/** Settings of topics, groups, the cluster and this node. */
+/** Describes and alters the settings of topics, groups, the cluster and this node. */
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { nodeIdOf, storedConfigs } from '../../../controller/metadata/node-configs.ts'
@@ -19,11 +19,13 @@ import { validateGroupId } from '../../../protocol/names.ts'
 import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/topic-config.ts'
 import { type Access, type AclOperation, CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
-import type { Broker } from '../../broker.ts'
 import type { ConfigSourceEntry } from '../../config/config.ts'
-import { fromPresentImage } from '../../membership/current-image.ts'
+import { withCurrentImage } from '../../membership/current-image.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { defaultReplicas } from './topics.ts'
+import type { NodeServices } from '../../membership/services.ts'
+
+export type ConfigsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'configEntries' | 'controller' | 'view'>
 
 type Texts = Readonly<Record<string, string>>
 
@@ -32,7 +34,7 @@ export interface ConfigEntry {
   readonly value: string
   /** The value after a reset. */
   readonly defaultValue: string
-  /** `topic`, `group`, `node`, `cluster`, `default`, or where the node has it from. */
+  /** `topic`, `group`, `node`, `cluster` or `default`; for a node setting, its `ConfigSource`. */
   readonly source: string
   readonly text: string
   readonly type: string
@@ -47,7 +49,7 @@ export interface ConfigDescription {
 /** One description per resource, in order. */
 export async function describeConfigs(
   { access }: RequestContext,
-  broker: Broker,
+  broker: ConfigsDeps,
   resources: readonly ConfigResource[],
 ): Promise<ConfigDescription[]> {
   broker.checkServing()
@@ -59,27 +61,31 @@ export async function describeConfigs(
   })
 }
 
-export async function alterConfigs(context: RequestContext, broker: Broker, request: AlterConfigsRequest): Promise<AlterConfigsResponse> {
+export async function alterConfigs(
+  context: RequestContext,
+  broker: ConfigsDeps,
+  request: AlterConfigsRequest,
+): Promise<AlterConfigsResponse> {
   broker.checkServing()
   const resources = await onlyAllowed(
     request.resources.map(withClusterKeys),
-    (wanted) => refusalOf(context.access, 'alter-configs', wanted.resource) ?? upgradeRefusal(broker.view.image, wanted),
+    (requested) => refusalOf(context.access, 'alter-configs', requested.resource) ?? upgradeRefusal(broker.view.image, requested),
     async (allowed) => (await broker.controller.ask('alterConfigs', { ...request, resources: allowed }, context)).resources,
     ({ resource }, error): AlterConfigResult => ({ resource, error }),
   )
   return { resources }
 }
 
-/** Cluster settings may be given by Kafka's broker names. */
-function withClusterKeys(wanted: AlterConfig): AlterConfig {
-  if (wanted.resource?.scope !== 'cluster') return wanted
+/** Translates Kafka's broker setting names to cluster setting keys. */
+function withClusterKeys(requested: AlterConfig): AlterConfig {
+  if (requested.resource?.scope !== 'cluster') return requested
   // With two names for one setting, the controller rejects the one that is left untranslated.
-  const keyOf = (name: string): string => (Object.hasOwn(wanted.set, clusterKeyOf(name)) ? name : clusterKeyOf(name))
-  const set = Object.fromEntries(Object.entries(wanted.set).map(([name, value]) => [keyOf(name), value]))
-  return { ...wanted, set, reset: wanted.reset.map(clusterKeyOf) }
+  const keyOf = (name: string): string => (Object.hasOwn(requested.set, clusterKeyOf(name)) ? name : clusterKeyOf(name))
+  const set = Object.fromEntries(Object.entries(requested.set).map(([name, value]) => [keyOf(name), value]))
+  return { ...requested, set, reset: requested.reset.map(clusterKeyOf) }
 }
 
-/** The controller checks this too, but an older controller does not know the scope and would not name the cause. */
+/** The controller checks this too, but an older controller does not support the scope and would return a misleading error. */
 function upgradeRefusal(image: MetadataImage, { resource, set }: AlterConfig): TidemarkError | undefined {
   try {
     if (resource?.scope === 'cluster' && Object.keys(set).length > 0) checkAllNodesSupport(image, 'cluster-settings')
@@ -95,7 +101,7 @@ function refusalOf(access: Access, operation: AclOperation, resource: ConfigReso
     : access.refusal(operation, 'cluster', CLUSTER_NAME)
 }
 
-/** What shall become of one setting. Only those that are lists can be added to and taken from. */
+/** A change to one setting. `add` and `take` append and remove elements, and apply only to list settings. */
 export type ConfigChange =
   | { readonly key: string; readonly action: 'set' | 'add' | 'take'; readonly value: string }
   | { readonly key: string; readonly action: 'reset' }
@@ -103,49 +109,49 @@ export type ConfigChange =
 export interface ConfigChanges {
   readonly resource: ConfigResource
   readonly changes: readonly ConfigChange[]
-  /** Settings that are not named go back to their default, except those that are fixed. */
+  /** If true, settings that are not in `changes` are reset to their defaults, except for immutable ones. */
   readonly isComplete: boolean
 }
 
-/** Changes settings by what they are now. One result per resource, in order; of each all changes are made or none. */
+/** Applies changes relative to the current values, atomically per resource. Returns one result per resource, in order. */
 export async function changeConfigs(
   context: RequestContext,
-  broker: Broker,
+  broker: ConfigsDeps,
   { resources, validateOnly }: { readonly resources: readonly ConfigChanges[]; readonly validateOnly: boolean },
 ): Promise<AlterConfigResult[]> {
   broker.checkServing()
-  return fromPresentImage(broker, resources, async (wanted, image) => {
-    const planned = wanted.map((one) => {
+  return withCurrentImage(broker, resources, async (requested, image) => {
+    const planned = requested.map((one) => {
       const error = refusalOf(context.access, 'alter-configs', one.resource)
       return error === undefined ? planOf(image, one) : { resource: one.resource, error }
     })
-    const asked = planned.flatMap((one) => ('error' in one ? [] : [one]))
-    const request = { resources: asked, validateOnly, asOfVersion: image.version }
-    const answers = (asked.length === 0 ? [] : (await broker.controller.ask('alterConfigs', request, context)).resources).values()
-    return planned.map((one) => ('error' in one ? one : (answers.next().value as AlterConfigResult)))
+    const valid = planned.flatMap((one) => ('error' in one ? [] : [one]))
+    const request = { resources: valid, validateOnly, asOfVersion: image.version }
+    const results = (valid.length === 0 ? [] : (await broker.controller.ask('alterConfigs', request, context)).resources).values()
+    return planned.map((one) => ('error' in one ? one : (results.next().value as AlterConfigResult)))
   })
 }
 
-function planOf(image: MetadataImage, wanted: ConfigChanges): AlterConfig | AlterConfigResult {
-  const { resource, changes } = wanted
+function planOf(image: MetadataImage, requested: ConfigChanges): AlterConfig | AlterConfigResult {
+  const { resource, changes } = requested
   try {
     const repeated = changes.find(({ key }, at) => changes.findIndex((other) => other.key === key) !== at)
-    if (repeated !== undefined) throw new TidemarkError('INVALID_REQUEST', `${repeated.key} stands more than once in the request`)
-    if (resource.scope === 'cluster') return clusterPlanOf(image, wanted)
-    if (resource.scope === 'group') return { resource, ...changesOf(image.groupConfigs.get(resource.name) ?? {}, {}, wanted) }
+    if (repeated !== undefined) throw new TidemarkError('INVALID_REQUEST', `${repeated.key} appears more than once in the request`)
+    if (resource.scope === 'cluster') return clusterPlanOf(image, requested)
+    if (resource.scope === 'group') return { resource, ...changesOf(image.groupConfigs.get(resource.name) ?? {}, {}, requested) }
     const topic = resource.scope === 'topic' ? image.topics.get(resource.name) : undefined
-    // The controller says what is wrong with the resource.
+    // Let the controller report the error for this resource.
     if (topic === undefined) return { resource, set: {}, reset: [] }
-    return { resource, ...changesOf(topic.configs, configLayers(image.clusterConfigs, topic).cluster, wanted) }
+    return { resource, ...changesOf(topic.configs, configLayers(image.clusterConfigs, topic).cluster, requested) }
   } catch (error) {
     return { resource, error: TidemarkError.from(error) }
   }
 }
 
-function clusterPlanOf(image: MetadataImage, wanted: ConfigChanges): AlterConfig | AlterConfigResult {
-  const { resource } = wanted
+function clusterPlanOf(image: MetadataImage, requested: ConfigChanges): AlterConfig | AlterConfigResult {
+  const { resource } = requested
   const nodeId = nodeIdOf(resource.name)
-  const plan = { resource, ...changesOf(storedConfigs(image, nodeId), nodeId === undefined ? {} : image.clusterConfigs, wanted) }
+  const plan = { resource, ...changesOf(storedConfigs(image, nodeId), nodeId === undefined ? {} : image.clusterConfigs, requested) }
   // Kafka's reassignment tool removes throttles that were never set. That must succeed with an older controller too.
   if (Object.keys(plan.set).length + plan.reset.length === 0) return { resource, error: undefined }
   const error = upgradeRefusal(image, plan)
@@ -168,7 +174,7 @@ function changesOf(configs: Texts, inherited: Texts, { resource, changes, isComp
 }
 
 function changedList(key: string, before: string, action: 'add' | 'take', values: string): string {
-  if (!settingOf(key)?.list) throw new TidemarkError('INVALID_CONFIG', `${key} is no list, it has one value`)
+  if (!settingOf(key)?.list) throw new TidemarkError('INVALID_CONFIG', `${key} is not a list, so values cannot be appended or removed`)
   const present = splitList(before).filter((value) => value !== '')
   const named = splitList(values)
   return (action === 'add' ? [...new Set([...present, ...named])] : present.filter((value) => !named.includes(value))).join(',')
@@ -187,7 +193,7 @@ function settingOf(key: string): AnySetting | undefined {
   return Object.hasOwn(TOPIC_SETTINGS, key) ? TOPIC_SETTINGS[key] : undefined
 }
 
-function describeResource(broker: Broker, resource: ConfigResource): ConfigDescription {
+function describeResource(broker: ConfigsDeps, resource: ConfigResource): ConfigDescription {
   try {
     return { resource, error: undefined, entries: entriesOf(broker, resource) }
   } catch (error) {
@@ -195,7 +201,7 @@ function describeResource(broker: Broker, resource: ConfigResource): ConfigDescr
   }
 }
 
-function entriesOf(broker: Broker, resource: ConfigResource): ConfigEntry[] {
+function entriesOf(broker: ConfigsDeps, resource: ConfigResource): ConfigEntry[] {
   switch (resource.scope) {
     case 'topic':
       return topicEntries(broker, resource.name)
@@ -210,7 +216,7 @@ function entriesOf(broker: Broker, resource: ConfigResource): ConfigEntry[] {
   }
 }
 
-function topicEntries(broker: Broker, name: string): ConfigEntry[] {
+function topicEntries(broker: ConfigsDeps, name: string): ConfigEntry[] {
   const topic = broker.view.image.topics.get(name)
   if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(name)}`)
   const { own, cluster, builtIn } = configLayers(broker.view.image.clusterConfigs, topic)
@@ -222,12 +228,12 @@ function topicEntries(broker: Broker, name: string): ConfigEntry[] {
 }
 
 /** A group need not exist to have settings. */
-function groupEntries(broker: Broker, name: string): ConfigEntry[] {
+function groupEntries(broker: ConfigsDeps, name: string): ConfigEntry[] {
   validateGroupId(name)
   return entriesFrom(GROUP_SETTINGS, [['group', broker.view.image.groupConfigs.get(name) ?? {}]])
 }
 
-function clusterEntries(broker: Broker, name: string): ConfigEntry[] {
+function clusterEntries(broker: ConfigsDeps, name: string): ConfigEntry[] {
   const { image } = broker.view
   const nodeId = nodeIdOf(name)
   if (nodeId !== undefined) {
@@ -272,9 +278,9 @@ function entriesFrom(
   })
 }
 
-function nodeEntries(broker: Broker, name: string): ConfigEntry[] {
+function nodeEntries(broker: ConfigsDeps, name: string): ConfigEntry[] {
   if (name !== '' && name !== String(broker.config.nodeId)) {
-    throw new TidemarkError('INVALID_REQUEST', `this is node ${broker.config.nodeId}; ask node ${name} for its own settings`)
+    throw new TidemarkError('INVALID_REQUEST', `this is node ${broker.config.nodeId}; request the settings of node ${name} from that node`)
   }
   return broker.configEntries.map((entry: ConfigSourceEntry) => ({
     key: entry.key,

@@ -1,4 +1,4 @@
-/** Topics and settings: what goes through the controller, and what is read from its image. */
+/** Topic and cluster metadata operations. Changes go through the active controller; reads use the local metadata image. */
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
 import { stayingBrokers } from '../../../controller/metadata/lookup.ts'
 import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
@@ -17,57 +17,63 @@ import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { topicCollisionKey } from '../../../protocol/names.ts'
 import { type Access, CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
-import type { Broker } from '../../broker.ts'
 import { isWildcard } from '../../config/setting-values.ts'
-import { fromPresentImage } from '../../membership/current-image.ts'
+import { withCurrentImage } from '../../membership/current-image.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
 
-/** Longest time a question for newer metadata is parked. */
+export type TopicsDeps = Pick<
+  PartitionServices,
+  'catchUp' | 'checkServing' | 'config' | 'controller' | 'controllerId' | 'partitions' | 'view'
+>
+
+/** Maximum duration of a metadata long poll. */
 const METADATA_WAIT_MAX_MS = 300_000
 
 export interface ClusterDescription {
   readonly featureLevel: number
   readonly clusterId: string
-  /** -1: none, as far as this node knows. */
+  /** -1 if this node knows of no active controller. */
   readonly controllerId: number
-  /** By id, each with the address that the caller can reach. */
+  /** Sorted by id, each with the address that the caller can reach. */
   readonly nodes: readonly NodeMetadata[]
   readonly metadataVersion: number
 }
 
 export interface DescribeTopicsRequest {
-  /** By name. Not looked at when `all` are wanted. */
+  /** Topic names. Ignored if `all` is set. */
   readonly topics: readonly string[]
   readonly all: boolean
-  /** Parks the request until the metadata is newer than `afterVersion`. 0: answered at once. */
+  /** Long-polls until the metadata is newer than `afterVersion`. 0 returns immediately. */
   readonly maxWaitMs: number
   readonly afterVersion: number
-  /** Those of the names that are created when they do not exist, where nodes do so. */
+  /** The names to create if they are missing and `auto_create_topics` is on. */
   readonly create: readonly string[]
-  /** Settings of what is created. */
+  /** Settings for the topics created through `create`. */
   readonly configs?: Readonly<Record<string, string>>
-  /** Topics that were deleted after this version are not brought back by `create`. */
+  /** `create` does not recreate topics that were deleted after this metadata version. */
   readonly asOfVersion?: number | undefined
-  /** The answer has everything that was decided before the request, or the call is refused. */
+  /** If true, the response includes all changes committed before the request, or the call fails. */
   readonly current: boolean
 }
 
 export interface DescribedTopic {
   readonly name: string
   readonly error: TidemarkError | undefined
-  /** Undefined with an error. */
+  /** Undefined on error. */
   readonly topic: TopicMetadata | undefined
 }
 
 export interface TopicDescriptions {
   readonly metadataVersion: number
-  /** In the order of the request, or by name. */
+  /** In request order, or sorted by name with `all`. */
   readonly topics: readonly DescribedTopic[]
   /** Every node that leads one of the partitions, with the address that the caller can reach. */
   readonly nodes: readonly NodeMetadata[]
 }
 
-export async function describeCluster(context: RequestContext, broker: Broker): Promise<ClusterDescription> {
+export async function describeCluster(context: RequestContext, broker: TopicsDeps): Promise<ClusterDescription> {
   broker.checkServing()
   const image = broker.view.image
   return {
@@ -79,17 +85,24 @@ export async function describeCluster(context: RequestContext, broker: Broker): 
   }
 }
 
-export async function describeTopics(context: RequestContext, broker: Broker, request: DescribeTopicsRequest): Promise<TopicDescriptions> {
+export async function describeTopics(
+  context: RequestContext,
+  broker: TopicsDeps,
+  request: DescribeTopicsRequest,
+): Promise<TopicDescriptions> {
   broker.checkServing()
   if (request.maxWaitMs > 0) {
     const timeoutMs = Math.min(request.maxWaitMs, METADATA_WAIT_MAX_MS)
     await broker.view.waitForVersion(request.afterVersion, { timeoutMs, signal: context.signal })
   }
-  // Whoever asks for all topics takes a topic that is missing for deleted, so the list has to be complete.
+  // A client that lists all topics treats a missing topic as deleted, so the list must be current.
   if (request.all || request.current) {
-    const isPresent = await broker.catchUp.present()
-    if (request.current && !isPresent)
-      throw new TidemarkError('NOT_CONTROLLER', `node ${broker.config.nodeId} cannot find out what was decided: no controller answers it`)
+    const isCurrent = await broker.catchUp.present()
+    if (request.current && !isCurrent)
+      throw new TidemarkError(
+        'NOT_CONTROLLER',
+        `node ${broker.config.nodeId} cannot confirm that its metadata is current: no controller is responding`,
+      )
   } else await broker.catchUp.knowing(request.topics)
   if (broker.config.autoCreateTopics && !request.all) await createMissing(context, broker, request)
   const image = broker.view.image
@@ -105,8 +118,12 @@ export async function describeTopics(context: RequestContext, broker: Broker, re
   return { metadataVersion: image.version, topics, nodes }
 }
 
-/** Answers once the partitions of the new topics can be written and read on this node. */
-export async function createTopics(context: RequestContext, broker: Broker, request: CreateTopicsRequest): Promise<CreateTopicsResponse> {
+/** Resolves once this node's replicas of the new topics are open for reads and writes. */
+export async function createTopics(
+  context: RequestContext,
+  broker: TopicsDeps,
+  request: CreateTopicsRequest,
+): Promise<CreateTopicsResponse> {
   broker.checkServing()
   const topics = await onlyAllowed(
     request.topics,
@@ -127,7 +144,7 @@ function withoutHiddenCollision(result: CreateTopicResult, access: Access, image
   return { ...result, error: new TidemarkError(error.code, `topic name ${name} differs from an existing one only in dots and underscores`) }
 }
 
-export async function deleteTopics(context: RequestContext, broker: Broker, request: DeleteTopicsRequest): Promise<TopicResults> {
+export async function deleteTopics(context: RequestContext, broker: TopicsDeps, request: DeleteTopicsRequest): Promise<TopicResults> {
   broker.checkServing()
   const topics = await onlyAllowed(
     request.names,
@@ -138,29 +155,29 @@ export async function deleteTopics(context: RequestContext, broker: Broker, requ
   return { topics }
 }
 
-/** Goes by the id alone: a topic that was made anew under the same name stays. One result per id, in order. */
-export async function deleteTopicsById(context: RequestContext, broker: Broker, topicIds: readonly string[]): Promise<TopicResult[]> {
+/** Deletes by topic id, so a topic recreated under the same name is unaffected. Returns one result per id, in order. */
+export async function deleteTopicsById(context: RequestContext, broker: TopicsDeps, topicIds: readonly string[]): Promise<TopicResult[]> {
   broker.checkServing()
-  return fromPresentImage(broker, topicIds, async (wanted, image) => {
-    const names = wanted.map((topicId) => nameForDeletion(context, image, topicId))
+  return withCurrentImage(broker, topicIds, async (requestedIds, image) => {
+    const names = requestedIds.map((topicId) => nameForDeletion(context, image, topicId))
     const known = names.filter((name) => name !== undefined)
     const request = { names: known, asOfVersion: image.version }
-    const answers = (known.length === 0 ? [] : (await deleteTopics(context, broker, request)).topics).values()
+    const results = (known.length === 0 ? [] : (await deleteTopics(context, broker, request)).topics).values()
     return names.map((name, at) =>
       name === undefined
-        ? { name: '', error: new TidemarkError('UNKNOWN_TOPIC_ID', `no topic has the id ${wanted[at]}`) }
-        : (answers.next().value as TopicResult),
+        ? { name: '', error: new TidemarkError('UNKNOWN_TOPIC_ID', `no topic has the id ${requestedIds[at]}`) }
+        : (results.next().value as TopicResult),
     )
   })
 }
 
-/** Who may not see a topic learns nothing from its id. */
+/** Without the describe permission, the id is treated as unknown so that it does not reveal the topic. */
 function nameForDeletion({ access }: RequestContext, image: MetadataImage, topicId: string): string | undefined {
   const name = image.topicNamesById.get(topicId)
   return name !== undefined && access.allows('describe', 'topic', name) ? name : undefined
 }
 
-export async function growTopics(context: RequestContext, broker: Broker, request: GrowTopicsRequest): Promise<TopicResults> {
+export async function growTopics(context: RequestContext, broker: TopicsDeps, request: GrowTopicsRequest): Promise<TopicResults> {
   broker.checkServing()
   const topics = await onlyAllowed(
     request.topics,
@@ -172,20 +189,20 @@ export async function growTopics(context: RequestContext, broker: Broker, reques
   return { topics }
 }
 
-/** Who may create any topic needs no right for this one. */
+/** `create` on the cluster allows creating any topic. */
 function creationRefusal(access: Access, name: string): TidemarkError | undefined {
   return access.allows('create', 'cluster', CLUSTER_NAME) ? undefined : access.refusal('create', 'topic', name)
 }
 
-/** The replication factor of a new topic if neither its creator nor `default.replication.factor` gives one. */
-export function defaultReplicas({ config, view }: Broker): number {
+/** The replication factor of a new topic if neither the request nor `default.replication.factor` sets one. */
+export function defaultReplicas({ config, view }: Pick<NodeServices, 'config' | 'view'>): number {
   if (config.defaultReplicas > 0) return config.defaultReplicas
   return stayingBrokers(view.image).length >= REPLICAS_USUAL ? REPLICAS_USUAL : 1
 }
 
 async function createMissing(
   { access, peer }: RequestContext,
-  broker: Broker,
+  broker: TopicsDeps,
   { create, configs = {}, asOfVersion }: DescribeTopicsRequest,
 ): Promise<void> {
   const missing = create.filter(
@@ -193,22 +210,22 @@ async function createMissing(
   )
   if (missing.length === 0) return
   const topics = missing.map((name) => ({ name, configs }))
-  // A name that may not be created is reported as unknown by the description that follows.
+  // Creation errors are ignored: the description that follows reports those topics as unknown.
   await createAndOpen(broker, { topics, validateOnly: false, asOfVersion }, { access, peer })
 }
 
 async function createAndOpen(
-  broker: Broker,
+  broker: TopicsDeps,
   request: CreateTopicsRequest,
-  asker: Pick<RequestContext, 'access' | 'peer'> & Partial<RequestContext>,
+  caller: Pick<RequestContext, 'access' | 'peer'> & Partial<RequestContext>,
 ): Promise<CreateTopicsResponse> {
-  const response = await broker.controller.ask('createTopics', request, asker)
+  const response = await broker.controller.ask('createTopics', request, caller)
   await broker.partitions.opened(request.topics.map(({ name }) => name))
   return response
 }
 
 function describeNamed(image: MetadataImage, name: string, access: Access): DescribedTopic {
-  // The same whether the topic exists or not: who may not see it does not learn that it does.
+  // Authorize first, so that the error does not reveal whether the topic exists.
   const refusal = access.refusal('describe', 'topic', name)
   if (refusal !== undefined) return { name, error: refusal, topic: undefined }
   const topic = image.topics.get(name)
@@ -217,22 +234,23 @@ function describeNamed(image: MetadataImage, name: string, access: Access): Desc
 }
 
 /**
- * Gives nodes the addresses that this caller can reach: those at the same place in each node's list. The place is that of the port which
- * the caller came to, or, where all come to one port, that of the address which it dialled. A node without an address there has its first.
+ * Returns a function that gives each node the advertised address that this caller can reach: the one at the same index in every node's
+ * list. The index is that of the listener that the caller connected to or, with a single listener, of the address that it used. A node with
+ * no address at that index keeps its first.
  */
 export function addressedFor(
-  { view, config }: Broker,
+  { view, config }: Pick<NodeServices, 'config' | 'view'>,
   { listener, arrivedAt }: Pick<RequestContext, 'listener' | 'arrivedAt'>,
 ): (node: NodeMetadata) => NodeMetadata {
   const dialledAt = view.image.nodes.get(config.nodeId)?.alternatives.indexOf(listener) ?? -1
-  const place = config.listen.length > 1 ? arrivedAt - 1 : dialledAt
+  const addressIndex = config.listen.length > 1 ? arrivedAt - 1 : dialledAt
   return (node) => {
-    const alternative = isWildcard(node.host) ? dialled(listener, node.port) : splitAddress(node.alternatives[place] ?? '')
+    const alternative = isWildcard(node.host) ? dialled(listener, node.port) : splitAddress(node.alternatives[addressIndex] ?? '')
     return { ...node, host: alternative?.host ?? node.host, port: alternative?.port ?? node.port }
   }
 }
 
-/** A node that listens on every address does not know its own: it is where the caller found it. */
+/** A node that listens on a wildcard has no address of its own, so use the one that the caller connected to. */
 function dialled(listener: string, port: number): { readonly host: string; readonly port: number } | undefined {
   return listener === '' ? undefined : (splitAddress(listener) ?? { host: listener, port })
 }
