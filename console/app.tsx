@@ -1,6 +1,6 @@
-/** The frame of the console: which page is shown, the way to the others, and who looks. */
+/** The console's root component: routing, navigation and the current user. */
 import { useEffect, useState } from 'preact/hooks'
-import { isLoggedIn, logOut, onUnknownCaller } from './api/call.ts'
+import { isLoggedIn, logOut, onUnauthenticated } from './api/call.ts'
 import { loadSession } from './api/session.ts'
 import { useLoaded } from './api/use-loaded.ts'
 import icon from './icon.svg'
@@ -22,8 +22,8 @@ import { hrefOf, type Route, useRoute } from './parts/route.ts'
 import { Shortcuts, useShortcuts } from './parts/shortcuts.tsx'
 import { Theme } from './parts/theme.tsx'
 
-/** The key that leads there comes after `g`. */
-export const PLACES = [
+/** The top-level pages. The keyboard shortcut of a page is `g` followed by its `key`. */
+export const PAGES = [
   { name: 'overview', title: 'Overview', key: 'o' },
   { name: 'topics', title: 'Topics', key: 't' },
   { name: 'groups', title: 'Groups', key: 'g' },
@@ -35,34 +35,34 @@ export const PLACES = [
 
 export function App() {
   const route = useRoute()
-  const [isAsked, setAsked] = useState(false)
-  const session = useLoaded(() => loadSession(), [isAsked], 0)
-  const [isHelping, setHelping] = useState(false)
-  useEffect(() => onUnknownCaller(() => setAsked(true)), [])
-  useShortcuts(PLACES, () => setHelping(true))
-  const [place = 'overview'] = route.path
-  const title = PLACES.find(({ name }) => name === place)?.title ?? 'Not found'
+  const [needsLogin, setNeedsLogin] = useState(false)
+  const session = useLoaded(() => loadSession(), [needsLogin], 0)
+  const [showsShortcuts, setShowsShortcuts] = useState(false)
+  useEffect(() => onUnauthenticated(() => setNeedsLogin(true)), [])
+  useShortcuts(PAGES, () => setShowsShortcuts(true))
+  const [page = 'overview'] = route.path
+  const title = PAGES.find(({ name }) => name === page)?.title ?? 'Not found'
   useEffect(() => {
     document.title = `${route.path[1] ?? title} · tidemark`
   }, [title, route.path[1]])
-  if (isAsked) return <LogIn onDone={() => setAsked(false)} />
+  if (needsLogin) return <LogIn onDone={() => setNeedsLogin(false)} />
   const { value, error } = session
   const leave = (): void => {
     logOut()
-    setAsked(true)
+    setNeedsLogin(true)
   }
   return (
     <>
       <a class="skip" href="#main" onClick={skip}>
-        Skip to the page
+        Skip to content
       </a>
       <aside>
         <a class="brand" href={hrefOf([])}>
           <img src={icon} alt="" width="22" height="22" /> tidemark
         </a>
         <nav aria-label="Pages">
-          {PLACES.map(({ name, title, key }) => (
-            <a key={name} href={hrefOf([name])} aria-current={name === place ? 'page' : undefined} title={`g ${key}`}>
+          {PAGES.map(({ name, title, key }) => (
+            <a key={name} href={hrefOf([name])} aria-current={name === page ? 'page' : undefined} title={`g ${key}`}>
               {title}
             </a>
           ))}
@@ -83,7 +83,7 @@ export function App() {
               </button>
             )}
             {value?.hasUsers === true && !isLoggedIn() && (
-              <button type="button" class="plain" onClick={() => setAsked(true)}>
+              <button type="button" class="plain" onClick={() => setNeedsLogin(true)}>
                 Log in
               </button>
             )}
@@ -95,14 +95,14 @@ export function App() {
         <Gaps />
         <Page key={route.path.join('/')} route={route} />
       </main>
-      {isHelping && <Shortcuts places={PLACES} onClose={() => setHelping(false)} />}
+      {showsShortcuts && <Shortcuts pages={PAGES} onClose={() => setShowsShortcuts(false)} />}
     </>
   )
 }
 
 function Page({ route }: { readonly route: Route }) {
-  const [place = 'overview', name, second] = route.path
-  switch (place) {
+  const [page = 'overview', name, second] = route.path
+  switch (page) {
     case 'overview':
       return <OverviewPage />
     case 'topics':
@@ -124,13 +124,13 @@ function Page({ route }: { readonly route: Route }) {
     default:
       return (
         <p class="empty">
-          There is no such page. <a href={hrefOf([])}>Overview</a>
+          Page not found. <a href={hrefOf([])}>Overview</a>
         </p>
       )
   }
 }
 
-/** An address with `#main` would be another page. */
+/** Moves the focus without following the link, because the router would treat `#main` as a page. */
 function skip(event: Event): void {
   event.preventDefault()
   document.getElementById('main')?.focus()

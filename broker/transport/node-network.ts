@@ -5,12 +5,13 @@
 import type { Dial } from '../../protocol/grpc-dial.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { Guard } from '../access/guard.ts'
-import type { Broker, PortStats } from '../broker.ts'
+import type { Broker } from '../broker.ts'
 import type { NodeConfig } from '../config/config.ts'
 import type { ControllerNode } from '../membership/controller-node.ts'
 import type { LagHistory } from '../monitoring/lag-history.ts'
 import type { Traffic } from '../monitoring/traffic.ts'
 import type { NodeTls } from './tls/node-tls.ts'
+import type { PortStats } from '../monitoring/node-status.ts'
 
 /** The files of the console, by their paths, as in `assets/index.js`. */
 export type ConsoleFiles = ReadonlyMap<string, { readonly brotli: Buffer; readonly gzip: Buffer }>

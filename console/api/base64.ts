@@ -1,4 +1,4 @@
-/** Bytes as the calls of the contract have them in JSON. */
+/** Converts between bytes and base64, which is how the gRPC API encodes bytes in JSON. */
 export function base64Of(bytes: Uint8Array): string {
   return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(''))
 }

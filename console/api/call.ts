@@ -1,4 +1,4 @@
-/** Calls of the contract, as JSON over HTTP. Who calls is shown by a token that lives as long as the tab. */
+/** Calls the gRPC API as JSON over HTTP. Requests are authenticated with a token kept in the tab's `sessionStorage`. */
 import type { handleUnaryCall } from '@grpc/grpc-js'
 import type { AccessServer } from '../../protocol/gen/tidemark/v1/access.ts'
 import type { ClusterServer } from '../../protocol/gen/tidemark/v1/cluster.ts'
@@ -22,13 +22,13 @@ interface Services {
   readonly Schedules: SchedulesServer
 }
 
-/** The generated types also allow any other name. */
+/** Removes the index signature of a generated service type, leaving only its declared methods. */
 type Named<Service> = { [Name in keyof Service as string extends Name ? never : number extends Name ? never : Name]: Service[Name] }
 type CallName<Service extends keyof Services> = keyof Named<Services[Service]> & string
 type RequestOf<Call> = Call extends handleUnaryCall<infer Request, infer _> ? Request : never
 type ResponseOf<Call> = Call extends handleUnaryCall<infer _, infer Response> ? Response : never
 
-/** A message in its JSON form: large numbers are text there, bytes are base64, and values of enums have names. */
+/** The JSON form of a protobuf message: 64-bit integers are strings, bytes are base64, and enum values are names. */
 export type Json<T> = T extends Uint8Array
   ? string
   : T extends number
@@ -39,7 +39,7 @@ export type Json<T> = T extends Uint8Array
         ? readonly Json<Item>[]
         : JsonFields<T>
 
-/** Of several fields that exclude each other, the generated types make one; in JSON each stands for itself. */
+/** A protobuf `oneof`. The generated types merge its alternatives into one field; in JSON each alternative is a separate field. */
 interface Choice {
   readonly $case: string
   readonly value: unknown
@@ -56,15 +56,15 @@ type Partly<T> = T extends readonly (infer Item)[]
     : T
 
 export interface CallOptions {
-  /** Who answers, where only one node can. Undefined: the one that served the page. */
+  /** The node that must handle the request. Defaults to the node that served the page. */
   readonly node?: number | undefined
   readonly signal?: AbortSignal | undefined
 }
 
-/** What a node answers instead, or the browser when there is no node. */
+/** An error response from a node, or a network failure. */
 export class CallError extends Error {
   readonly code: string
-  /** Whether a change can have taken effect, if the node has stated it. */
+  /** Whether a change may have taken effect. Undefined if the node did not report it. */
   readonly outcome: 'failed' | 'indeterminate' | undefined
 
   constructor(code: string, message: string, outcome?: CallError['outcome']) {
@@ -86,22 +86,22 @@ export async function call<Service extends keyof Services, Name extends CallName
 ): Promise<Json<ResponseOf<Named<Services[Service]>[Name]>>> {
   const path = `/tidemark.v1.${service}/${name.charAt(0).toUpperCase()}${name.slice(1)}`
   const init = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(request) }
-  const response = await ask(pathAt(node, path), signal === undefined ? init : { ...init, signal })
+  const response = await httpRequest(pathAt(node, path), signal === undefined ? init : { ...init, signal })
   return response.json()
 }
 
-/** The node that has served the page; undefined until it has said so. */
+/** The id of the node that served the page. Undefined until the session has loaded. */
 let ownNode: number | undefined
-const asked = Promise.withResolvers<void>()
-/** Resolves when the node has said which one it is, or was asked in vain. */
-export const ownNodeAsked: Promise<void> = asked.promise
+const ownNodeSettled = Promise.withResolvers<void>()
+/** Resolves when the first session request has settled, whether or not it returned the node's id. */
+export const ownNodeResolved: Promise<void> = ownNodeSettled.promise
 
-export function knowOwnNode(nodeId: number | undefined): void {
+export function setOwnNode(nodeId: number | undefined): void {
   ownNode ??= nodeId
-  asked.resolve()
+  ownNodeSettled.resolve()
 }
 
-/** What is for another node goes through the own one: a page may only talk to where it comes from. */
+/** Requests for another node are proxied through the node that served the page, because the page may only connect to its own origin. */
 export function pathAt(node: number | undefined, path: string): string {
   return node === undefined || node === ownNode ? path : `/nodes/${node}${path}`
 }
@@ -120,19 +120,19 @@ export function isLoggedIn(): boolean {
   return sessionStorage.getItem(TOKEN) !== null
 }
 
-/** Called when a node wants to know who asks. */
-let askWho: () => void = () => {}
+/** Called on a 401 response, to show the login form. */
+let notifyUnauthenticated: () => void = () => {}
 
-export function onUnknownCaller(listener: () => void): void {
-  askWho = listener
+export function onUnauthenticated(listener: () => void): void {
+  notifyUnauthenticated = listener
 }
 
-/** `fetch` with the token. Rejects with a `CallError` for an error, unless its status is among the `expected`. */
-export async function ask(path: string, init: RequestInit = {}, expected: readonly number[] = []): Promise<Response> {
+/** `fetch` with the session token. Rejects with a `CallError` for an error response, unless its status is in `expected`. */
+export async function httpRequest(path: string, init: RequestInit = {}, expected: readonly number[] = []): Promise<Response> {
   const token = sessionStorage.getItem(TOKEN)
   const headers = new Headers(init.headers)
   if (token !== null) headers.set('authorization', `Bearer ${token}`)
-  // Tells the node not to offer Basic authentication, for which the browser would open its own password dialog.
+  // With this header the node does not offer Basic authentication, for which the browser would open its own password dialog.
   headers.set('x-requested-with', 'tidemark-console')
   let response: Response
   try {
@@ -140,13 +140,13 @@ export async function ask(path: string, init: RequestInit = {}, expected: readon
     response = await fetch(path, { ...init, headers, credentials: 'same-origin' })
   } catch (error) {
     if (init.signal?.aborted) throw error
-    throw new CallError('UNAVAILABLE', 'The node does not answer. It may have stopped, or the connection is lost.')
+    throw new CallError('UNAVAILABLE', 'The node is not responding. It may have stopped, or the connection was lost.')
   }
   if (response.ok || expected.includes(response.status)) return response
   const error = await errorOf(response)
   if (response.status === 401) {
     logOut()
-    askWho()
+    notifyUnauthenticated()
   }
   throw error
 }
@@ -154,19 +154,19 @@ export async function ask(path: string, init: RequestInit = {}, expected: readon
 async function errorOf(response: Response): Promise<CallError> {
   const text = await response.text()
   try {
-    const answer = JSON.parse(text)
-    const { code, message, outcome } = answer.details?.[0]?.debug ?? answer
+    const body = JSON.parse(text)
+    const { code, message, outcome } = body.details?.[0]?.debug ?? body
     return new CallError(String(code), String(message), outcome)
   } catch {
     return new CallError(String(response.status), text.trim() || response.statusText)
   }
 }
 
-/** Throws the error that stands beside one result of several. */
+/** Returns one result of a batch response, or throws its error. */
 export function checked<Result extends { readonly error?: { readonly code: string; readonly message: string } | undefined }>(
   result: Result | undefined,
 ): Result {
-  if (result === undefined) throw new CallError('INTERNAL', 'The node said nothing about it.')
+  if (result === undefined) throw new CallError('INTERNAL', 'The response contains no result for this request.')
   if (result.error) throw new CallError(result.error.code, result.error.message)
   return result
 }

@@ -22,10 +22,10 @@ export interface DeadLetterListing {
   readonly reasons: readonly (readonly [reason: string, count: number])[]
 }
 
-/** How long one load counts letters beyond those that it shows. */
+/** Time limit per load for counting the dead letters beyond those that are shown. */
 const COUNT_MS = 10_000
 
-/** A page of a redrive or drop is sent so often before its error is shown. */
+/** Maximum attempts for one page of a redrive or drop before its error is shown. */
 const ATTEMPTS_MAX = 4
 
 export async function listDeadLetters(queue: QueueName, shownMax: number, signal: AbortSignal): Promise<DeadLetterListing> {
@@ -81,7 +81,7 @@ export async function changeDeadLetters(
   return { count, skipped }
 }
 
-/** A page has an idempotency key, so it can be sent again whatever became of an attempt. */
+/** Each page request has an idempotency key, so it is safe to retry even if the outcome of an attempt is unknown. */
 async function retried<Result>(attempt: () => Promise<Result>, signal: AbortSignal): Promise<Result> {
   for (let attempts = 1; ; attempts++) {
     try {

@@ -4,7 +4,7 @@ import { CallError } from './call.ts'
 /** Errors that can occur after a change was applied. A number is the status of a proxy. */
 const INDETERMINATE = /^(UNAVAILABLE|REQUEST_TIMED_OUT|SHUTTING_DOWN|INTERNAL|CANCELLED|NOT_ENOUGH_REPLICAS_AFTER_APPEND|5\d\d)$/
 
-/** Whether a change that failed with this error may have been applied all the same. */
+/** Whether a change that failed with this error may still have been applied. */
 export function isIndeterminate(error: Error | undefined): boolean {
   if (!(error instanceof CallError)) return false
   return error.outcome === undefined ? INDETERMINATE.test(error.code) : error.outcome === 'indeterminate'
@@ -40,7 +40,7 @@ export async function withTimeout<T>(timeoutMs: number, signal: AbortSignal, rea
   }
 }
 
-/** The delay after so many consecutive failures. */
+/** The backoff after `failures` consecutive failures. */
 export function backoffMs(failures: number): number {
   return Math.min(500 * 2 ** failures, 5000)
 }
@@ -49,7 +49,7 @@ export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms))
 }
 
-/** Longer than a long poll, and than the node retries during a failover. */
+/** Longer than a long poll, and longer than the time a node spends on retries during a failover. */
 export const READ_TIMEOUT_MS = 45_000
 
 export interface Retries {

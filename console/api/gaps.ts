@@ -4,9 +4,9 @@ import { useEffect, useState } from 'preact/hooks'
 /** Each gap, and whether a retry may close it. */
 type Gaps = Map<string, 'transient' | 'permanent'>
 
-/** By the signal of a load in progress, which every function that loads something receives anyway. */
+/** The gaps of each load in progress, keyed by its abort signal because every loading function already receives that signal. */
 const collected = new WeakMap<AbortSignal, Gaps>()
-/** The gaps in the data that is on the page, by its owner. */
+/** The gaps in the data currently displayed, keyed by the component that loaded it. */
 const shown = new Map<object, readonly string[]>()
 const listeners = new Set<() => void>()
 

@@ -1,10 +1,10 @@
-/** How far groups and queues were behind in the last hour. */
-import { ask, pathAt } from './call.ts'
-import { askAll } from './nodes.ts'
+/** Lag history of consumer groups and queues over the last hour. */
+import { httpRequest, pathAt } from './call.ts'
+import { queryAllNodes } from './nodes.ts'
 
-/** One value for each time; null: not known. */
+/** One value per entry of `times`; null if the value is unknown. */
 export interface LagCurve {
-  /** Seconds since 1970, by the clock of who looks. */
+  /** Unix time in seconds, on the browser's clock. */
   readonly times: readonly number[]
   readonly records: readonly (number | null)[]
   readonly ms: readonly (number | null)[]
@@ -12,18 +12,19 @@ export interface LagCurve {
 
 export interface Reader {
   readonly group: string
-  /** Undefined: a consumer group. Otherwise the workers of that queue. */
+  /** The topic of a queue. Undefined for a consumer group. */
   readonly topic?: string
 }
 
-interface Answer {
-  /** By the clock of the node. */
+interface LagResponse {
+  /** Unix time in seconds, on the node's clock. */
   readonly now: number
   readonly curves: readonly LagCurve[]
 }
 
 /**
- * One curve for each of them. Several nodes keep a queue together, and a group moves to another node when its own one is gone: so all are asked.
+ * Returns one curve per reader. Queries every node, because a queue's partitions are spread over several nodes and a group changes its
+ * coordinator on failover.
  */
 export async function lagsOf(readers: readonly Reader[], signal: AbortSignal): Promise<readonly LagCurve[]> {
   if (readers.length === 0) return []
@@ -32,19 +33,19 @@ export async function lagsOf(readers: readonly Reader[], signal: AbortSignal): P
     query.append('group', group)
     query.append('topic', topic)
   }
-  const answers = await askAll(
+  const responses = await queryAllNodes(
     signal,
-    async (node, own): Promise<Answer> => (await ask(pathAt(node, `/console/lags?${query}`), { signal: own })).json(),
+    async (node, own): Promise<LagResponse> => (await httpRequest(pathAt(node, `/console/lags?${query}`), { signal: own })).json(),
   )
-  const aheadS = (answers[0]?.now ?? 0) - Date.now() / 1000
+  const aheadS = (responses[0]?.now ?? 0) - Date.now() / 1000
   return readers.map((_, at) => {
-    const { times, ...values } = together(answers.flatMap(({ curves }) => curves[at] ?? []))
+    const { times, ...values } = mergeCurves(responses.flatMap(({ curves }) => curves[at] ?? []))
     return { ...values, times: times.map((time) => time - aheadS) }
   })
 }
 
-/** All nodes look at the same times. */
-function together(curves: readonly LagCurve[]): LagCurve {
+/** Merges the curves of several nodes by timestamp. All nodes sample at the same instants. */
+function mergeCurves(curves: readonly LagCurve[]): LagCurve {
   const points = new Map<number, readonly [records: number | null, ms: number | null]>()
   for (const { times, records, ms } of curves)
     times.forEach((time, at) => {

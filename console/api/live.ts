@@ -5,7 +5,7 @@ import { type Message, readPage } from './records.ts'
 import { type Topic, topicNamed } from './topics.ts'
 
 const PAGE_RECORDS = 200
-/** After so many full pages in a row the view skips to the end. With the pause, this bounds what a busy topic costs the node. */
+/** After this many consecutive full pages, the view skips to the end. Together with `PAUSE_MS`, this bounds the load on the node. */
 const FULL_PAGES_MAX = 5
 const PAUSE_MS = 500
 
@@ -15,14 +15,14 @@ export interface LiveSource {
   readonly cursor: Map<number, number>
   /** Partitions that the cursor lacks, such as those added later, are read from their first record. */
   readonly followsGrowth: boolean
-  /** How much of each value is read. */
+  /** Maximum number of bytes read from each value. */
   readonly valueBytes: number
 }
 
 export interface LiveListener extends Retries {
   /** The oldest first. */
   readonly onMessages: (messages: readonly Message[]) => void
-  /** Records were left out, for this reason. */
+  /** Called with the reason when records were skipped. */
   readonly onSkip: (reason: string) => void
 }
 

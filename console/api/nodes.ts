@@ -1,9 +1,9 @@
-/** What only some nodes know, asked of all of them and put together. */
+/** Queries every node for data that only its leader or coordinator has, and merges the responses. */
 import type { NodeDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { GroupDescription } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { DiskUsage as DiskUsageMessage, PartitionLogDescription } from '../../protocol/gen/tidemark/v1/log.ts'
 import { count, numberOf } from '../parts/format.ts'
-import { ask, call, CallError, checked, type Json, ownNodeAsked, pathAt } from './call.ts'
+import { httpRequest, call, CallError, checked, type Json, ownNodeResolved, pathAt } from './call.ts'
 import { isDenied, withTimeout } from './failures.ts'
 import { reportGap, reportTruncation } from './gaps.ts'
 import { shared } from './shared.ts'
@@ -17,13 +17,16 @@ export function nodesOf(): Promise<readonly Node[]> {
   return shared('nodes', async () => (await call('Cluster', 'describeCluster', {})).nodes)
 }
 
-/** How long the responses of the other nodes wait for that of a stalled one. */
+/** Timeout per node, so that a stalled node does not hold back the responses of the others. */
 const NODE_TIMEOUT_MS = 10_000
 
 /** One response from each broker. A node that is down or fails is reported as a gap. Rejects if all fail. */
-export async function askAll<T>(signal: AbortSignal, request: (node: number, signal: AbortSignal) => Promise<T>): Promise<readonly T[]> {
-  // What the own node knows need not be passed on to it.
-  const [nodes] = await Promise.all([nodesOf(), ownNodeAsked])
+export async function queryAllNodes<T>(
+  signal: AbortSignal,
+  request: (node: number, signal: AbortSignal) => Promise<T>,
+): Promise<readonly T[]> {
+  // Waits for the id of the serving node, so that requests for that node are not proxied.
+  const [nodes] = await Promise.all([nodesOf(), ownNodeResolved])
   const brokers = nodes.filter(({ roles }) => roles.includes('broker'))
   const alive = brokers.filter((node) => node.alive).map(({ nodeId }) => Number(nodeId))
   const results = await Promise.allSettled(
@@ -40,24 +43,24 @@ export async function askAll<T>(signal: AbortSignal, request: (node: number, sig
   return responses
 }
 
-/** The log of each partition, as its leader has it. Without `topic`, of all that one may see. */
+/** Describes the log of each partition on its leader. Without `topic`, covers all topics that the user may describe. */
 export async function logsOf(topic: string | undefined, signal: AbortSignal): Promise<readonly PartitionLog[]> {
   const request = { topics: topic === undefined ? [] : [topic] }
-  const answers = await askAll(signal, (node, own) => call('Log', 'describeLogs', request, { node, signal: own }))
-  return answers.flatMap(({ partitions }) => partitions).filter(({ error }) => !error)
+  const responses = await queryAllNodes(signal, (node, own) => call('Log', 'describeLogs', request, { node, signal: own }))
+  return responses.flatMap(({ partitions }) => partitions).filter(({ error }) => !error)
 }
 
 /** By node id. A node of an older version reports none. */
 export async function diskUsageOfAll(signal: AbortSignal): Promise<ReadonlyMap<number, DiskUsage | undefined>> {
   return new Map(
-    await askAll(signal, async (node, own) => {
+    await queryAllNodes(signal, async (node, own) => {
       const { diskUsage } = await call('Log', 'describeLogs', { diskUsageOnly: true }, { node, signal: own })
       return [node, diskUsage] as const
     }),
   )
 }
 
-/** The node that coordinates a group, which alone can change it. */
+/** Returns the id of the group's coordinator. Changes to the group must be sent to that node. */
 export async function coordinatorOf(group: string, signal?: AbortSignal): Promise<number> {
   const { coordinators } = await call('Groups', 'findCoordinators', { groups: [group] }, { signal })
   return Number(checked(coordinators[0]).nodeId)
@@ -68,7 +71,7 @@ const DESCRIBED_MAX = 1000
 
 /** Groups with their lag: up to `DESCRIBED_MAX` per coordinator, those with members first. */
 export async function describedGroups(signal: AbortSignal): Promise<readonly Group[]> {
-  const answers = await askAll(signal, async (node, own) => {
+  const responses = await queryAllNodes(signal, async (node, own) => {
     const { groups, loadingPartitions } = await call('Groups', 'listGroups', {}, { node, signal: own })
     if (loadingPartitions.length > 0) reportGap(signal, `Node ${node} is still loading groups.`)
     if (groups.length > DESCRIBED_MAX)
@@ -79,7 +82,7 @@ export async function describedGroups(signal: AbortSignal): Promise<readonly Gro
       .map(({ group }) => group)
     return names.length === 0 ? [] : (await call('Groups', 'describeGroups', { groups: names }, { node, signal: own })).groups
   })
-  const groups = answers.flat()
+  const groups = responses.flat()
   if (groups.some(({ error }) => error?.retriable)) reportGap(signal, 'Some groups are moving to another coordinator.')
   reportUnknownLag(groups, signal)
   return groups.filter(({ error }) => !error)
@@ -104,8 +107,8 @@ export interface Health {
 }
 
 export function healthOfAll(signal: AbortSignal): Promise<readonly Health[]> {
-  return askAll(signal, async (node, own) => {
-    const body = await (await ask(pathAt(node, '/healthz'), { signal: own }, [503])).json()
+  return queryAllNodes(signal, async (node, own) => {
+    const body = await (await httpRequest(pathAt(node, '/healthz'), { signal: own }, [503])).json()
     // An unreachable node has the same status as an unhealthy one.
     if (body.status === undefined) throw new CallError(body.code, body.message)
     return { ...body, nodeId: node }

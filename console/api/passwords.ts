@@ -1,20 +1,21 @@
-/** Makes of a password what a cluster keeps of it (RFC 5802): no node ever sees the password itself. */
+/** Derives the salted SCRAM passwords (RFC 5802) in the browser, so that the plaintext password is not sent to a node. */
 import type { SaltedPassword } from '../../protocol/gen/tidemark/v1/access.ts'
 import { base64Of } from './base64.ts'
 import { call, CallError, checked, type Json } from './call.ts'
 
-/** Those that Kafka's clients know, as in `protocol/scram.ts`. */
+/** The mechanisms that Kafka clients support, as in `protocol/scram.ts`. */
 const MECHANISMS = [
   { mechanism: 'SCRAM-SHA-256', hash: 'SHA-256', bits: 256 },
   { mechanism: 'SCRAM-SHA-512', hash: 'SHA-512', bits: 512 },
 ] as const
 
-/** As many as nodes claim for users who do not exist: more would tell who does. */
+/** Equal to the iteration count that nodes report for unknown users. A different count would reveal which users exist. */
 const ITERATIONS = 4096
 const SALT_BYTES = 16
 
 export async function setPassword(user: string, password: string): Promise<void> {
-  if (!isSecureContext) throw new CallError('UNSUPPORTED', 'Open the console by https, or on the machine of the node, to set a password.')
+  if (!isSecureContext)
+    throw new CallError('UNSUPPORTED', 'To set a password, open the console over HTTPS or on the machine where the node runs.')
   const set = await Promise.all(MECHANISMS.map((one) => salted(user, password, one)))
   checked((await call('Access', 'alterPasswords', { set })).users[0])
 }

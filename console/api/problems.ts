@@ -12,7 +12,7 @@ type Webhook = Json<PushDescription>
 
 export interface Finding {
   /** `idle`: intended by an operator, so not a fault. */
-  readonly mood: 'bad' | 'warn' | 'idle'
+  readonly tone: 'bad' | 'warn' | 'idle'
   /** One or two words, such as `stalled`. */
   readonly state: string
   readonly subject?: { readonly name: string; readonly href: string }
@@ -28,12 +28,12 @@ export interface Section {
   readonly findings: readonly Finding[]
 }
 
-/** Data that is not loaded is empty. */
+/** Data that has not loaded yet is represented by an empty collection. */
 export interface ClusterState {
   readonly nowMs: number
   readonly nodes: readonly Node[]
   readonly health: readonly Health[]
-  /** The result of `troubleOf` for all partitions. */
+  /** The result of `replicaProblemOf` for all partitions. */
   readonly partitionTrouble: string | undefined
   readonly groups: readonly Group[]
   readonly queues: readonly Queue[]
@@ -80,7 +80,7 @@ export function problemsOf(state: ClusterState): readonly Section[] {
   ]
   return sections
     .filter(({ findings }) => findings.length > 0)
-    .map((section) => ({ ...section, findings: section.findings.toSorted((a, b) => SEVERITY[a.mood] - SEVERITY[b.mood]) }))
+    .map((section) => ({ ...section, findings: section.findings.toSorted((a, b) => SEVERITY[a.tone] - SEVERITY[b.tone]) }))
 }
 
 type Subject = NonNullable<Finding['subject']>
@@ -93,7 +93,7 @@ function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterSta
   const subjectOf = (nodeId: number | string): Subject => ({ name: `Node ${nodeId}`, href: hrefOf(['cluster']) })
   const errors: Finding[] = nodes
     .filter(({ alive }) => !alive)
-    .map(({ nodeId }) => ({ mood: 'bad', state: 'down', subject: subjectOf(nodeId), text: 'it sends no heartbeats', code: 'SILENT' }))
+    .map(({ nodeId }) => ({ tone: 'bad', state: 'down', subject: subjectOf(nodeId), text: 'it sends no heartbeats', code: 'SILENT' }))
   const warnings: Finding[] = []
   // The queue's own warning is preferred, because it links to the queue.
   const queueCodes = new Set(queues.flatMap((queue) => queue.warnings.map(({ code }) => code)))
@@ -108,13 +108,13 @@ function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterSta
   for (const { nodeId, status, reasons = [], warnings: own = [] } of health) {
     const subject = subjectOf(nodeId)
     if (status === 'unhealthy' && reasons.length === 0)
-      errors.push({ mood: 'bad', state: 'unhealthy', subject, text: 'the details require the describe permission on the cluster' })
-    for (const { code, message } of reasons) errors.push({ mood: 'bad', state: 'unhealthy', subject, text: message, code })
-    for (const { code, message } of own.filter(isNew)) warnings.push({ mood: 'warn', state: 'warning', subject, text: message, code })
+      errors.push({ tone: 'bad', state: 'unhealthy', subject, text: 'the details require the describe permission on the cluster' })
+    for (const { code, message } of reasons) errors.push({ tone: 'bad', state: 'unhealthy', subject, text: message, code })
+    for (const { code, message } of own.filter(isNew)) warnings.push({ tone: 'warn', state: 'warning', subject, text: message, code })
   }
   if (errors.length === 0 && partitionTrouble !== undefined) {
     const subject = { name: 'Partitions', href: hrefOf(['topics']) }
-    errors.push({ mood: 'bad', state: 'degraded', subject, text: partitionTrouble, code: 'PARTITIONS' })
+    errors.push({ tone: 'bad', state: 'degraded', subject, text: partitionTrouble, code: 'PARTITIONS' })
   }
   return [...errors, ...warnings]
 }
@@ -122,9 +122,9 @@ function clusterFindings({ nodes, health, partitionTrouble, queues }: ClusterSta
 /** The most important finding about a webhook. `queue` is undefined before its first lease, or while queues are not loaded. */
 function webhookFinding({ paused, trouble, nodes }: Webhook, queue: Queue | undefined, nowMs: number): Finding | undefined {
   const backlog = queue && backlogFinding(queue, nowMs)
-  if (paused) return backlog?.mood === 'idle' ? backlog : undefined
+  if (paused) return backlog?.tone === 'idle' ? backlog : undefined
   const blocked = trouble || nodes.find((node) => node.trouble !== '')?.trouble
-  if (blocked) return { mood: 'bad', state: 'blocked', text: blocked }
+  if (blocked) return { tone: 'bad', state: 'blocked', text: blocked }
   const isRetrying = queue !== undefined && queue.delayed > 0
   // The last request of an idle webhook stays in its history indefinitely.
   const failure = nodes
@@ -135,9 +135,9 @@ function webhookFinding({ paused, trouble, nodes }: Webhook, queue: Queue | unde
     ...(heldMs > 0 ? [`delivery is suspended for ${span(heldMs)} after repeated failures`] : []),
     ...(failure === undefined ? [] : [`the last request failed (${failure.problem})`]),
   ]
-  if (reasons.length > 0) return { mood: 'bad', state: 'failing', text: reasons.join('; ') }
+  if (reasons.length > 0) return { tone: 'bad', state: 'failing', text: reasons.join('; ') }
   if (backlog !== undefined || !isRetrying) return backlog
-  return { mood: 'warn', state: 'retrying', text: `${plural(queue.delayed, 'record')} waiting for a retry` }
+  return { tone: 'warn', state: 'retrying', text: `${plural(queue.delayed, 'record')} waiting for a retry` }
 }
 
 /** Reports a queue that has waiting jobs and is paused or stalled. */
@@ -146,15 +146,15 @@ export function backlogFinding(queue: Queue, nowMs: number): Finding | undefined
   // Dead letters wait for an operator, not for a worker.
   if (ready + delayed === 0 || isDeadLetterTopic(topic)) return undefined
   const backlog = `${count(ready)} ready, ${count(delayed)} delayed, ${count(leased)} in flight`
-  if (isPaused) return { mood: 'idle', state: 'paused', text: backlog }
+  if (isPaused) return { tone: 'idle', state: 'paused', text: backlog }
   const idleMs = Math.min(oldestAgeMs, nowMs - Math.max(lastCompletedMs, lastDeadLetterMs))
-  return idleMs < STALLED_MS ? undefined : { mood: 'warn', state: 'stalled', text: `no job has finished for ${span(idleMs)}; ${backlog}` }
+  return idleMs < STALLED_MS ? undefined : { tone: 'warn', state: 'stalled', text: `no job has finished for ${span(idleMs)}; ${backlog}` }
 }
 
 export function warningsOf({ warnings }: Queue): Finding[] {
   return warnings.map(({ code, message, others }) => {
     const text = others === 0 ? message : `${message} (and ${plural(others, 'more partition')})`
-    return { mood: 'warn', state: 'warning', text, code }
+    return { tone: 'warn', state: 'warning', text, code }
   })
 }
 
@@ -164,10 +164,10 @@ function groupFindings({ group, paused, members, partitions }: Group): Finding[]
   if (affected.length === 0) return []
   const lag = affected.reduce((sum, { lagRecords }) => sum + numberOf(lagRecords), 0)
   const backlog = `${plural(lag, 'unread record')} in ${plural(affected.length, 'partition')}`
-  if (paused) return [{ mood: 'idle', state: 'paused', subject, text: backlog }]
+  if (paused) return [{ tone: 'idle', state: 'paused', subject, text: backlog }]
   const idleMs = affected.reduce((most, { noProgressMs }) => Math.max(most, numberOf(noProgressMs)), 0)
   const text = `no progress for ${span(idleMs)}; ${backlog}, ${members.length === 0 ? 'no members' : plural(members.length, 'member')}`
-  return [{ mood: 'warn', state: 'stalled', subject, text }]
+  return [{ tone: 'warn', state: 'stalled', subject, text }]
 }
 
 /** Counts come from the dead-letter topics. A user who may not describe those still gets the time of a queue's last dead letter. */
@@ -176,7 +176,7 @@ function deadLetterFindings({ nowMs, queues, groups, deadLetters }: ClusterState
   const findGroup = sourceFinder(
     groups.flatMap(({ group, partitions }) => [...new Set(partitions.map(({ topic }) => topic))].map((topic) => ({ topic, group }))),
   )
-  const finding = (subject: Subject, text: string): Finding => ({ mood: 'warn', state: 'dead letters', subject, text })
+  const finding = (subject: Subject, text: string): Finding => ({ tone: 'warn', state: 'dead letters', subject, text })
   const lettersOf = (queue: Queue): Subject => ({
     ...subjectOf(queue),
     href: hrefOf(['queues', queue.topic, queue.group], { tab: 'dead' }),
@@ -200,5 +200,5 @@ function deadLetterFindings({ nowMs, queues, groups, deadLetters }: ClusterState
 function scheduleFindings({ name, paused, blocked }: Json<Schedule>): Finding[] {
   if (paused || !blocked) return []
   const subject = { name: `Schedule ${name}`, href: hrefOf(['queues'], { tab: 'schedules', q: name }) }
-  return [{ mood: 'bad', state: 'blocked', subject, text: blocked }]
+  return [{ tone: 'bad', state: 'blocked', subject, text: blocked }]
 }

@@ -1,25 +1,25 @@
-/** What went through the cluster in the last hour. */
-import { ask, pathAt } from './call.ts'
-import { askAll } from './nodes.ts'
+/** Cluster throughput over the last hour. */
+import { httpRequest, pathAt } from './call.ts'
+import { queryAllNodes } from './nodes.ts'
 
 export interface Rates {
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly times: readonly number[]
-  /** Each a second. */
+  /** This and the following series are rates per second. */
   readonly recordsIn: readonly number[]
   readonly bytesIn: readonly number[]
   readonly bytesOut: readonly number[]
 }
 
-/** All nodes together. The moments in which they look differ by less than a point is wide. */
+/** Sums the rates of all nodes. Samples are aligned from the newest one, because sampling times differ by less than one interval. */
 export async function ratesOf(signal: AbortSignal): Promise<Rates> {
-  const answers = await askAll(
+  const responses = await queryAllNodes(
     signal,
-    async (node, own): Promise<Rates> => (await ask(pathAt(node, '/console/rates'), { signal: own })).json(),
+    async (node, own): Promise<Rates> => (await httpRequest(pathAt(node, '/console/rates'), { signal: own })).json(),
   )
-  const longest = answers.reduce((a, b) => (b.times.length > a.times.length ? b : a))
+  const longest = responses.reduce((a, b) => (b.times.length > a.times.length ? b : a))
   const sum = (read: (rates: Rates) => readonly number[]): number[] =>
-    longest.times.map((_, at) => answers.reduce((total, one) => total + (read(one).at(at - longest.times.length) ?? 0), 0))
+    longest.times.map((_, at) => responses.reduce((total, one) => total + (read(one).at(at - longest.times.length) ?? 0), 0))
   return {
     times: longest.times,
     recordsIn: sum(({ recordsIn }) => recordsIn),

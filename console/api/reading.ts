@@ -1,11 +1,11 @@
 /**
- * Reads several partitions as one list: backwards from their ends, the newest record first, or forwards from some place, the oldest first. Each
- * partition is read in pieces, and only as far as the list needs.
+ * Merges several partitions into one list ordered by timestamp: backwards from the end, or forwards from a start offset. Each partition is
+ * read in chunks, and only as far as the list requires.
  */
 import { isOutOfRange, type Retries, withRetries } from './failures.ts'
 import { type Message, offsetsAt, readRecords } from './records.ts'
 
-/** What is read of a partition: offsets from `from` on and below `to`. */
+/** The offsets to read from a partition: `from` is inclusive, `to` is exclusive. */
 export interface Range {
   readonly partition: number
   readonly from: number
@@ -14,19 +14,19 @@ export interface Range {
 
 export interface ReadingOptions {
   readonly isBackwards: boolean
-  /** So many bytes of each value. */
+  /** Maximum number of bytes read from each value. */
   readonly valueBytes: number
   readonly retries: Retries
 }
 
-const PIECE = 100
+const CHUNK_OFFSETS = 100
 
 interface Source {
   readonly partition: number
   from: number
   to: number
-  /** In the order of the list. */
-  waiting: readonly Message[]
+  /** Messages that were read but not yet returned, in list order. */
+  buffered: readonly Message[]
 }
 
 export class Reading {
@@ -41,7 +41,7 @@ export class Reading {
     this.#isBackwards = isBackwards
     this.#valueBytes = valueBytes
     this.#retries = retries
-    this.#sources = ranges.map((range) => ({ ...range, waiting: [] }))
+    this.#sources = ranges.map((range) => ({ ...range, buffered: [] }))
   }
 
   get isDone(): boolean {
@@ -52,11 +52,11 @@ export class Reading {
   async next(count: number): Promise<readonly Message[]> {
     const taken: Message[] = []
     while (taken.length < count) {
-      await Promise.all(this.#sources.filter(({ waiting }) => waiting.length === 0).map((source) => this.#fill(source)))
+      await Promise.all(this.#sources.filter(({ buffered }) => buffered.length === 0).map((source) => this.#fill(source)))
       this.#sources = this.#sources.filter((source) => !isEmpty(source))
       if (this.#sources.length === 0) break
-      // As long as each partition has something waiting, the first of the list is among them.
-      while (taken.length < count && this.#sources.every(({ waiting }) => waiting.length > 0)) taken.push(this.#takeFirst())
+      // The next message of the merged list is only known while every partition has a buffered message.
+      while (taken.length < count && this.#sources.every(({ buffered }) => buffered.length > 0)) taken.push(this.#takeFirst())
     }
     return taken
   }
@@ -64,21 +64,21 @@ export class Reading {
   #takeFirst(): Message {
     const sign = this.#isBackwards ? -1 : 1
     const first = this.#sources.reduce((a, b) => (sign * (timeOf(a) - timeOf(b)) <= 0 ? a : b))
-    const [message, ...others] = first.waiting
-    first.waiting = others
+    const [message, ...others] = first.buffered
+    first.buffered = others
     return message as Message
   }
 
-  /** Of a compacted topic whole pieces may be gone. */
+  /** Reads until a message is buffered or the range ends. In a compacted topic, a whole chunk may be empty. */
   async #fill(source: Source): Promise<void> {
-    while (source.waiting.length === 0 && source.from < source.to) {
-      const from = this.#isBackwards ? Math.max(source.from, source.to - PIECE) : source.from
-      const to = Math.min(source.to, from + PIECE)
+    while (source.buffered.length === 0 && source.from < source.to) {
+      const from = this.#isBackwards ? Math.max(source.from, source.to - CHUNK_OFFSETS) : source.from
+      const to = Math.min(source.to, from + CHUNK_OFFSETS)
       const messages = await this.#read(source.partition, from, to).catch((error: unknown) => this.#skipDeleted(source, from, error))
       if (messages === undefined) continue
       if (this.#isBackwards) source.to = from
       else source.from = to
-      source.waiting = this.#isBackwards ? messages.toReversed() : messages
+      source.buffered = this.#isBackwards ? messages.toReversed() : messages
     }
   }
 
@@ -90,12 +90,12 @@ export class Reading {
     source.from = start
   }
 
-  /** All that is left between two offsets. The node gives less at once where records are large. */
+  /** Reads all records between two offsets. This takes several requests if the records are large. */
   async #read(partition: number, from: number, to: number): Promise<readonly Message[]> {
     const found: Message[] = []
     for (let next = from; next < to; ) {
-      const place = { partition, from: next, limit: to - next, valueBytes: this.#valueBytes }
-      const page = await withRetries(this.#retries, (signal) => readRecords(this.#topic, place, signal))
+      const range = { partition, from: next, limit: to - next, valueBytes: this.#valueBytes }
+      const page = await withRetries(this.#retries, (signal) => readRecords(this.#topic, range, signal))
       const read = page.filter(({ offset }) => offset < to)
       if (read.length === 0) break
       found.push(...read)
@@ -105,10 +105,10 @@ export class Reading {
   }
 }
 
-function isEmpty({ waiting, from, to }: Source): boolean {
-  return waiting.length === 0 && from >= to
+function isEmpty({ buffered, from, to }: Source): boolean {
+  return buffered.length === 0 && from >= to
 }
 
-function timeOf({ waiting }: Source): number {
-  return waiting[0]?.timestampMs ?? 0
+function timeOf({ buffered }: Source): number {
+  return buffered[0]?.timestampMs ?? 0
 }

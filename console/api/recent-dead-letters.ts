@@ -4,7 +4,7 @@ import { numberOf } from '../parts/format.ts'
 import { call, type Json } from './call.ts'
 import { clusterNow } from './clock.ts'
 import { reportGap } from './gaps.ts'
-import { askAll } from './nodes.ts'
+import { queryAllNodes } from './nodes.ts'
 
 /** How long a dead letter counts as new. */
 export const RECENT_MS = 3_600_000
@@ -48,7 +48,7 @@ export async function recentDeadLetters(
   const byLeader = Map.groupBy(partitions, ({ leader }) => numberOf(leader))
   const timestampMs = Math.round(clusterNow() - RECENT_MS)
   let checked = 0
-  await askAll(signal, async (node, own) => {
+  await queryAllNodes(signal, async (node, own) => {
     const led = byLeader.get(node) ?? []
     for (let from = 0; from < led.length; from += PARTITIONS_PER_REQUEST) {
       const entries = led.slice(from, from + PARTITIONS_PER_REQUEST).flatMap(({ topic, partition }) => [

@@ -1,10 +1,10 @@
-/** Records as the node has them in JSON, and as the console shows them. */
-import { ask, call, checked } from './call.ts'
+/** Reads and writes records through the HTTP API, and converts them to the messages that the console displays. */
+import { httpRequest, call, checked } from './call.ts'
 
 /** A key, a value or a header. */
 export interface Content {
   readonly kind: 'none' | 'text' | 'binary'
-  /** Binary: in base64. */
+  /** Base64 if `kind` is `binary`. */
   readonly text: string
 }
 
@@ -13,9 +13,9 @@ export interface Message {
   readonly offset: number
   readonly timestampMs: number
   readonly key: Content
-  /** In a list only the beginning. */
+  /** May be truncated; see `valueBytes`. */
   readonly value: Content
-  /** How long the whole value is. */
+  /** The size of the complete value. */
   readonly valueBytes: number
   readonly headers: readonly (readonly [name: string, value: Content])[]
 }
@@ -60,30 +60,30 @@ function headersOf(headers: Headers = {}, read: (value: unknown) => Content): (r
   return Object.entries(headers).flatMap(([name, values]) => [values].flat().map((value) => [name, read(value)] as const))
 }
 
-export interface Place {
+export interface ReadRange {
   readonly partition: number
   /** An offset, `earliest`, `latest` or a time. */
   readonly from: number | string
   readonly limit: number
-  /** So many bytes of each value. */
+  /** Maximum number of bytes read from each value. */
   readonly valueBytes: number
 }
 
-/** Enough for a line in a list. */
+/** Number of value bytes read for a row of the message list. */
 export const LINE_BYTES = 400
 
 export async function readRecords(
   topic: string,
-  { partition, from, limit, valueBytes }: Place,
+  { partition, from, limit, valueBytes }: ReadRange,
   signal?: AbortSignal,
 ): Promise<readonly Message[]> {
   const query = { partition: String(partition), from: String(from), limit: String(limit), preview: String(valueBytes) }
   return (await readPage(topic, query, signal)).messages
 }
 
-/** The value as it is stored, however long it is: nothing of it is read here. */
+/** Downloads the complete value as raw bytes, without decoding it. */
 export async function valueOf(topic: string, { partition, offset }: Pick<Message, 'partition' | 'offset'>): Promise<Blob> {
-  const response = await ask(`${recordsOf(topic)}?partition=${partition}&from=${offset}`, {
+  const response = await httpRequest(`${recordsOf(topic)}?partition=${partition}&from=${offset}`, {
     headers: { accept: 'application/octet-stream' },
   })
   return response.blob()
@@ -98,7 +98,7 @@ export interface Page {
 
 export async function readPage(topic: string, query: Record<string, string>, signal: AbortSignal | undefined): Promise<Page> {
   const init = { headers: { accept: 'application/json' }, ...(signal && { signal }) }
-  const response = await ask(`${recordsOf(topic)}?${new URLSearchParams(query)}`, init)
+  const response = await httpRequest(`${recordsOf(topic)}?${new URLSearchParams(query)}`, init)
   const { records, next }: { readonly records: readonly RecordJson[]; readonly next: string } = await response.json()
   const positions = new URLSearchParams(next.split('?')[1]).get('from')?.split(',') ?? []
   return { messages: records.map(messageOf), cursor: new Map(positions.map((one) => one.split(':').map(Number) as [number, number])) }
@@ -128,7 +128,11 @@ export interface NewRecord {
 }
 
 export async function writeRecords(topic: string, records: readonly NewRecord[]): Promise<void> {
-  await ask(recordsOf(topic), { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ records }) })
+  await httpRequest(recordsOf(topic), {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify({ records }),
+  })
 }
 
 function recordsOf(topic: string): string {

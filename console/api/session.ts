@@ -1,5 +1,5 @@
-/** Who looks, at which node, and what they may do. What they may not is not offered. */
-import { ask, isLoggedIn, knowOwnNode } from './call.ts'
+/** The current user, the serving node and the user's permissions. The console hides actions that the user is not permitted to perform. */
+import { httpRequest, isLoggedIn, setOwnNode } from './call.ts'
 import { syncClock } from './clock.ts'
 import { shared } from './shared.ts'
 import { useLoaded } from './use-loaded.ts'
@@ -8,13 +8,13 @@ export interface Session {
   readonly nodeId: number
   readonly clusterId: string
   readonly version: string
-  /** Null: nobody has logged in. */
+  /** Null for an anonymous user. */
   readonly user: string | null
-  /** Whether the node asks who calls. */
+  /** Whether authentication is enabled on the node. */
   readonly hasUsers: boolean
-  /** Whether rules count: what none allows is refused. */
+  /** Whether ACLs are enforced. If so, an operation that no ACL allows is denied. */
   readonly enforcesRights: boolean
-  /** Whether the topic `__audit` is told who does what. */
+  /** Whether the audit log (the topic `__audit`) is enabled. */
   readonly hasAudit: boolean
   /** The setting `console`. */
   readonly mode: 'on' | 'read-only'
@@ -33,26 +33,26 @@ export function loadSession({ topic = '', group = '' }: Resource = {}): Promise<
   return shared(`${path} ${isLoggedIn()}`, async () => {
     let session: Session | undefined
     try {
-      const response = await ask(path)
+      const response = await httpRequest(path)
       syncClock(response)
       session = (await response.json()) as Session
       return session
     } finally {
-      knowOwnNode(session?.nodeId)
+      setOwnNode(session?.nodeId)
     }
   })
 }
 
-export interface Rights {
-  /** May look at it, by an operation such as `describe`. */
+export interface UserPermissions {
+  /** Whether the user has a permission, such as `describe`. */
   readonly allows: (operation: string, type: ResourceType) => boolean
-  /** The same for what changes something, which a console that is read-only never offers. */
+  /** Like `allows`, but always false in a read-only console. Use it for controls that make changes. */
   readonly canChange: (operation: string, type: ResourceType) => boolean
 }
 
-/** What somebody may do with the cluster, and with this topic and this group. Until that is known: nothing. */
-export function useRights(resource: Resource = {}): Rights {
+/** The user's permissions on the cluster and on the given topic and group. Everything is denied until they have loaded. */
+export function usePermissions(resource: Resource = {}): UserPermissions {
   const { value } = useLoaded(() => loadSession(resource), [resource], 0)
-  const allows: Rights['allows'] = (operation, type) => value?.allowed[type].includes(operation) === true
+  const allows: UserPermissions['allows'] = (operation, type) => value?.allowed[type].includes(operation) === true
   return { allows, canChange: (operation, type) => value?.mode === 'on' && allows(operation, type) }
 }

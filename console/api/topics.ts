@@ -1,4 +1,4 @@
-/** Topics with what their logs hold. */
+/** Topic metadata, combined with the offsets and sizes of the partition logs. */
 import type { PartitionDescription, TopicDescription } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { numberOf, partitionList } from '../parts/format.ts'
 import { call, checked, type Json } from './call.ts'
@@ -15,7 +15,7 @@ export interface Topic {
 
 export interface Partition {
   readonly about: Json<PartitionDescription>
-  /** Undefined: no leader has answered. */
+  /** Undefined if no leader has responded. */
   readonly log: PartitionLog | undefined
 }
 
@@ -48,19 +48,19 @@ function topicWith(about: Json<TopicDescription>, logs: readonly PartitionLog[])
     partitions,
     records: logs.reduce((sum, log) => sum + recordsOf(log), 0),
     sizeBytes: logs.reduce((sum, { sizeBytes }) => sum + numberOf(sizeBytes), 0),
-    trouble: troubleOf(about.partitions) ?? (unavailable > 0 ? `${unavailable} unavailable` : undefined),
+    trouble: replicaProblemOf(about.partitions) ?? (unavailable > 0 ? `${unavailable} unavailable` : undefined),
   }
 }
 
-/** Offsets between the ends: of a compacted topic some of them are gone. */
+/** The size of the offset range. A compacted topic may hold fewer records. */
 export function recordsOf(log: PartitionLog | undefined): number {
   return log === undefined ? 0 : numberOf(log.highWatermark) - numberOf(log.logStartOffset)
 }
 
-/** What is wrong with the replicas, in a few words. */
-export function troubleOf(partitions: readonly Json<PartitionDescription>[]): string | undefined {
+/** A short description of leaderless or under-replicated partitions. Undefined if there are none. */
+export function replicaProblemOf(partitions: readonly Json<PartitionDescription>[]): string | undefined {
   const leaderless = partitions.filter(({ leader }) => Number(leader) < 0).length
   if (leaderless > 0) return `${leaderless} without a leader`
   const behind = partitions.filter(({ isr, replicas }) => isr.length < replicas.length).length
-  return behind > 0 ? `${behind} lack replicas in sync` : undefined
+  return behind > 0 ? `${behind} under-replicated` : undefined
 }

@@ -1,25 +1,25 @@
-/** What a page shows of the cluster, asked for again while somebody looks. */
+/** A hook that loads data for a page and polls for updates while the page is visible. */
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks'
 import { backoffMs, isDenied, isPermanent, READ_TIMEOUT_MS, withTimeout } from './failures.ts'
 import { collectGaps, showGaps } from './gaps.ts'
 
 export interface Loaded<T> {
-  /** The last answer, also while a later one fails. Undefined: there was none yet, or the permission for it is gone. */
+  /** The last successful result, which is kept while later loads fail. Undefined before the first result, and after access was denied. */
   readonly value: T | undefined
   readonly error: Error | undefined
-  /** Part of `value` is missing. The notice at the top of the page says which. */
+  /** Part of `value` is missing. The notice at the top of the page has the details. */
   readonly hasGaps: boolean
-  /** Asks again at once. */
+  /** Loads again immediately. */
   readonly reload: () => void
 }
 
-/** A page may take this share of a node's time: what takes a node long to answer is asked for less often. */
-const SHARE = 0.005
+/** The fraction of a node's time that polling may use. Slow requests are therefore repeated less often. */
+const NODE_TIME_SHARE = 0.005
 const INTERVAL_MAX_MS = 30_000
 
 /**
- * Calls `load` when the page opens, when something of `keys` changes, and then every `everyMs`, though never while nobody sees the page. 0:
- * once. A load that fails or has gaps is retried with backoff.
+ * Calls `load` on mount, when an element of `keys` changes, and every `everyMs` while the page is visible. An `everyMs` of 0 disables
+ * polling. A load that fails or has gaps is retried with backoff.
  */
 export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: readonly unknown[], everyMs = 5000): Loaded<T> {
   const [state, setState] = useState<Result<T>>({})
@@ -29,13 +29,13 @@ export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: re
   useEffect(() => {
     const abort = new AbortController()
     let timer: ReturnType<typeof setTimeout> | undefined
-    // What was shown belongs to something else.
+    // The keys have changed, so the displayed data belongs to another resource.
     if (shown.current !== name) {
       setState({})
       showGaps(shown, [])
     }
     shown.current = name
-    const pace = new Pace(everyMs)
+    const interval = new PollInterval(everyMs)
     const run = async (): Promise<void> => {
       const startedMs = performance.now()
       const { value, gaps = [], needsRetry = false, error } = await attempt(load, abort.signal)
@@ -43,7 +43,7 @@ export function useLoaded<T>(load: (signal: AbortSignal) => Promise<T>, keys: re
       if (error === undefined) setState({ value, gaps })
       else setState((last) => ({ value: isDenied(error) ? undefined : last.value, error }))
       if (error === undefined || isDenied(error)) showGaps(shown, gaps)
-      const delayMs = error === undefined ? pace.next(performance.now() - startedMs, needsRetry) : pace.next(0, !isPermanent(error))
+      const delayMs = error === undefined ? interval.next(performance.now() - startedMs, needsRetry) : interval.next(0, !isPermanent(error))
       if (delayMs !== undefined) timer = setTimeout(again, delayMs)
     }
     const again = (): void => {
@@ -77,7 +77,7 @@ function attempt<T>(load: (signal: AbortSignal) => Promise<T>, signal: AbortSign
 }
 
 /** Decides when to load again. */
-class Pace {
+class PollInterval {
   readonly #everyMs: number
   #lastTookMs = 0
   #failures = 0
@@ -86,13 +86,13 @@ class Pace {
     this.#everyMs = everyMs
   }
 
-  /** The delay after a load. Undefined: there is no further one. */
+  /** Returns the delay until the next load, or undefined if there is none. */
   next(tookMs: number, needsRetry: boolean): number | undefined {
     if (needsRetry) return backoffMs(++this.#failures)
-    // One slow response, as during a failover, says nothing about the cost of the request.
+    // A single slow response, as during a failover, does not indicate the cost of the request.
     const costMs = Math.min(tookMs, this.#lastTookMs)
     this.#lastTookMs = tookMs
     this.#failures = 0
-    return this.#everyMs === 0 ? undefined : Math.max(this.#everyMs, Math.min(costMs / SHARE, INTERVAL_MAX_MS))
+    return this.#everyMs === 0 ? undefined : Math.max(this.#everyMs, Math.min(costMs / NODE_TIME_SHARE, INTERVAL_MAX_MS))
   }
 }

@@ -7,35 +7,35 @@ import { type Range, Reading } from './reading.ts'
 import { type Message, offsetsAt } from './records.ts'
 import { type Partition, type Topic, topicNamed } from './topics.ts'
 
-/** What is added at once to the list. */
-const PIECE = 50
-/** The list keeps so many while new ones come. */
+/** Number of messages added to the list at a time. */
+const PAGE_MESSAGES = 50
+/** Maximum length of the list while the live view adds messages. */
 const KEPT_MAX = 500
-/** A search stops after so many that do not fit, and goes on when asked to. */
-const LOOKED_AT_MAX = 20_000
-/** So much of each value is looked through. */
+/** A search pauses after scanning this many messages, until the user continues it. */
+const SCANNED_MAX = 20_000
+/** Number of bytes searched in each value. */
 const SEARCHED_BYTES = 64 * 1024
 /** The maximum number of partitions read together. To see another partition, the user selects it. */
 export const PARTITIONS_MAX = 50
 /** Only the latest reasons for skipped messages are shown. */
 const SKIPS_MAX = 3
 
-export interface Wanted {
+export interface MessageQuery {
   readonly partition: string
   readonly from: string
-  readonly sought: string
+  readonly searchText: string
   readonly isLive: boolean
-  /** How much of each value a line needs. */
+  /** Number of value bytes needed to display a row. */
   readonly lineBytes: number
-  readonly fits: (message: Message) => boolean
+  readonly isMatch: (message: Message) => boolean
 }
 
 interface ListState {
   readonly messages: readonly Message[]
-  readonly lookedAt: number
+  readonly scannedCount: number
   readonly isReading: boolean
   readonly isDone: boolean
-  /** Has ended the reading or the live view. */
+  /** The error that ended the reading or the live view. */
   readonly error?: Error | undefined
   readonly retriedRead?: Error | undefined
   readonly retriedLive?: Error | undefined
@@ -58,10 +58,10 @@ export interface List extends ListState {
   readonly more: () => void
 }
 
-const EMPTY: ListState = { messages: [], lookedAt: 0, isReading: true, isDone: false, skips: [] }
+const EMPTY: ListState = { messages: [], scannedCount: 0, isReading: true, isDone: false, skips: [] }
 
-export function useMessages(topic: Topic, wanted: Wanted): List {
-  const { partition, from, sought, isLive, lineBytes, fits } = wanted
+export function useMessages(topic: Topic, query: MessageQuery): List {
+  const { partition, from, searchText, isLive, lineBytes, isMatch } = query
   const { name, topicId } = topic.about
   const [list, setList] = useState(EMPTY)
   const [restarts, setRestarts] = useState(0)
@@ -74,8 +74,8 @@ export function useMessages(topic: Topic, wanted: Wanted): List {
     update(signal, ({ messages }) => ({ messages: isDenied(error) ? [] : messages, isReading: false, isDone: true, error }))
   const read = async ({ reading, signal }: Snapshot): Promise<void> => {
     update(signal, () => ({ isReading: true }))
-    await search(reading, { fits, piece: sought === '' ? PIECE : 10 * PIECE }, signal, (found, looked) =>
-      update(signal, (last) => ({ messages: [...last.messages, ...found], lookedAt: last.lookedAt + looked })),
+    await search(reading, { isMatch, chunkSize: searchText === '' ? PAGE_MESSAGES : 10 * PAGE_MESSAGES }, signal, (found, scanned) =>
+      update(signal, (last) => ({ messages: [...last.messages, ...found], scannedCount: last.scannedCount + scanned })),
     )
     update(signal, () => ({ isReading: false, isDone: reading.isDone }))
   }
@@ -85,7 +85,7 @@ export function useMessages(topic: Topic, wanted: Wanted): List {
     const retries: Retries = { signal, onRetry: (retriedRead) => update(signal, () => ({ retriedRead })) }
     const begin = async (isCurrent: boolean): Promise<void> => {
       const current = isCurrent ? topic : await withRetries(retries, (limited) => topicNamed(name, limited))
-      const taken = await snapshotOf(current, wanted, retries)
+      const taken = await snapshotOf(current, query, retries)
       update(signal, () => ({ snapshot: taken }))
       await read(taken)
     }
@@ -93,7 +93,7 @@ export function useMessages(topic: Topic, wanted: Wanted): List {
     begin(isFirst.current).catch(fail(signal))
     isFirst.current = false
     return () => abort.abort()
-  }, [topicId, partition, from, sought, topic.partitions.length > PARTITIONS_MAX, restarts])
+  }, [topicId, partition, from, searchText, topic.partitions.length > PARTITIONS_MAX, restarts])
   // The messages of a partition that has become available belong between the others, so the list begins again.
   useEffect(() => {
     if (snapshot?.unavailable.some((number) => topic.partitions[number]?.log !== undefined)) setRestarts((last) => last + 1)
@@ -119,12 +119,12 @@ export function useMessages(topic: Topic, wanted: Wanted): List {
   return { ...list, more: () => void (snapshot && read(snapshot).catch(fail(snapshot.signal))) }
 }
 
-async function snapshotOf(topic: Topic, { partition, from, sought, lineBytes }: Wanted, retries: Retries): Promise<Snapshot> {
+async function snapshotOf(topic: Topic, { partition, from, searchText, lineBytes }: MessageQuery, retries: Retries): Promise<Snapshot> {
   const { name } = topic.about
   const selected = topic.partitions.filter(({ about }) => partition === '' || String(about.partition) === partition)
   const ranges = rangesIn(selected)
   const filled = ranges.filter((range) => range.from < range.to)
-  const options = { isBackwards: from === '', valueBytes: sought === '' ? lineBytes : SEARCHED_BYTES, retries }
+  const options = { isBackwards: from === '', valueBytes: searchText === '' ? lineBytes : SEARCHED_BYTES, retries }
   return {
     reading: new Reading(name, await startingAt(name, filled, from, retries), options),
     cursor: new Map(ranges.map((range) => [range.partition, range.to])),
@@ -134,7 +134,7 @@ async function snapshotOf(topic: Topic, { partition, from, sought, lineBytes }: 
   }
 }
 
-/** The partitions that are shown together, the fullest first. */
+/** The offset ranges of the partitions to show, the largest first. */
 function rangesIn(partitions: readonly Partition[]): readonly Range[] {
   return partitions
     .flatMap(({ about, log }) =>
@@ -155,19 +155,19 @@ async function startingAt(topic: string, ranges: readonly Range[], from: string,
   return ranges.map((range, at) => ({ ...range, from: offsets[at] ?? range.to }))
 }
 
-/** Hands over what fits as it is found. */
+/** Calls `found` with the matching messages of each chunk, until a page is full or the scan limit is reached. */
 async function search(
   reading: Reading,
-  { fits, piece }: { readonly fits: (message: Message) => boolean; readonly piece: number },
+  { isMatch, chunkSize }: { readonly isMatch: (message: Message) => boolean; readonly chunkSize: number },
   signal: AbortSignal,
-  found: (messages: readonly Message[], lookedAt: number) => void,
+  found: (messages: readonly Message[], scannedCount: number) => void,
 ): Promise<void> {
-  for (let [count, lookedAt] = [0, 0]; count < PIECE && lookedAt < LOOKED_AT_MAX && !reading.isDone; ) {
-    const messages = await reading.next(piece)
+  for (let [count, scannedCount] = [0, 0]; count < PAGE_MESSAGES && scannedCount < SCANNED_MAX && !reading.isDone; ) {
+    const messages = await reading.next(chunkSize)
     if (signal.aborted) return
-    const fitting = messages.filter(fits)
-    found(fitting, messages.length)
-    count += fitting.length
-    lookedAt += messages.length
+    const matching = messages.filter(isMatch)
+    found(matching, messages.length)
+    count += matching.length
+    scannedCount += messages.length
   }
 }

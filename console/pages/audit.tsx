@@ -1,4 +1,4 @@
-/** Who did what: the records of the topic `__audit`, each as a line. */
+/** The audit log: shows each record of the topic `__audit` as one line. */
 import { call } from '../api/call.ts'
 import type { Message } from '../api/records.ts'
 import { loadSession } from '../api/session.ts'
@@ -6,11 +6,11 @@ import { type Topic, topicNamed } from '../api/topics.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Loading, Problem } from '../parts/notices.tsx'
 import type { Route } from '../parts/route.ts'
-import { Messages, type Telling } from './messages.tsx'
+import { Messages, type RecordFormat } from './messages.tsx'
 
 export const AUDIT_TOPIC = '__audit'
 
-/** What `broker/access/audit/audit.ts` writes. */
+/** The record format that `broker/access/audit/audit.ts` writes. */
 interface AuditEvent {
   readonly host: string
   readonly action: string
@@ -20,12 +20,12 @@ interface AuditEvent {
   readonly details?: string
 }
 
-/** No record is longer: each of its texts has a bound. */
-const TELLING: Telling = { lineOf, bytes: 32 * 1024, keyTitle: 'Principal', valueTitle: 'Event' }
+/** `bytes` covers a whole audit record, because each of its fields has a length limit. */
+const AUDIT_FORMAT: RecordFormat = { lineOf, bytes: 32 * 1024, keyTitle: 'Principal', valueTitle: 'Event' }
 
 interface State {
   readonly hasAudit: boolean
-  /** Undefined: nothing was ever noted. */
+  /** Undefined if no audit event has been written yet. */
   readonly topic: Topic | undefined
 }
 
@@ -46,13 +46,13 @@ export function Audit({ route }: { readonly route: Route }) {
     <>
       {!hasAudit && (
         <p class="notice">
-          The audit is off. Set <code>audit: on</code> in the file of settings of each node, or <code>TIDEMARK_AUDIT=on</code>, and start
-          them again one after the other.
+          The audit log is disabled. Set <code>audit: on</code> in the configuration file of each node, or <code>TIDEMARK_AUDIT=on</code>,
+          and do a rolling restart.
         </p>
       )}
       <Problem error={error} />
-      {topic !== undefined && <Messages topic={topic} route={route} telling={TELLING} onDenied={reload} />}
-      {topic === undefined && hasAudit && <p class="empty">Nobody has done anything yet.</p>}
+      {topic !== undefined && <Messages topic={topic} route={route} recordFormat={AUDIT_FORMAT} onDenied={reload} />}
+      {topic === undefined && hasAudit && <p class="empty">No audit events yet.</p>}
     </>
   )
 }
@@ -61,9 +61,9 @@ function lineOf({ value }: Message): string {
   try {
     const { host, action, type, name, allowed, details }: AuditEvent = JSON.parse(value.text)
     const what = action === 'log-in' ? [action] : [action, type, name]
-    return `${allowed ? '' : 'refused: '}${what.join(' ')} from ${host}${details === undefined ? '' : `: ${details}`}`
+    return `${allowed ? '' : 'denied: '}${what.join(' ')} from ${host}${details === undefined ? '' : `: ${details}`}`
   } catch {
-    // Somebody who may write here has written something else.
+    // A client with write permission on the topic has written a record that is not an audit event.
     return value.text
   }
 }

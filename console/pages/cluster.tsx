@@ -1,9 +1,9 @@
-/** The cluster: its nodes, who leads the metadata, replicas on the move, and the settings of a node. */
+/** The Cluster page: nodes, the controller quorum, reassignments and node settings. */
 import { useState } from 'preact/hooks'
 import type { ConfigEntry, QuorumMember, Reassignment } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { call, checked, type Json } from '../api/call.ts'
 import { type Node, nodesOf } from '../api/nodes.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { Filter, matches } from '../parts/filter.tsx'
@@ -17,7 +17,7 @@ export function ClusterPage({ route }: { readonly route: Route }) {
   const tab = route.query.get('tab') ?? 'nodes'
   const tabs = [
     { name: 'nodes', title: 'Nodes', href: hrefOf(['cluster']) },
-    { name: 'moves', title: 'Moves', href: hrefOf(['cluster'], { tab: 'moves' }) },
+    { name: 'moves', title: 'Reassignments', href: hrefOf(['cluster'], { tab: 'moves' }) },
     { name: 'settings', title: 'Settings', href: hrefOf(['cluster'], { tab: 'settings' }) },
   ]
   return (
@@ -25,8 +25,8 @@ export function ClusterPage({ route }: { readonly route: Route }) {
       <Head title="Cluster">{tab === 'settings' && <Filter label="Find a setting" value={route.query.get('q') ?? ''} />}</Head>
       <Tabs tabs={tabs} current={tab} />
       {tab === 'nodes' && <Nodes />}
-      {tab === 'moves' && <Moves />}
-      {tab === 'settings' && <Settings node={route.query.get('node') ?? ''} sought={route.query.get('q') ?? ''} />}
+      {tab === 'moves' && <Reassignments />}
+      {tab === 'settings' && <Settings node={route.query.get('node') ?? ''} searchText={route.query.get('q') ?? ''} />}
     </>
   )
 }
@@ -34,14 +34,14 @@ export function ClusterPage({ route }: { readonly route: Route }) {
 function Nodes() {
   const nodes = useLoaded(nodesOf, [])
   const quorum = useLoaded((signal) => call('Cluster', 'describeQuorum', {}, { signal }), [])
-  const { canChange } = useRights()
+  const { canChange } = usePermissions()
   const [changing, setChanging] = useState<Node>()
   const actions: Column<Node> = {
-    title: 'Replicas',
+    title: 'Actions',
     value: ({ draining }) => (draining ? 1 : 0),
     cell: (node) => (
       <button type="button" class="small" onClick={() => setChanging(node)}>
-        {node.draining ? 'Fill again …' : 'Drain …'}
+        {node.draining ? 'Cancel drain …' : 'Drain …'}
       </button>
     ),
   }
@@ -59,7 +59,7 @@ function Nodes() {
           columns={controllerColumns(numberOf(quorum.value.leaderId))}
           rows={quorum.value.members}
           keyOf={({ nodeId }) => nodeId}
-          empty="There is none."
+          empty="No controllers."
         />
       )}
       {changing !== undefined && <DrainDialog node={changing} onClose={() => setChanging(undefined)} onDone={nodes.reload} />}
@@ -73,13 +73,13 @@ function controllerColumns(leaderId: number): readonly Column<Json<QuorumMember>
     { title: 'Address', isWide: true, value: ({ host, port }) => `${host}:${port}` },
     {
       title: 'Role',
-      value: ({ nodeId }) => (numberOf(nodeId) === leaderId ? 'leads' : 'follows'),
-      cell: ({ nodeId, voter }) => (numberOf(nodeId) === leaderId ? <b>leads</b> : voter ? 'votes' : 'learns'),
+      value: ({ nodeId }) => (numberOf(nodeId) === leaderId ? 'leader' : 'follower'),
+      cell: ({ nodeId, voter }) => (numberOf(nodeId) === leaderId ? <b>leader</b> : voter ? 'follower' : 'learner'),
     },
     {
       title: 'State',
       value: ({ alive }) => (alive ? 1 : 0),
-      cell: ({ alive }) => (alive ? <State mood="good">alive</State> : <State mood="bad">silent</State>),
+      cell: ({ alive }) => (alive ? <State tone="good">up</State> : <State tone="bad">down</State>),
     },
   ]
 }
@@ -98,46 +98,46 @@ function DrainDialog({ node: { nodeId, draining }, onClose, onDone }: DrainProps
   }
   return (
     <Dialog
-      title={draining ? `Fill node ${nodeId} again` : `Drain node ${nodeId}`}
-      action={draining ? 'Fill' : 'Drain'}
+      title={draining ? `Cancel the drain of node ${nodeId}` : `Drain node ${nodeId}`}
+      action={draining ? 'Cancel drain' : 'Drain'}
       onAction={change}
       onClose={onClose}
     >
       <p>
         {draining
-          ? 'It gets replicas again, as topics are created and moved.'
-          : 'All its replicas move to other nodes, and it gets no new ones. It goes on serving until they have moved.'}
+          ? 'The node can receive replicas again when topics are created or partitions are reassigned.'
+          : 'All replicas on this node are reassigned to other nodes, and it receives no new ones. It keeps serving them until they have moved.'}
       </p>
     </Dialog>
   )
 }
 
-const MOVES: readonly Column<Json<Reassignment>>[] = [
+const REASSIGNMENTS: readonly Column<Json<Reassignment>>[] = [
   { title: 'Topic', isWide: true, value: ({ topic }) => topic, cell: ({ topic }) => <a href={hrefOf(['topics', topic])}>{topic}</a> },
   { title: 'Partition', isNumber: true, value: ({ partition }) => numberOf(partition) },
-  { title: 'To', value: ({ adding }) => adding.join(', ') },
-  { title: 'From', value: ({ removing }) => removing.join(', ') },
+  { title: 'Adding', value: ({ adding }) => adding.join(', ') },
+  { title: 'Removing', value: ({ removing }) => removing.join(', ') },
   {
-    title: 'Copied',
+    title: 'In sync',
     isNumber: true,
     value: ({ adding, isr }) => adding.filter((id) => isr.includes(id)).length,
     cell: ({ adding, isr }) => `${adding.filter((id) => isr.includes(id)).length} of ${adding.length}`,
   },
 ]
 
-function Moves() {
+function Reassignments() {
   const { value, error } = useLoaded((signal) => call('Cluster', 'listReassignments', {}, { signal }), [], 2000)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
     <>
       <Problem error={error} />
-      <p>{count(value.partitions.length)} partitions are on the move.</p>
+      <p>Partitions being reassigned: {count(value.partitions.length)}</p>
       <Table
-        label="Moves"
-        columns={MOVES}
+        label="Reassignments"
+        columns={REASSIGNMENTS}
         rows={value.partitions}
         keyOf={({ topic, partition }) => `${topic} ${partition}`}
-        empty="Every replica is where it shall be."
+        empty="No reassignments in progress."
       />
     </>
   )
@@ -155,11 +155,11 @@ export const SETTING_COLUMNS: readonly Column<Json<ConfigEntry>>[] = [
     value: ({ defaultValue }) => defaultValue,
     cell: ({ defaultValue }) => <code class="faint">{defaultValue || '–'}</code>,
   },
-  { title: 'From', value: ({ source }) => source },
-  { title: 'Meaning', isProse: true, value: ({ text }) => text },
+  { title: 'Source', value: ({ source }) => source },
+  { title: 'Description', isProse: true, value: ({ text }) => text },
 ]
 
-function Settings({ node, sought }: { readonly node: string; readonly sought: string }) {
+function Settings({ node, searchText }: { readonly node: string; readonly searchText: string }) {
   const { value, error } = useLoaded(
     async (signal) => {
       const resources = [{ scope: 'CONFIG_SCOPE_NODE', name: '' }]
@@ -173,15 +173,15 @@ function Settings({ node, sought }: { readonly node: string; readonly sought: st
   return (
     <>
       <p class="hint">
-        {node === '' ? 'Of the node that you look at.' : `Of node ${node}.`} Changed ones stand out; a node takes a change when it starts
-        again.
+        {node === '' ? 'Settings of the node that serves this page.' : `Settings of node ${node}.`} Non-default values are highlighted.
+        Changes take effect when the node restarts.
       </p>
       <Table
         label="Settings"
         columns={SETTING_COLUMNS}
-        rows={value.filter(({ key, text }) => matches(`${key} ${text}`, sought))}
+        rows={value.filter(({ key, text }) => matches(`${key} ${text}`, searchText))}
         keyOf={({ key }) => key}
-        empty={`No setting fits “${sought}”.`}
+        empty={`No setting matches “${searchText}”.`}
       />
     </>
   )

@@ -9,10 +9,10 @@ import { count, numberOf, plural, time } from '../parts/format.ts'
 import { Loading, Problem } from '../parts/notices.tsx'
 import { type Column, Table } from '../parts/table.tsx'
 
-/** Letters in the table at first, and added by each "Show more". */
+/** Number of rows shown initially, and added by each "Show more". */
 const SHOWN_STEP = 500
 
-/** Failure reasons that get their own buttons. */
+/** Maximum number of failure reasons that get their own buttons. */
 const REASONS_MAX = 20
 
 const SKIPPED: Readonly<Record<SkipReason, string>> = {

@@ -4,7 +4,7 @@ import type { CancelDelayedRecordsRequest, DelayedRecordFilter, PendingRecord } 
 import { base64Of, bytesFrom } from '../api/base64.ts'
 import { call, CallError, type Json } from '../api/call.ts'
 import type { Content } from '../api/records.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { shortOf } from '../parts/content.ts'
 import { Dialog } from '../parts/dialog.tsx'
@@ -29,7 +29,7 @@ const COLUMNS: readonly Column<Pending>[] = [
 ]
 
 export function Delayed({ topic, route }: { readonly topic: string; readonly route: Route }) {
-  const { allows, canChange } = useRights({ topic })
+  const { allows, canChange } = usePermissions({ topic })
   const counts = useLoaded((signal) => call('Schedules', 'countDelayedRecords', { topic }, { signal }), [topic])
   const [selection, setSelection] = useState<Selection>()
   const [outcome, setOutcome] = useState<{ readonly text: string; readonly turn: number }>()
@@ -78,7 +78,7 @@ export function Delayed({ topic, route }: { readonly topic: string; readonly rou
   )
 }
 
-/** The URL holds the time as the input has it. A value that is no time is ignored, and the input is then empty. */
+/** The URL holds the time in the input's format. An invalid value is ignored, which leaves the input empty. */
 function timeIn(query: URLSearchParams, name: string): string {
   const text = query.get(name) ?? ''
   return /^\d{4}-\d\d-\d\dT\d\d:\d\d$/.test(text) && !Number.isNaN(Date.parse(text)) ? text : ''
@@ -138,7 +138,7 @@ function Records({ topic, filter, onCancel }: RecordsProps) {
   const { value, error } = useLoaded((signal) => call('Schedules', 'listDelayedRecords', request, { signal }), [request])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const change: Column<Pending> = {
-    title: 'Change',
+    title: 'Actions',
     value: () => undefined,
     cell: ({ id }) => (
       <button type="button" class="small" onClick={() => onCancel?.({ ids: [id] })}>

@@ -1,9 +1,9 @@
-/** One consumer group: how far it is in each partition, who is in it, and where it shall go on. */
+/** The page of one consumer group: offsets and lag per partition, members, offset reset and deletion. */
 import { useState } from 'preact/hooks'
 import type { GroupPartition, MemberDescription } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { call, checked, type Json } from '../api/call.ts'
 import { coordinatorOf, type Group, reportUnknownLag } from '../api/nodes.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, span } from '../parts/format.ts'
@@ -11,7 +11,7 @@ import { LagCharts } from '../parts/lag.tsx'
 import { ChangeProblem, Figure, Head, Loading, Problem } from '../parts/notices.tsx'
 import { go, hrefOf } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
-import { GroupState, lagMsOf, lagRecordsOf, standstillOf } from './groups.tsx'
+import { GroupState, lagMsOf, lagRecordsOf, noProgressMsOf } from './groups.tsx'
 import { Pause } from './pause.tsx'
 import { type ExplicitOffset, ResetDialog } from './reset-dialog.tsx'
 
@@ -25,7 +25,7 @@ const PARTITIONS: readonly Column<Json<GroupPartition>>[] = [
     cell: ({ committedOffset }) => (committedOffset === undefined ? '–' : count(committedOffset)),
   },
   {
-    title: 'End',
+    title: 'End offset',
     isNumber: true,
     value: ({ highWatermark }) => numberOf(highWatermark),
     cell: ({ highWatermark, error }) => (error ? '–' : count(highWatermark)),
@@ -36,7 +36,7 @@ const PARTITIONS: readonly Column<Json<GroupPartition>>[] = [
     value: ({ lagRecords }) => numberOf(lagRecords),
     cell: ({ lagRecords, error }) => (error ? '–' : count(lagRecords)),
   },
-  { title: 'Behind by', isNumber: true, value: ({ lagMs }) => numberOf(lagMs), cell: ({ lagMs, error }) => (error ? '–' : span(lagMs)) },
+  { title: 'Time lag', isNumber: true, value: ({ lagMs }) => numberOf(lagMs), cell: ({ lagMs, error }) => (error ? '–' : span(lagMs)) },
   {
     title: 'No progress',
     isNumber: true,
@@ -60,7 +60,7 @@ const MEMBERS: readonly Column<Json<MemberDescription>>[] = [
     isNumber: true,
     value: ({ assignment }) => assignment.reduce((sum, { partitions }) => sum + partitions.length, 0),
   },
-  { title: 'Last heard', isNumber: true, value: ({ silentMs }) => numberOf(silentMs), cell: ({ silentMs }) => `${span(silentMs)} ago` },
+  { title: 'Last heartbeat', isNumber: true, value: ({ silentMs }) => numberOf(silentMs), cell: ({ silentMs }) => `${span(silentMs)} ago` },
 ]
 
 async function loadGroup(name: string, signal: AbortSignal): Promise<Group> {
@@ -74,9 +74,9 @@ type Change = 'reset' | 'delete'
 
 export function GroupPage({ group }: { readonly group: string }) {
   const { value, error, reload } = useLoaded((signal) => loadGroup(group, signal), [group], 2000)
-  const { canChange } = useRights({ group })
+  const { canChange } = usePermissions({ group })
   const [change, setChange] = useState<Change>()
-  /** Where the group was before it was reset here. */
+  /** The offsets before the last reset on this page, for Undo. */
   const [before, setBefore] = useState<readonly ExplicitOffset[]>([])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const resetDone = (offsets: readonly ExplicitOffset[]): void => {
@@ -106,11 +106,11 @@ export function GroupPage({ group }: { readonly group: string }) {
           <GroupState group={value} />
         </Figure>
         <Figure label="Lag">{plural(lagRecordsOf(value), 'record')}</Figure>
-        <Figure label="Behind by">{span(lagMsOf(value))}</Figure>
-        <Figure label="No progress">{span(standstillOf(value))}</Figure>
+        <Figure label="Time lag">{span(lagMsOf(value))}</Figure>
+        <Figure label="No progress">{span(noProgressMsOf(value))}</Figure>
         <Figure label="Members">{value.members.length}</Figure>
       </dl>
-      <LagCharts reader={{ group }} records={lagRecordsOf(value)} ms={lagMsOf(value)} look={value} label="Lag" />
+      <LagCharts reader={{ group }} records={lagRecordsOf(value)} ms={lagMsOf(value)} pollResult={value} label="Lag" />
       <h2>Partitions</h2>
       <Table
         label="Partitions"
@@ -118,10 +118,10 @@ export function GroupPage({ group }: { readonly group: string }) {
         rows={value.partitions}
         keyOf={({ topic, partition }) => `${topic} ${partition}`}
         sortedBy="-Lag"
-        empty="It has no partitions."
+        empty="This group has no partitions."
       />
       <h2>Members</h2>
-      <Table label="Members" columns={MEMBERS} rows={value.members} keyOf={({ memberId }) => memberId} empty="Nobody is at work." />
+      <Table label="Members" columns={MEMBERS} rows={value.members} keyOf={({ memberId }) => memberId} empty="This group has no members." />
       {change === 'reset' && <ResetDialog group={group} topics={topicsOf(value)} onClose={close} onDone={resetDone} />}
       {change === 'delete' && <DeleteDialog group={value} onClose={close} />}
     </>
@@ -136,7 +136,9 @@ function DeleteDialog({ group: { group, partitions }, onClose }: { readonly grou
   }
   return (
     <Dialog title={`Delete ${group}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={group}>
-      <p>The offsets of {plural(partitions.length, 'partition')} go with it. Records stay. There is no way back.</p>
+      <p>
+        The committed offsets of {plural(partitions.length, 'partition')} will be deleted. Records are not affected. This cannot be undone.
+      </p>
     </Dialog>
   )
 }

@@ -1,6 +1,6 @@
-/** Shown when the node wants to know who asks. The token stays in this tab and goes with it. */
+/** The login form, shown when the node requires authentication. The token is discarded when the tab closes. */
 import { useState } from 'preact/hooks'
-import { ask, call, logIn, logOut } from '../api/call.ts'
+import { httpRequest, call, logIn, logOut } from '../api/call.ts'
 import { Problem } from '../parts/notices.tsx'
 
 export function LogIn({ onDone }: { readonly onDone: () => void }) {
@@ -65,10 +65,10 @@ async function logInWithPassword(user: string, password: string): Promise<void> 
 }
 
 async function logInWithToken(token: string): Promise<void> {
-  if (!/^[!-~]+$/.test(token)) throw new Error('This is not a token: a token has only ASCII characters and no spaces.')
+  if (!/^[!-~]+$/.test(token)) throw new Error('Invalid token: a token contains only ASCII characters and no spaces.')
   logIn(token)
   try {
-    await ask('/console/session')
+    await httpRequest('/console/session')
   } catch (error) {
     logOut()
     throw error

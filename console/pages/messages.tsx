@@ -1,8 +1,8 @@
-/** The messages of a topic: the newest first and live, or from some place on; looked through for a text. */
+/** The messages of a topic: newest first with live updates, or from a start position, with text search. */
 import { useEffect, useState } from 'preact/hooks'
 import { isDenied } from '../api/failures.ts'
 import { LINE_BYTES, type Message } from '../api/records.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import type { Topic } from '../api/topics.ts'
 import { type List, PARTITIONS_MAX, useMessages } from '../api/use-messages.ts'
 import { Filter, matches } from '../parts/filter.tsx'
@@ -13,10 +13,10 @@ import { type Route, setQuery } from '../parts/route.ts'
 import { contains } from '../parts/content.ts'
 import { WriteDialog } from './write-dialog.tsx'
 
-/** For topics whose records the console knows: each has a line that says what it tells. */
-export interface Telling {
+/** Displays the records of a topic with a known format, such as the audit log, as one-line summaries. */
+export interface RecordFormat {
   readonly lineOf: (message: Message) => string
-  /** So much of each value is needed for it. */
+  /** Number of value bytes that `lineOf` needs. */
   readonly bytes: number
   /** Column headings. */
   readonly keyTitle: string
@@ -26,22 +26,22 @@ export interface Telling {
 interface MessagesProps {
   readonly topic: Topic
   readonly route: Route
-  readonly telling?: Telling
+  readonly recordFormat?: RecordFormat
   /** Reading was denied, so the permission for the rest of the page may be gone too. */
   readonly onDenied: () => void
 }
 
-export function Messages({ topic, route: { query }, telling, onDenied }: MessagesProps) {
+export function Messages({ topic, route: { query }, recordFormat, onDenied }: MessagesProps) {
   const { name } = topic.about
-  const [partition, from, sought] = [query.get('partition') ?? '', query.get('from') ?? '', query.get('q') ?? '']
-  const isLive = from === '' && sought === '' && query.get('live') !== 'off'
-  const fits = (message: Message): boolean =>
-    sought === '' || contains(message, sought) || (telling !== undefined && matches(telling.lineOf(message), sought))
-  const list = useMessages(topic, { partition, from, sought, isLive, lineBytes: telling?.bytes ?? LINE_BYTES, fits })
+  const [partition, from, searchText] = [query.get('partition') ?? '', query.get('from') ?? '', query.get('q') ?? '']
+  const isLive = from === '' && searchText === '' && query.get('live') !== 'off'
+  const isMatch = (message: Message): boolean =>
+    searchText === '' || contains(message, searchText) || (recordFormat !== undefined && matches(recordFormat.lineOf(message), searchText))
+  const list = useMessages(topic, { partition, from, searchText, isLive, lineBytes: recordFormat?.bytes ?? LINE_BYTES, isMatch })
   useEffect(() => {
     if (isDenied(list.error)) onDenied()
   }, [list.error])
-  const { canChange } = useRights({ topic: name })
+  const { canChange } = usePermissions({ topic: name })
   const [isWriting, setWriting] = useState(false)
   return (
     <>
@@ -57,8 +57,8 @@ export function Messages({ topic, route: { query }, telling, onDenied }: Message
           </select>
         )}
         <From from={from} />
-        <Filter label="Find in messages" value={sought} />
-        {from === '' && sought === '' && (
+        <Filter label="Search messages" value={searchText} />
+        {from === '' && searchText === '' && (
           <label class="check">
             <input
               type="checkbox"
@@ -70,27 +70,31 @@ export function Messages({ topic, route: { query }, telling, onDenied }: Message
         )}
         {!topic.about.internal && canChange('write', 'topic') && (
           <button type="button" class="primary" onClick={() => setWriting(true)}>
-            Write one …
+            Write message …
           </button>
         )}
       </div>
       <ListNotices list={list} />
       {partition === '' && topic.partitions.length > PARTITIONS_MAX && (
-        <p class="hint">These are from the {PARTITIONS_MAX} partitions with the most records. Choose one to see others.</p>
+        <p class="hint">
+          Showing messages from the {PARTITIONS_MAX} partitions with the most records. Select a partition to see the others.
+        </p>
       )}
-      {list.messages.length > 0 && <MessageHeadings keyTitle={telling?.keyTitle ?? 'Key'} valueTitle={telling?.valueTitle ?? 'Value'} />}
+      {list.messages.length > 0 && (
+        <MessageHeadings keyTitle={recordFormat?.keyTitle ?? 'Key'} valueTitle={recordFormat?.valueTitle ?? 'Value'} />
+      )}
       <ol class="messages" aria-label="Messages" aria-busy={list.isReading}>
         {list.messages.map((message) => (
           <MessageRow
             key={`${message.partition} ${message.offset}`}
             topic={name}
             message={message}
-            line={telling?.lineOf(message)}
-            sought={sought}
+            line={recordFormat?.lineOf(message)}
+            searchText={searchText}
           />
         ))}
       </ol>
-      <ListEnd list={list} sought={sought} />
+      <ListEnd list={list} searchText={searchText} />
       {isWriting && <WriteDialog topic={name} onClose={() => setWriting(false)} />}
     </>
   )
@@ -113,28 +117,28 @@ function ListNotices({ list: { error, retriedRead, retriedLive, snapshot, skips 
   )
 }
 
-function ListEnd({ list, sought }: { readonly list: List; readonly sought: string }) {
+function ListEnd({ list, searchText }: { readonly list: List; readonly searchText: string }) {
   const isEmpty = list.messages.length === 0 && list.error === undefined && list.snapshot?.unavailable.length === 0
   return (
     <p class="more" role="status">
       {list.isReading ? (
-        <>Looking … {sought !== '' && `${count(list.lookedAt)} looked at`}</>
+        <>Loading … {searchText !== '' && `${count(list.scannedCount)} scanned`}</>
       ) : list.isDone ? (
-        isEmpty && (sought === '' ? 'There is nothing here yet.' : `Nothing of it has “${sought}”.`)
+        isEmpty && (searchText === '' ? 'No messages yet.' : `No message contains “${searchText}”.`)
       ) : (
         <button type="button" onClick={list.more}>
-          {sought === '' ? 'More' : `Look further (${count(list.lookedAt)} looked at)`}
+          {searchText === '' ? 'Load more' : `Continue search (${count(list.scannedCount)} scanned)`}
         </button>
       )}
     </p>
   )
 }
 
-/** Where the list begins. */
+/** Selects the start position of the list. */
 function From({ from }: { readonly from: string }) {
   const kind = from === '' || from === 'earliest' ? from : /^\d+$/.test(from) ? 'offset' : 'time'
   const [chosen, setChosen] = useState(kind)
-  // What is being typed has to outlast the renders that new messages cause.
+  // Keeps partly typed input across the renders that new messages cause.
   const [draft, setDraft] = useState<string>()
   const commit = (value: string): void => {
     setQuery({ from: value })

@@ -1,4 +1,4 @@
-/** Makes a schedule. Its next times are shown before. */
+/** The dialog that creates a schedule and previews its next runs. */
 import { useState } from 'preact/hooks'
 import { base64Of } from '../api/base64.ts'
 import { call } from '../api/call.ts'
@@ -8,7 +8,7 @@ import { TextField } from '../parts/field.tsx'
 import { timeInSeconds } from '../parts/format.ts'
 import { Problem } from '../parts/notices.tsx'
 
-/** That of who looks. */
+/** The browser's time zone. */
 const ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone
 
 export function NewSchedule({ onClose, onDone }: { readonly onClose: () => void; readonly onDone: () => void }) {
@@ -34,13 +34,13 @@ export function NewSchedule({ onClose, onDone }: { readonly onClose: () => void;
     >
       <div class="row">
         <TextField label="Name" value={name} onValue={setName} />
-        <TextField label="Writes to the topic" value={topic} onValue={setTopic} />
+        <TextField label="Topic" value={topic} onValue={setTopic} />
       </div>
       <div class="row">
-        <TextField label="Minute hour day month weekday" value={cron} onValue={setCron} />
+        <TextField label="Cron (minute hour day month weekday)" value={cron} onValue={setCron} />
         <TextField label="Time zone" value={zone} onValue={setZone} hint="UTC" />
       </div>
-      <TextField label="Key, if it has one" value={key} onValue={setKey} />
+      <TextField label="Key (optional)" value={key} onValue={setKey} />
       <label class="field">
         <span>Value</span>
         <textarea rows={4} value={value} onInput={({ currentTarget }) => setValue(currentTarget.value)} spellcheck={false} />
@@ -50,26 +50,26 @@ export function NewSchedule({ onClose, onDone }: { readonly onClose: () => void;
   )
 }
 
-interface Wanted {
+interface PreviewRequest {
   readonly topic: string
   readonly cron: string
   readonly zone: string
 }
 
-/** As long as somebody types, nobody is asked. */
-const PAUSE_MS = 300
+/** Debounces the preview while the user types. */
+const DEBOUNCE_MS = 300
 
-function NextTimes(wanted: Wanted) {
+function NextTimes(request: PreviewRequest) {
   const load = async (signal: AbortSignal): Promise<readonly (number | string)[]> => {
-    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS))
-    return signal.aborted ? [] : (await call('Schedules', 'previewSchedule', wanted, { signal })).timesMs
+    await new Promise((resolve) => setTimeout(resolve, DEBOUNCE_MS))
+    return signal.aborted ? [] : (await call('Schedules', 'previewSchedule', request, { signal })).timesMs
   }
-  const { value, error } = useLoaded(load, [wanted], 0)
+  const { value, error } = useLoaded(load, [request], 0)
   if (error !== undefined) return <Problem error={error} />
   if (value === undefined) return null
   return (
     <div role="status">
-      {value.length === 0 ? 'That never comes.' : 'It comes, by your clock:'}
+      {value.length === 0 ? 'This schedule would never run.' : 'Next runs, in your time zone:'}
       <ul>
         {value.map((one) => (
           <li key={one}>{timeInSeconds(one)}</li>

@@ -9,7 +9,7 @@ import { type Rates, ratesOf } from '../api/rates.ts'
 import { isDeadLetterTopic, recentDeadLetters } from '../api/recent-dead-letters.ts'
 import { loadSession, type Session } from '../api/session.ts'
 import { shared } from '../api/shared.ts'
-import { troubleOf } from '../api/topics.ts'
+import { replicaProblemOf } from '../api/topics.ts'
 import { type Loaded, useLoaded } from '../api/use-loaded.ts'
 import { Chart } from '../parts/chart.tsx'
 import { bytes, count, plural, rate } from '../parts/format.ts'
@@ -29,7 +29,7 @@ function allTopics() {
   return shared('topics', async () => (await call('Cluster', 'describeTopics', { all: true })).topics)
 }
 
-/** Only an ACL for all names allows the name `*`. The response also sets the clock of `clusterNow`. */
+/** Only a wildcard ACL grants access to the name `*`. The response also sets the clock of `clusterNow`. */
 function wildcardSession(): Promise<Session> {
   return loadSession({ topic: '*', group: '*' })
 }
@@ -38,7 +38,7 @@ async function loadCluster(signal: AbortSignal) {
   const [nodes, health, topics, { allowed }] = await Promise.all([nodesOf(), healthOfAll(signal), allTopics(), wildcardSession()])
   const partitions = topics.flatMap((topic) => topic.partitions)
   const topicCount = topics.filter(({ internal }) => !internal).length
-  return { nodes, health, allowed, topicCount, partitionCount: partitions.length, partitionTrouble: troubleOf(partitions) }
+  return { nodes, health, allowed, topicCount, partitionCount: partitions.length, partitionTrouble: replicaProblemOf(partitions) }
 }
 
 async function loadDeadLetters(signal: AbortSignal): Promise<ReadonlyMap<string, number>> {
@@ -155,7 +155,7 @@ function Truncation({ total, page }: { readonly total: number; readonly page: 'g
   )
 }
 
-/** A column with the last hour of each. */
+/** Returns a table column with a sparkline of each reader's lag over the last hour. */
 function useHistory(readers: readonly Reader[]): Column<Reader> {
   const { value } = useLoaded((signal) => lagsOf(readers, signal), [readers], 30_000)
   const placeOf = ({ group, topic }: Reader): number => readers.findIndex((one) => one.group === group && one.topic === topic)

@@ -1,7 +1,7 @@
-/** Pauses a group, of consumers, workers or a webhook, and lets it go on. */
+/** The button and dialog that pause or resume a consumer group, a queue or a webhook. */
 import { useState } from 'preact/hooks'
 import { call, checked } from '../api/call.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { Dialog } from '../parts/dialog.tsx'
 
 interface PauseProps {
@@ -10,9 +10,9 @@ interface PauseProps {
   readonly onDone: () => void
 }
 
-/** Nothing for who may not do it. */
+/** Renders nothing if the user lacks the permission. */
 export function Pause({ group, isPaused, onDone }: PauseProps) {
-  const { canChange } = useRights({ group })
+  const { canChange } = usePermissions({ group })
   const [isOpen, setOpen] = useState(false)
   if (!canChange('alter-configs', 'group')) return null
   const word = isPaused ? 'Resume' : 'Pause'
@@ -33,8 +33,8 @@ export function Pause({ group, isPaused, onDone }: PauseProps) {
         <Dialog title={`${word} ${group}`} action={word} onAction={change} onClose={() => setOpen(false)}>
           <p>
             {isPaused
-              ? 'It goes on where it was.'
-              : 'It gets no records until it is resumed. What its members have they may finish. Kafka’s own consumers cannot be paused.'}
+              ? 'The group continues from where it was paused.'
+              : 'The group receives no records until it is resumed. Members can finish the records they already have. Kafka consumers cannot be paused.'}
           </p>
         </Dialog>
       )}

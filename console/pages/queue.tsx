@@ -4,12 +4,12 @@ import type { PeekedJob, QueueDescription } from '../../protocol/gen/tidemark/v1
 import { bytesFrom } from '../api/base64.ts'
 import { call, checked, type Json } from '../api/call.ts'
 import { queuePartitionsOf, sumOf } from '../api/queues.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { count, numberOf, plural, span } from '../parts/format.ts'
 import { LagCharts } from '../parts/lag.tsx'
-import { Figure, Head, Loading, type Mood, Problem, State, Tabs } from '../parts/notices.tsx'
+import { Figure, Head, Loading, type Tone, Problem, State, Tabs } from '../parts/notices.tsx'
 import { QueueTotals } from '../parts/queue-totals.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
@@ -24,7 +24,7 @@ interface QueueName {
 export function QueuePage({ topic, group, route }: QueueName & { readonly route: Route }) {
   const name = { topic, group }
   const { value, error, reload } = useLoaded((signal) => queuePartitionsOf(name, signal), [name], 2000)
-  const { canChange } = useRights(name)
+  const { canChange } = usePermissions(name)
   const [isPurging, setPurging] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const sum = sumOf(value)
@@ -42,7 +42,7 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
     <>
       <Head title={topic}>
         <span class="faint">workers of {group}</span>
-        {sum.isPaused && <State mood="warn">paused</State>}
+        {sum.isPaused && <State tone="warn">paused</State>}
         <Pause group={group} isPaused={sum.isPaused} onDone={reload} />
         {canChange('delete', 'group') && sum.ready + sum.delayed > 0 && (
           <button type="button" onClick={() => setPurging(true)}>
@@ -58,7 +58,7 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
         <Figure label="Oldest">{span(sum.oldestAgeMs)}</Figure>
       </dl>
       <QueueTotals queue={sum} />
-      <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} look={value} label="Ready" />
+      <LagCharts reader={name} records={sum.ready} ms={sum.oldestAgeMs} pollResult={value} label="Ready" />
       <Tabs tabs={tabs} current={tab} />
       {tab === 'jobs' && <Jobs name={name} partitions={value} />}
       {tab === 'dead' && <DeadLetters name={name} canChange={canChange('read', 'group')} />}
@@ -68,14 +68,14 @@ export function QueuePage({ topic, group, route }: QueueName & { readonly route:
           columns={PARTITIONS}
           rows={value}
           keyOf={({ partition }) => partition}
-          empty="Nobody has worked here yet."
+          empty="No worker has used this queue yet."
         />
       )}
       {isPurging && (
         <Dialog title={`Purge ${topic}`} action="Purge" onAction={purge} onClose={() => setPurging(false)} isDangerous confirmName={topic}>
           <p>
-            {plural(sum.ready + sum.delayed, 'job')} will count as done for {group}, and nobody will get them. What workers have is not
-            touched. There is no way back.
+            {plural(sum.ready + sum.delayed, 'job')} will be marked as done for {group} and will not be delivered. Jobs in flight are not
+            affected. This cannot be undone.
           </p>
         </Dialog>
       )}
@@ -88,11 +88,16 @@ const PARTITIONS: readonly Column<Json<QueueDescription>>[] = [
   { title: 'Ready', isNumber: true, value: ({ ready }) => numberOf(ready), cell: ({ ready }) => count(ready) },
   { title: 'In flight', isNumber: true, value: ({ leased }) => numberOf(leased), cell: ({ leased }) => count(leased) },
   { title: 'Delayed', isNumber: true, value: ({ delayed }) => numberOf(delayed), cell: ({ delayed }) => count(delayed) },
-  { title: 'Done below', isNumber: true, value: ({ startOffset }) => numberOf(startOffset), cell: ({ startOffset }) => count(startOffset) },
+  {
+    title: 'Start offset',
+    isNumber: true,
+    value: ({ startOffset }) => numberOf(startOffset),
+    cell: ({ startOffset }) => count(startOffset),
+  },
   { title: 'Oldest', isNumber: true, value: ({ oldestAgeMs }) => numberOf(oldestAgeMs), cell: ({ oldestAgeMs }) => span(oldestAgeMs) },
 ]
 
-/** Of each partition so many. */
+/** Maximum number of jobs shown per partition. */
 const PEEKED = 50
 
 interface Job {
@@ -100,7 +105,7 @@ interface Job {
   readonly about: Json<PeekedJob>
 }
 
-const STATES: Readonly<Record<string, readonly [Mood, string]>> = {
+const STATES: Readonly<Record<string, readonly [Tone, string]>> = {
   ready: ['good', 'ready'],
   leased: ['good', 'in flight'],
   delayed: ['warn', 'delayed'],
@@ -114,8 +119,8 @@ const JOBS: readonly Column<Job>[] = [
     title: 'State',
     value: ({ about }) => about.state,
     cell: ({ about: { state } }) => {
-      const [mood, word] = STATES[state] ?? ['idle', state]
-      return <State mood={mood}>{word}</State>
+      const [tone, word] = STATES[state] ?? ['idle', state]
+      return <State tone={tone}>{word}</State>
     },
   },
   { title: 'Attempts', isNumber: true, value: ({ about }) => numberOf(about.attempts) },
@@ -133,7 +138,7 @@ const JOBS: readonly Column<Job>[] = [
   { title: 'Worker', value: ({ about }) => about.worker, cell: ({ about }) => <code class="cut">{about.worker || '–'}</code> },
 ]
 
-/** The beginning is enough for a table. */
+/** Decodes only the start of the value, which is enough for a table cell. */
 function textOf(base64 = ''): string {
   const text = new TextDecoder().decode(bytesFrom(base64.slice(0, 400)))
   return base64.length > 400 ? `${text}…` : text
@@ -165,7 +170,7 @@ function Jobs({ name, partitions }: JobsProps) {
         columns={JOBS}
         rows={value}
         keyOf={({ partition, about }) => `${partition} ${about.offset}`}
-        empty="All work is done."
+        empty="No unfinished jobs."
       />
     </>
   )

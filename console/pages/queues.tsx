@@ -5,7 +5,7 @@ import { type Queue, queueKey, queuesOf } from '../api/queues.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Filter, matches } from '../parts/filter.tsx'
 import { count, span } from '../parts/format.ts'
-import { Head, Loading, type Mood, Problem, State, Tabs } from '../parts/notices.tsx'
+import { Head, Loading, type Tone, Problem, State, Tabs } from '../parts/notices.tsx'
 import { hrefOf, type Route } from '../parts/route.ts'
 import { type Column, Table } from '../parts/table.tsx'
 import { Schedules } from './schedules.tsx'
@@ -14,7 +14,7 @@ function countColumn(title: string, value: (queue: Queue) => number): Column<Que
   return { title, isNumber: true, value, cell: (queue) => count(value(queue)) }
 }
 
-function stateOf(queue: Queue): readonly [Mood, string] {
+function stateOf(queue: Queue): readonly [Tone, string] {
   const backlog = queue.isPaused ? 'paused' : backlogFinding(queue, clusterNow())?.state
   if (queue.warnings.length > 0) return ['warn', backlog === undefined ? 'warning' : `${backlog}, warning`]
   if (backlog !== undefined) return ['warn', backlog]
@@ -41,8 +41,8 @@ export const BACKLOG_COLUMNS: readonly Column<Queue>[] = [
     title: 'State',
     value: (queue) => stateOf(queue)[1],
     cell: (queue) => {
-      const [mood, state] = stateOf(queue)
-      return <State mood={mood}>{state}</State>
+      const [tone, state] = stateOf(queue)
+      return <State tone={tone}>{state}</State>
     },
   },
   countColumn('Ready', ({ ready }) => ready),
@@ -55,7 +55,7 @@ const COLUMNS = [...BACKLOG_COLUMNS, countColumn('Completed', ({ completed }) =>
 const EXPIRED = countColumn('Expired', ({ expired }) => expired)
 
 export function QueuesPage({ route }: { readonly route: Route }) {
-  const sought = route.query.get('q') ?? ''
+  const searchText = route.query.get('q') ?? ''
   const tab = route.query.get('tab') ?? 'queues'
   const tabs = [
     { name: 'queues', title: 'Queues', href: hrefOf(['queues']) },
@@ -64,15 +64,15 @@ export function QueuesPage({ route }: { readonly route: Route }) {
   return (
     <>
       <Head title="Queues">
-        <Filter label={tab === 'queues' ? 'Find a queue' : 'Find a schedule'} value={sought} />
+        <Filter label={tab === 'queues' ? 'Find a queue' : 'Find a schedule'} value={searchText} />
       </Head>
       <Tabs tabs={tabs} current={tab} />
-      {tab === 'queues' ? <Queues sought={sought} /> : <Schedules sought={sought} />}
+      {tab === 'queues' ? <Queues searchText={searchText} /> : <Schedules searchText={searchText} />}
     </>
   )
 }
 
-function Queues({ sought }: { readonly sought: string }) {
+function Queues({ searchText }: { readonly searchText: string }) {
   const { value, error } = useLoaded(queuesOf, [])
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
@@ -81,13 +81,13 @@ function Queues({ sought }: { readonly sought: string }) {
       <Table
         label="Queues"
         columns={value.some(({ expired }) => expired > 0) ? [...COLUMNS, EXPIRED] : COLUMNS}
-        rows={value.filter(({ topic, group }) => matches(`${topic} ${group}`, sought))}
+        rows={value.filter(({ topic, group }) => matches(`${topic} ${group}`, searchText))}
         keyOf={queueKey}
         sortedBy="-Ready"
         empty={
-          sought === ''
-            ? 'No worker has taken anything yet. A topic is a queue as soon as somebody works on it.'
-            : `No queue fits “${sought}”.`
+          searchText === ''
+            ? 'No queues yet. A topic appears here when a worker first leases jobs from it.'
+            : `No queue matches “${searchText}”.`
         }
       />
     </>

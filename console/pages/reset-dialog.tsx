@@ -1,4 +1,4 @@
-/** Lets a group go on from elsewhere: says what would change in each partition before anything does, and what can be undone. */
+/** The dialog that resets a group's offsets. It previews the change per partition, and returns the previous offsets for Undo. */
 import { useState } from 'preact/hooks'
 import type { ResetOffsetsRequest, ResetPartitionResult } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { call, CallError, type Json } from '../api/call.ts'
@@ -17,13 +17,13 @@ const COLUMNS: readonly Column<Result>[] = [
   { title: 'Topic', isWide: true, value: ({ topic }) => topic },
   { title: 'Partition', isNumber: true, value: ({ partition }) => numberOf(partition) },
   {
-    title: 'Now',
+    title: 'Current offset',
     isNumber: true,
     value: ({ previousOffset }) => numberOf(previousOffset),
     cell: ({ previousOffset }) => (previousOffset === undefined ? '–' : count(previousOffset)),
   },
   {
-    title: 'Then',
+    title: 'New offset',
     isNumber: true,
     value: ({ offset }) => numberOf(offset),
     cell: ({ offset, error }) => (error ? <span class="bad">{error.code}</span> : <b>{count(offset)}</b>),
@@ -31,20 +31,20 @@ const COLUMNS: readonly Column<Result>[] = [
   { title: 'Records', isNumber: true, value: distanceOf, cell: (result) => signed(distanceOf(result)) },
 ]
 
-/** Records that will be skipped; below zero: that come again. */
+/** The number of records that the reset skips. Negative if records will be consumed again. */
 function distanceOf({ previousOffset, offset, error }: Result): number {
   return error ? 0 : numberOf(offset) - numberOf(previousOffset)
 }
 
 function signed(distance: number): string {
-  return distance === 0 ? 'as it is' : distance < 0 ? `${count(-distance)} again` : `${count(distance)} skipped`
+  return distance === 0 ? 'no change' : distance < 0 ? `${count(-distance)} replayed` : `${count(distance)} skipped`
 }
 
 interface ResetProps {
   readonly group: string
   readonly topics: readonly string[]
   readonly onClose: () => void
-  /** Called with where the group was. */
+  /** Called with the offsets before the reset. */
   readonly onDone: (before: readonly ExplicitOffset[]) => void
 }
 
@@ -60,13 +60,13 @@ export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
   const [topic, setTopic] = useState('')
   const target = targetOf(kind, text)
   const selection = topic === '' ? [] : [{ topic }]
-  const ask = async (dryRun: boolean): Promise<readonly Result[]> => {
+  const resetOffsets = async (dryRun: boolean): Promise<readonly Result[]> => {
     const request = { group, topics: selection, dryRun, ...target }
     return (await call('Groups', 'resetOffsets', request, { node: await coordinatorOf(group) })).partitions
   }
-  const preview = useLoaded(async () => (target === undefined ? [] : await ask(true)), [kind, text, topic], 0)
+  const preview = useLoaded(async () => (target === undefined ? [] : await resetOffsets(true)), [kind, text, topic], 0)
   const change = async (): Promise<void> => {
-    const results = await ask(false)
+    const results = await resetOffsets(false)
     const before = results.flatMap(({ topic, partition, previousOffset: offset, error }) =>
       error || offset === undefined ? [] : [{ topic, partition, offset }],
     )
@@ -77,7 +77,7 @@ export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
   const rows = preview.value ?? []
   return (
     <Dialog
-      title={`Where ${group} goes on`}
+      title={`Reset offsets of ${group}`}
       action={`Reset ${plural(rows.length, 'partition')}`}
       onAction={change}
       onClose={onClose}
@@ -99,18 +99,18 @@ export function ResetDialog({ group, topics, onClose, onDone }: ResetProps) {
       </div>
       <Problem error={preview.error} />
       <Table
-        label="What will change"
+        label="Offset changes"
         columns={COLUMNS}
         rows={rows}
         keyOf={({ topic, partition }) => `${topic} ${partition}`}
         empty="Nothing to reset yet."
       />
-      <p class="hint">Members that are at work are told to begin again there.</p>
+      <p class="hint">Active members continue from the new offsets.</p>
     </Dialog>
   )
 }
 
-/** Undefined: something is missing yet. */
+/** Returns undefined while the input is incomplete. */
 function targetOf(kind: Kind, text: string): ResetTarget | undefined {
   switch (kind) {
     case 'earliest':
@@ -135,12 +135,12 @@ function Target({ kind, text, onKind, onText }: TargetProps) {
   return (
     <>
       <label class="field">
-        <span>Go to</span>
+        <span>Reset to</span>
         <select value={kind} onChange={({ currentTarget }) => onKind(currentTarget.value as Kind)}>
-          <option value="earliest">the oldest record</option>
-          <option value="latest">the end</option>
-          <option value="time">a time</option>
-          <option value="shift">so many records on, or back</option>
+          <option value="earliest">earliest offset</option>
+          <option value="latest">latest offset</option>
+          <option value="time">timestamp</option>
+          <option value="shift">relative offset</option>
         </select>
       </label>
       {kind === 'time' && (
@@ -151,7 +151,7 @@ function Target({ kind, text, onKind, onText }: TargetProps) {
       )}
       {kind === 'shift' && (
         <label class="field">
-          <span>Records, below zero: back</span>
+          <span>Shift by (negative to rewind)</span>
           <input type="number" value={text} onInput={({ currentTarget }) => onText(currentTarget.value)} />
         </label>
       )}

@@ -1,8 +1,8 @@
-/** Rules of who may do what: the list, and what a new one or the end of one would come to. */
+/** The list of ACLs, and dialogs that preview the effect of adding or removing one. */
 import { useState } from 'preact/hooks'
 import type { AccessRule } from '../../protocol/gen/tidemark/v1/access.ts'
 import { call, checked, type Json } from '../api/call.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { Choice, TextField } from '../parts/field.tsx'
@@ -14,20 +14,24 @@ import { type Column, Table } from '../parts/table.tsx'
 export type Rule = Json<AccessRule>
 
 const COLUMNS: readonly Column<Rule>[] = [
-  { title: 'Who', isWide: true, value: whoOf, cell: (rule) => <a href={hrefOf(['access', whoOf(rule)])}>{whoOf(rule)}</a> },
-  { title: 'From', value: ({ host }) => host },
-  { title: 'May', value: ({ denied }) => (denied ? 'never' : 'may'), cell: ({ denied }) => (denied ? <b class="bad">never</b> : 'may') },
-  { title: 'Do', value: ({ operation }) => operation },
-  { title: 'With', value: ({ resourceType }) => resourceType },
-  { title: 'Named', value: nameOf },
+  { title: 'User', isWide: true, value: userOf, cell: (rule) => <a href={hrefOf(['access', userOf(rule)])}>{userOf(rule)}</a> },
+  { title: 'Host', value: ({ host }) => host },
+  {
+    title: 'Permission',
+    value: ({ denied }) => (denied ? 'deny' : 'allow'),
+    cell: ({ denied }) => (denied ? <b class="bad">deny</b> : 'allow'),
+  },
+  { title: 'Operation', value: ({ operation }) => operation },
+  { title: 'Resource type', value: ({ resourceType }) => resourceType },
+  { title: 'Resource name', value: nameOf },
 ]
 
-/** `*` is everybody. */
-function whoOf({ principal }: Rule): string {
+/** The user name without the `User:` prefix. `*` matches all users. */
+function userOf({ principal }: Rule): string {
   return principal.replace(/^User:/, '')
 }
 
-/** As it is typed: `orders.*` is whatever begins with `orders.`. */
+/** The resource name as the user types it: `orders.*` matches every name that starts with `orders.`. */
 function nameOf({ resourceName, prefixed }: Rule): string {
   return prefixed ? `${resourceName}*` : resourceName
 }
@@ -35,24 +39,24 @@ function nameOf({ resourceName, prefixed }: Rule): string {
 export function textOf(rule: Rule): string {
   const from = rule.host === '*' ? '' : ` from ${rule.host}`
   const what = rule.resourceType === 'cluster' ? 'the cluster' : `${rule.resourceType} ${nameOf(rule)}`
-  return `${whoOf(rule)} ${rule.denied ? 'may never' : 'may'} ${rule.operation} ${what}${from}`
+  return `${rule.denied ? 'deny' : 'allow'} ${rule.operation} on ${what} for ${userOf(rule)}${from}`
 }
 
-/** Of one user, or of all. */
-export function Rules({ user, sought = '' }: { readonly user?: string; readonly sought?: string }) {
+/** Lists the ACLs of `user`, or all ACLs. */
+export function Rules({ user, searchText = '' }: { readonly user?: string; readonly searchText?: string }) {
   const filter = user === undefined ? {} : { principal: `User:${user}` }
   const { value, error, reload } = useLoaded((signal) => call('Access', 'listRules', { filter }, { signal }), [user], 0)
-  const { canChange } = useRights()
+  const { canChange } = usePermissions()
   const [removed, setRemoved] = useState<Rule>()
   const [isAdding, setAdding] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const mayChange = canChange('alter', 'cluster')
   const remove: Column<Rule> = {
-    title: 'Change',
+    title: 'Actions',
     value: () => undefined,
     cell: (rule) => (
-      <button type="button" class="small" aria-label={`Take away: ${textOf(rule)}`} onClick={() => setRemoved(rule)}>
-        Take away …
+      <button type="button" class="small" aria-label={`Remove ACL: ${textOf(rule)}`} onClick={() => setRemoved(rule)}>
+        Remove …
       </button>
     ),
   }
@@ -61,16 +65,16 @@ export function Rules({ user, sought = '' }: { readonly user?: string; readonly 
       {mayChange && (
         <div class="bar">
           <button type="button" onClick={() => setAdding(true)}>
-            New rule …
+            New ACL …
           </button>
         </div>
       )}
       <Table
-        label="Rules"
+        label="ACLs"
         columns={mayChange ? [...COLUMNS, remove] : COLUMNS}
-        rows={value.rules.filter((rule) => matches(textOf(rule), sought))}
+        rows={value.rules.filter((rule) => matches(textOf(rule), searchText))}
         keyOf={textOf}
-        empty={sought === '' ? 'There is no rule yet. What no rule allows is refused.' : `No rule fits “${sought}”.`}
+        empty={searchText === '' ? 'No ACLs yet. An operation is denied unless an ACL allows it.' : `No ACL matches “${searchText}”.`}
       />
       {isAdding && <AddDialog user={user} onClose={() => setAdding(false)} onDone={reload} />}
       {removed !== undefined && <RemoveDialog rule={removed} onClose={() => setRemoved(undefined)} onDone={reload} />}
@@ -91,17 +95,17 @@ function RemoveDialog({ rule, onClose, onDone }: ChangeProps & { readonly rule: 
     onDone()
   }
   return (
-    <Dialog title="Take a rule away" action="Take away" onAction={remove} onClose={onClose} isDangerous>
+    <Dialog title="Remove ACL" action="Remove" onAction={remove} onClose={onClose} isDangerous>
       <p>
         <b>{textOf(rule)}</b>
       </p>
-      <Meaning rule={rule} isRemoved />
+      <AccessPreview rule={rule} isRemoved />
     </Dialog>
   )
 }
 
-const MAY = { may: 'may', never: 'may never' } as const
-/** The words of Kafka's rules, by how often they are needed. */
+const PERMISSIONS = { allow: 'allow', deny: 'deny' } as const
+/** Kafka's ACL operations, the most common first. */
 const OPERATIONS = [
   'read',
   'write',
@@ -115,76 +119,91 @@ const OPERATIONS = [
   'cluster-action',
   'all',
 ]
-const TYPES = { topic: 'topic', group: 'group', cluster: 'the cluster', 'transactional-id': 'transactional id' } as const
-/** The only resource of its type. */
+const TYPES = { topic: 'topic', group: 'group', cluster: 'cluster', 'transactional-id': 'transactional id' } as const
+/** The fixed name of the cluster resource. */
 const CLUSTER_NAME = 'kafka-cluster'
 
 function AddDialog({ user, onClose, onDone }: ChangeProps & { readonly user: string | undefined }) {
-  const [who, setWho] = useState(user ?? '')
-  const [may, setMay] = useState('may')
+  const [userName, setUserName] = useState(user ?? '')
+  const [permission, setPermission] = useState('allow')
   const [operation, setOperation] = useState('read')
   const [resourceType, setType] = useState('topic')
   const [name, setName] = useState('')
   const [host, setHost] = useState('')
   const prefixed = resourceType !== 'cluster' && name.length > 1 && name.endsWith('*')
   const resourceName = resourceType === 'cluster' ? CLUSTER_NAME : prefixed ? name.slice(0, -1) : name
-  const rule = { principal: `User:${who}`, host: host || '*', operation, resourceType, resourceName, prefixed, denied: may === 'never' }
-  const isComplete = who !== '' && resourceName !== ''
+  const rule = {
+    principal: `User:${userName}`,
+    host: host || '*',
+    operation,
+    resourceType,
+    resourceName,
+    prefixed,
+    denied: permission === 'deny',
+  }
+  const isComplete = userName !== '' && resourceName !== ''
   const add = async (): Promise<void> => {
     checked((await call('Access', 'addRules', { rules: [rule] })).results[0])
     onDone()
   }
   return (
-    <Dialog title="New rule" action="Add" onAction={add} onClose={onClose} isDisabled={!isComplete}>
+    <Dialog title="New ACL" action="Add" onAction={add} onClose={onClose} isDisabled={!isComplete}>
       <div class="row">
-        {user === undefined && <TextField label="User, * for everybody" value={who} onValue={setWho} />}
-        <Choice label="May or not" value={may} onValue={setMay} among={MAY} />
-        <Choice label="Do" value={operation} onValue={setOperation} among={Object.fromEntries(OPERATIONS.map((one) => [one, one]))} />
-        <Choice label="With" value={resourceType} onValue={setType} among={TYPES} />
-        {resourceType !== 'cluster' && <TextField label="Named; * is any, orders.* a beginning" value={name} onValue={setName} />}
-        <TextField label="From the address" value={host} onValue={setHost} hint="any" />
+        {user === undefined && <TextField label="User (* for all users)" value={userName} onValue={setUserName} />}
+        <Choice label="Permission" value={permission} onValue={setPermission} options={PERMISSIONS} />
+        <Choice
+          label="Operation"
+          value={operation}
+          onValue={setOperation}
+          options={Object.fromEntries(OPERATIONS.map((one) => [one, one]))}
+        />
+        <Choice label="Resource type" value={resourceType} onValue={setType} options={TYPES} />
+        {resourceType !== 'cluster' && (
+          <TextField label="Resource name (* for any, orders.* for a prefix)" value={name} onValue={setName} />
+        )}
+        <TextField label="Host" value={host} onValue={setHost} hint="any" />
       </div>
       {isComplete && (
         <>
           <p>
             <b>{textOf(rule)}</b>
           </p>
-          <Meaning rule={rule} />
+          <AccessPreview rule={rule} />
         </>
       )}
     </Dialog>
   )
 }
 
-/** What the rule is about, before and after the change. */
-function Meaning({ rule, isRemoved = false }: { readonly rule: Rule; readonly isRemoved?: boolean }) {
+/** Shows whether the ACL's operation is allowed before and after the change, and why. */
+function AccessPreview({ rule, isRemoved = false }: { readonly rule: Rule; readonly isRemoved?: boolean }) {
   const load = async (signal: AbortSignal) => {
     const { principal, host, operation, resourceType, resourceName } = rule
-    const question = { principal, host: host === '*' ? '' : host, operation, resourceType, resourceName }
+    const request = { principal, host: host === '*' ? '' : host, operation, resourceType, resourceName }
     return Promise.all([
-      call('Access', 'checkAccess', question, { signal }),
-      call('Access', 'checkAccess', { ...question, [isRemoved ? 'removed' : 'added']: [rule] }, { signal }),
+      call('Access', 'checkAccess', request, { signal }),
+      call('Access', 'checkAccess', { ...request, [isRemoved ? 'removed' : 'added']: [rule] }, { signal }),
     ])
   }
   const { value, error } = useLoaded(load, [rule], 0)
   if (value === undefined) return <Problem error={error} />
   const [now, then] = value
-  const word = (isAllowed: boolean): string => (isAllowed ? 'allowed' : 'refused')
+  const word = (isAllowed: boolean): string => (isAllowed ? 'allowed' : 'denied')
   const why =
     now.rule !== undefined && !isRemoved && textOf(now.rule) === textOf(rule)
-      ? 'this very rule is there already'
+      ? 'this ACL already exists'
       : then.admin
-        ? 'the settings of the node let this user do everything'
+        ? 'this user is a superuser'
         : then.rule === undefined
-          ? 'no other rule fits'
+          ? 'no other ACL matches'
           : isRemoved || textOf(then.rule) !== textOf(rule)
-            ? `because ${textOf(then.rule)}`
-            : 'by this rule'
+            ? `the ACL “${textOf(then.rule)}” applies`
+            : 'this ACL applies'
   return (
     <p role="status">
       {now.allowed === then.allowed
-        ? `This is ${word(now.allowed)} now, and stays so: `
-        : `Now it is ${word(now.allowed)}, then ${word(then.allowed)}: `}
+        ? `Access stays ${word(now.allowed)}: `
+        : `Access changes from ${word(now.allowed)} to ${word(then.allowed)}: `}
       {why}
       {then.explanation ? ` (${then.explanation})` : ''}.
     </p>

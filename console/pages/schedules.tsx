@@ -1,8 +1,8 @@
-/** Records that are written again and again, by the clock. */
+/** The list of cron schedules, with dialogs to run, pause, resume, adopt and delete them. */
 import { useState } from 'preact/hooks'
 import type { Schedule as StoredSchedule } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { call, type Json } from '../api/call.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { matches } from '../parts/filter.tsx'
@@ -16,51 +16,59 @@ type Schedule = Json<StoredSchedule>
 
 const COLUMNS: readonly Column<Schedule>[] = [
   { title: 'Schedule', isWide: true, value: ({ name }) => name },
-  { title: 'Writes to', value: ({ topic }) => topic, cell: ({ topic }) => <a href={hrefOf(['topics', topic])}>{topic}</a> },
-  { title: 'When', value: ({ cron }) => cron, cell: ({ cron }) => <code>{cron}</code> },
-  { title: 'Zone', value: ({ zone }) => zone || 'UTC' },
-  { title: 'Last', value: ({ lastMs }) => numberOf(lastMs), cell: ({ lastMs }) => (lastMs === undefined ? '–' : time(lastMs)) },
+  { title: 'Topic', value: ({ topic }) => topic, cell: ({ topic }) => <a href={hrefOf(['topics', topic])}>{topic}</a> },
+  { title: 'Cron', value: ({ cron }) => cron, cell: ({ cron }) => <code>{cron}</code> },
+  { title: 'Time zone', value: ({ zone }) => zone || 'UTC' },
+  { title: 'Last run', value: ({ lastMs }) => numberOf(lastMs), cell: ({ lastMs }) => (lastMs === undefined ? '–' : time(lastMs)) },
   {
-    title: 'Next',
+    title: 'Next run',
     value: ({ nextMs }) => numberOf(nextMs),
     cell: ({ nextMs, paused, blocked }) => {
-      if (paused) return <State mood="idle">paused</State>
-      if (blocked) return <State mood="bad">blocked</State>
+      if (paused) return <State tone="idle">paused</State>
+      if (blocked) return <State tone="bad">blocked</State>
       return nextMs === undefined ? 'never' : time(nextMs)
     },
   },
-  { title: 'Owner', value: ({ owner }) => owner, cell: ({ owner }) => owner || <State mood="warn">no owner</State> },
+  { title: 'Owner', value: ({ owner }) => owner, cell: ({ owner }) => owner || <State tone="warn">no owner</State> },
 ]
 
 type Change = 'run' | 'pause' | 'resume' | 'adopt' | 'delete'
 
-/** What each change is called, and what it does. */
-const CHANGES: Readonly<Record<Change, { readonly action: string; readonly word: string; readonly text: string }>> = {
-  run: { action: 'SCHEDULE_ACTION_RUN_NOW', word: 'Write now', text: 'Its record is written once, besides its times.' },
-  pause: { action: 'SCHEDULE_ACTION_PAUSE', word: 'Pause', text: 'Nothing is written until it is resumed.' },
-  resume: { action: 'SCHEDULE_ACTION_RESUME', word: 'Resume', text: 'It goes on with its next time. What was missed is not made up.' },
+/** The API action, button label and dialog text of each change. */
+const CHANGES: Readonly<Record<Change, { readonly action: string; readonly label: string; readonly text: string }>> = {
+  run: {
+    action: 'SCHEDULE_ACTION_RUN_NOW',
+    label: 'Run now',
+    text: 'The schedule writes its record once, in addition to its regular runs.',
+  },
+  pause: { action: 'SCHEDULE_ACTION_PAUSE', label: 'Pause', text: 'The schedule writes no records until it is resumed.' },
+  resume: { action: 'SCHEDULE_ACTION_RESUME', label: 'Resume', text: 'The schedule continues with its next run. Missed runs are skipped.' },
   adopt: {
     action: 'SCHEDULE_ACTION_ADOPT',
-    word: 'Adopt',
+    label: 'Adopt',
     text: 'You become the owner. The schedule writes with your permissions, and stops if the password or token that you are using now is changed or revoked.',
   },
-  delete: { action: 'SCHEDULE_ACTION_DELETE', word: 'Delete', text: 'It writes nothing any more. Records that it has written stay.' },
+  delete: {
+    action: 'SCHEDULE_ACTION_DELETE',
+    label: 'Delete',
+    text: 'The schedule stops running. Records that it has already written are kept.',
+  },
 }
 
-export function Schedules({ sought }: { readonly sought: string }) {
+export function Schedules({ searchText }: { readonly searchText: string }) {
   const { value, error, reload } = useLoaded((signal) => call('Schedules', 'listSchedules', {}, { signal }), [])
-  const { canChange } = useRights()
+  const { canChange } = usePermissions()
   const [isCreating, setCreating] = useState(false)
-  const [wanted, setWanted] = useState<{ readonly schedule: Schedule; readonly change: Change }>()
+  const [selection, setSelection] = useState<{ readonly schedule: Schedule; readonly change: Change }>()
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const buttons: Column<Schedule> = {
-    title: 'Change',
+    title: 'Actions',
     value: () => undefined,
     cell: (schedule) =>
       (['run', schedule.paused ? 'resume' : 'pause', 'adopt', 'delete'] as const).map((change) => (
         <>
-          <button type="button" class="small" onClick={() => setWanted({ schedule, change })}>
-            {CHANGES[change].word} …
+          <button type="button" class="small" onClick={() => setSelection({ schedule, change })}>
+            {CHANGES[change].label} …
           </button>{' '}
         </>
       )),
@@ -89,12 +97,12 @@ export function Schedules({ sought }: { readonly sought: string }) {
       <Table
         label="Schedules"
         columns={mayChange ? [...COLUMNS, buttons] : COLUMNS}
-        rows={value.schedules.filter(({ name, topic }) => matches(`${name} ${topic}`, sought))}
+        rows={value.schedules.filter(({ name, topic }) => matches(`${name} ${topic}`, searchText))}
         keyOf={({ name }) => name}
-        empty={sought === '' ? 'There is none.' : `No schedule fits “${sought}”.`}
+        empty={searchText === '' ? 'No schedules yet.' : `No schedule matches “${searchText}”.`}
       />
       {isCreating && <NewSchedule onClose={() => setCreating(false)} onDone={reload} />}
-      {wanted !== undefined && <ChangeDialog {...wanted} onClose={() => setWanted(undefined)} onDone={reload} />}
+      {selection !== undefined && <ChangeDialog {...selection} onClose={() => setSelection(undefined)} onDone={reload} />}
     </>
   )
 }
@@ -107,8 +115,8 @@ interface ChangeProps {
 }
 
 function ChangeDialog({ schedule: { name }, change, onClose, onDone }: ChangeProps) {
-  const { action, word, text } = CHANGES[change]
-  // One for the dialog: who presses twice changes nothing twice.
+  const { action, label, text } = CHANGES[change]
+  // One idempotency key per dialog, so that submitting twice applies the change once.
   const [changeId] = useState(() => Math.floor(Math.random() * Number.MAX_SAFE_INTEGER))
   const run = async (): Promise<void> => {
     await call('Schedules', 'changeSchedule', { name, action, changeId })
@@ -117,8 +125,8 @@ function ChangeDialog({ schedule: { name }, change, onClose, onDone }: ChangePro
   const isDelete = change === 'delete'
   return (
     <Dialog
-      title={`${word}: ${name}`}
-      action={word}
+      title={`${label}: ${name}`}
+      action={label}
       onAction={run}
       onClose={onClose}
       isDangerous={isDelete}

@@ -1,9 +1,9 @@
-/** One topic: its messages, delayed records, partitions, settings and readers. */
+/** The page of one topic: messages, delayed records, partitions, settings and consumer groups. */
 import { useState } from 'preact/hooks'
 import type { ConfigEntry } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { call, checked, type Json } from '../api/call.ts'
 import { describedGroups, type Group } from '../api/nodes.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { type Partition, recordsOf, type Topic, topicNamed } from '../api/topics.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
@@ -16,13 +16,13 @@ import { Delayed } from './delayed.tsx'
 import { GroupState } from './groups.tsx'
 import { Messages } from './messages.tsx'
 
-const TABS = { messages: 'Messages', delayed: 'Delayed', partitions: 'Partitions', settings: 'Settings', readers: 'Read by' } as const
+const TABS = { messages: 'Messages', delayed: 'Delayed', partitions: 'Partitions', settings: 'Settings', readers: 'Consumers' } as const
 
 type Change = 'grow' | 'delete'
 
 export function TopicPage({ topic, route }: { readonly topic: string; readonly route: Route }) {
   const { value, error, reload } = useLoaded((signal) => topicNamed(topic, signal), [topic])
-  const { canChange } = useRights({ topic })
+  const { canChange } = usePermissions({ topic })
   const [change, setChange] = useState<Change>()
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const tab = route.query.get('tab') ?? 'messages'
@@ -77,39 +77,39 @@ function DeleteDialog({ topic: { about, records, sizeBytes, partitions }, onClos
   return (
     <Dialog title={`Delete ${about.name}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={about.name}>
       <p>
-        {plural(records, 'record')} in {plural(partitions.length, 'partition')} ({bytes(sizeBytes)}) go with it, on every node. There is no
-        way back.
+        {plural(records, 'record')} in {plural(partitions.length, 'partition')} ({bytes(sizeBytes)}) will be deleted from every node. This
+        cannot be undone.
       </p>
     </Dialog>
   )
 }
 
 function GrowDialog({ topic: { about, partitions }, onClose, onDone }: ChangeProps & { readonly onDone: () => void }) {
-  const [wanted, setWanted] = useState(partitions.length + 1)
+  const [draft, setDraft] = useState(partitions.length + 1)
   const grow = async (): Promise<void> => {
-    checked((await call('Cluster', 'growTopics', { topics: [{ name: about.name, partitions: wanted }] })).topics[0])
+    checked((await call('Cluster', 'growTopics', { topics: [{ name: about.name, partitions: draft }] })).topics[0])
     onDone()
   }
   return (
     <Dialog
-      title={`Partitions of ${about.name}`}
-      action={`Make it ${count(wanted)}`}
+      title={`Add partitions to ${about.name}`}
+      action={`Increase to ${count(draft)}`}
       onAction={grow}
       onClose={onClose}
-      isDisabled={wanted <= partitions.length}
+      isDisabled={draft <= partitions.length}
     >
       <label class="field">
-        <span>In all, now {count(partitions.length)}</span>
+        <span>Total partitions (currently {count(partitions.length)})</span>
         <input
           type="number"
           min={partitions.length + 1}
-          value={wanted}
-          onInput={({ currentTarget }) => setWanted(Number(currentTarget.value))}
+          value={draft}
+          onInput={({ currentTarget }) => setDraft(Number(currentTarget.value))}
         />
       </label>
       <p>
-        New records of a key may go to another partition from then on, and are no longer in order with the older ones. Partitions never go
-        away again.
+        Keys may map to different partitions afterwards, so new records are not ordered with older records of the same key. Partitions
+        cannot be removed.
       </p>
     </Dialog>
   )
@@ -126,15 +126,15 @@ const PARTITIONS: readonly Column<Partition>[] = [
     value: ({ about }) => about.isr.length - about.replicas.length,
     cell: ({ about: { leader, isr, replicas }, log }) =>
       numberOf(leader) < 0 ? (
-        <State mood="bad">no leader</State>
+        <State tone="bad">no leader</State>
       ) : log === undefined ? (
-        <State mood="bad">unavailable</State>
+        <State tone="bad">unavailable</State>
       ) : isr.length < replicas.length ? (
-        <State mood="warn">
+        <State tone="warn">
           {isr.length} of {replicas.length} in sync
         </State>
       ) : (
-        <State mood="good">in sync</State>
+        <State tone="good">in sync</State>
       ),
   },
   {
@@ -145,13 +145,13 @@ const PARTITIONS: readonly Column<Partition>[] = [
   },
   { title: 'Replicas', value: ({ about }) => about.replicas.join(', ') },
   {
-    title: 'First',
+    title: 'Start offset',
     isNumber: true,
     value: ({ log }) => numberOf(log?.logStartOffset),
     cell: ({ log }) => (log ? count(log.logStartOffset) : '–'),
   },
   {
-    title: 'End',
+    title: 'End offset',
     isNumber: true,
     value: ({ log }) => numberOf(log?.highWatermark),
     cell: ({ log }) => (log ? count(log.highWatermark) : '–'),
@@ -161,7 +161,7 @@ const PARTITIONS: readonly Column<Partition>[] = [
 ]
 
 function Partitions({ partitions }: { readonly partitions: readonly Partition[] }) {
-  return <Table label="Partitions" columns={PARTITIONS} rows={partitions} keyOf={({ about }) => about.partition} empty="There is none." />
+  return <Table label="Partitions" columns={PARTITIONS} rows={partitions} keyOf={({ about }) => about.partition} empty="No partitions." />
 }
 
 function Settings({ topic, canChange }: { readonly topic: string; readonly canChange: boolean }) {
@@ -172,7 +172,7 @@ function Settings({ topic, canChange }: { readonly topic: string; readonly canCh
   const [changing, setChanging] = useState<Json<ConfigEntry>>()
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const change: Column<Json<ConfigEntry>> = {
-    title: 'Change',
+    title: 'Actions',
     value: () => undefined,
     cell: (entry) => (
       <button type="button" class="small" onClick={() => setChanging(entry)}>
@@ -187,7 +187,7 @@ function Settings({ topic, canChange }: { readonly topic: string; readonly canCh
         columns={canChange ? [...SETTING_COLUMNS, change] : SETTING_COLUMNS}
         rows={value}
         keyOf={({ key }) => key}
-        empty="There is none."
+        empty="No settings."
       />
       {changing !== undefined && <SettingDialog topic={topic} entry={changing} onClose={() => setChanging(undefined)} onDone={reload} />}
     </>
@@ -202,21 +202,21 @@ interface SettingProps {
 }
 
 function SettingDialog({ topic, entry: { key, value, defaultValue, text }, onClose, onDone }: SettingProps) {
-  const [wanted, setWanted] = useState(value)
+  const [draft, setDraft] = useState(value)
   const change = async (): Promise<void> => {
     const resource = { scope: 'CONFIG_SCOPE_TOPIC', name: topic }
-    const changes = wanted === defaultValue ? { reset: [key] } : { set: { [key]: wanted } }
+    const changes = draft === defaultValue ? { reset: [key] } : { set: { [key]: draft } }
     checked((await call('Cluster', 'alterConfigs', { resources: [{ resource, ...changes }] })).resources[0])
     onDone()
   }
   return (
-    <Dialog title={`${key} of ${topic}`} action="Change" onAction={change} onClose={onClose} isDisabled={wanted === value}>
+    <Dialog title={`${key} of ${topic}`} action="Change" onAction={change} onClose={onClose} isDisabled={draft === value}>
       <p>{text}</p>
       <label class="field">
         <span>
-          Now {value || 'empty'}, by default {defaultValue || 'empty'}
+          Value (current: {value || 'empty'}, default: {defaultValue || 'empty'})
         </span>
-        <input value={wanted} onInput={({ currentTarget }) => setWanted(currentTarget.value)} spellcheck={false} />
+        <input value={draft} onInput={({ currentTarget }) => setDraft(currentTarget.value)} spellcheck={false} />
       </label>
     </Dialog>
   )
@@ -236,8 +236,8 @@ const READERS: readonly Column<Reader>[] = [
     cell: ({ group }) => <a href={hrefOf(['groups', group.group])}>{group.group}</a>,
   },
   { title: 'State', value: ({ group }) => group.state, cell: ({ group }) => <GroupState group={group} /> },
-  { title: 'Lag here', isNumber: true, value: ({ lagRecords }) => lagRecords, cell: ({ lagRecords }) => count(lagRecords) },
-  { title: 'Behind by', isNumber: true, value: ({ lagMs }) => lagMs, cell: ({ lagMs }) => span(lagMs) },
+  { title: 'Lag', isNumber: true, value: ({ lagRecords }) => lagRecords, cell: ({ lagRecords }) => count(lagRecords) },
+  { title: 'Time lag', isNumber: true, value: ({ lagMs }) => lagMs, cell: ({ lagMs }) => span(lagMs) },
 ]
 
 async function readersOf(topic: string, signal: AbortSignal): Promise<readonly Reader[]> {
@@ -256,7 +256,7 @@ function Readers({ topic }: { readonly topic: string }) {
     <>
       <Problem error={error} />
       <Table
-        label="Groups that read it"
+        label="Consumer groups"
         columns={READERS}
         rows={value}
         keyOf={({ group }) => group.group}

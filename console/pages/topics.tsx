@@ -1,7 +1,7 @@
-/** All topics. */
+/** The list of topics, and the dialog that creates one. */
 import { useState } from 'preact/hooks'
 import { call, checked } from '../api/call.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { type Topic, topicsOf } from '../api/topics.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
@@ -25,17 +25,17 @@ const COLUMNS: readonly Column<Topic>[] = [
   {
     title: 'State',
     value: ({ trouble }) => trouble ?? '',
-    cell: ({ trouble }) => (trouble === undefined ? <State mood="good">in sync</State> : <State mood="bad">{trouble}</State>),
+    cell: ({ trouble }) => (trouble === undefined ? <State tone="good">in sync</State> : <State tone="bad">{trouble}</State>),
   },
 ]
 
 export function TopicsPage({ route }: { readonly route: Route }) {
   const { value, error, reload } = useLoaded(topicsOf, [])
-  const { canChange } = useRights()
+  const { canChange } = usePermissions()
   const [isCreating, setCreating] = useState(false)
-  const sought = route.query.get('q') ?? ''
+  const searchText = route.query.get('q') ?? ''
   const withInternal = route.query.has('internal')
-  const rows = value?.filter(({ about }) => (withInternal || !about.internal) && matches(about.name, sought)) ?? []
+  const rows = value?.filter(({ about }) => (withInternal || !about.internal) && matches(about.name, searchText)) ?? []
   return (
     <>
       <Head title="Topics">
@@ -47,7 +47,7 @@ export function TopicsPage({ route }: { readonly route: Route }) {
           />
           Internal
         </label>
-        <Filter label="Find a topic" value={sought} />
+        <Filter label="Find a topic" value={searchText} />
         {canChange('create', 'cluster') && (
           <button type="button" class="primary" onClick={() => setCreating(true)}>
             New topic
@@ -63,7 +63,7 @@ export function TopicsPage({ route }: { readonly route: Route }) {
           columns={COLUMNS}
           rows={rows}
           keyOf={({ about }) => about.name}
-          empty={sought === '' ? 'There is no topic yet.' : `No topic has “${sought}” in its name.`}
+          empty={searchText === '' ? 'No topics yet.' : `No topic matches “${searchText}”.`}
         />
       )}
       {isCreating && <NewTopic onClose={() => setCreating(false)} onDone={reload} />}
@@ -92,7 +92,7 @@ function NewTopic({ onClose, onDone }: { readonly onClose: () => void; readonly 
           type="number"
           min="1"
           value={partitions}
-          placeholder="as the cluster has it"
+          placeholder="cluster default"
           onInput={({ currentTarget }) => setPartitions(currentTarget.value)}
         />
       </label>

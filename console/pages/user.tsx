@@ -1,9 +1,9 @@
-/** One user: password, tokens and rules. */
+/** The page of one user: password, tokens and ACLs. */
 import { useState } from 'preact/hooks'
 import type { TokenDescription } from '../../protocol/gen/tidemark/v1/access.ts'
 import { call, checked, type Json } from '../api/call.ts'
 import { setPassword } from '../api/passwords.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { Choice, PasswordField, TextField } from '../parts/field.tsx'
@@ -19,9 +19,9 @@ type Token = Json<TokenDescription>
 
 const TOKENS: readonly Column<Token>[] = [
   { title: 'Token', isWide: true, value: ({ name }) => name },
-  { title: 'Made', value: ({ createdMs }) => numberOf(createdMs), cell: ({ createdMs }) => time(createdMs) },
+  { title: 'Created', value: ({ createdMs }) => numberOf(createdMs), cell: ({ createdMs }) => time(createdMs) },
   {
-    title: 'Ends',
+    title: 'Expires',
     value: ({ expiresMs }) => numberOf(expiresMs) || Number.POSITIVE_INFINITY,
     cell: ({ expiresMs }) => (numberOf(expiresMs) === 0 ? 'never' : time(expiresMs)),
   },
@@ -33,14 +33,14 @@ export function UserPage({ user }: { readonly user: string }) {
   const load = async (signal: AbortSignal): Promise<User | undefined> =>
     (await call('Access', 'describeUsers', { users: [user] }, { signal })).users[0]
   const { value, error, reload } = useLoaded(load, [user], 0)
-  const { canChange } = useRights()
+  const { canChange } = usePermissions()
   const [change, setChange] = useState<Change>()
-  const [made, setMade] = useState('')
+  const [newToken, setNewToken] = useState('')
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const mayChange = canChange('alter', 'cluster')
-  const isEverybody = user === '*'
+  const isWildcard = user === '*'
   const revoke: Column<Token> = {
-    title: 'Change',
+    title: 'Actions',
     value: () => undefined,
     cell: (token) => (
       <button type="button" class="small" aria-label={`Revoke ${token.name}`} onClick={() => setChange({ revoked: token })}>
@@ -51,8 +51,8 @@ export function UserPage({ user }: { readonly user: string }) {
   const props = { user: value, onClose: () => setChange(undefined), onDone: reload }
   return (
     <>
-      <Head title={isEverybody ? 'Everybody' : user}>
-        {mayChange && !isEverybody && (
+      <Head title={isWildcard ? 'All users' : user}>
+        {mayChange && !isWildcard && (
           <>
             <button type="button" onClick={() => setChange('password')}>
               New password …
@@ -61,31 +61,31 @@ export function UserPage({ user }: { readonly user: string }) {
               New token …
             </button>
             <button type="button" onClick={() => setChange('remove')} disabled={value.error !== undefined}>
-              Remove …
+              Delete …
             </button>
           </>
         )}
       </Head>
-      {!isEverybody && (
+      {!isWildcard && (
         <>
           <dl class="figures">
             <Figure label="Password">{passwordOf(value)}</Figure>
           </dl>
-          {made !== '' && <Secret label="Token" value={made} onClose={() => setMade('')} />}
+          {newToken !== '' && <Secret label="Token" value={newToken} onClose={() => setNewToken('')} />}
           <h2>Tokens</h2>
           <Table
             label="Tokens"
             columns={mayChange ? [...TOKENS, revoke] : TOKENS}
             rows={value.tokens}
             keyOf={({ name }) => name}
-            empty="There is none."
+            empty="No tokens."
           />
         </>
       )}
-      <h2>Rules</h2>
+      <h2>ACLs</h2>
       <Rules user={user} />
       {change === 'password' && <PasswordDialog {...props} />}
-      {change === 'token' && <TokenDialog {...props} onMade={setMade} />}
+      {change === 'token' && <TokenDialog {...props} onCreated={setNewToken} />}
       {change === 'remove' && <RemoveDialog {...props} />}
       {typeof change === 'object' && <RevokeDialog {...props} token={change.revoked} />}
     </>
@@ -105,31 +105,31 @@ function PasswordDialog({ user: { user, passwords }, onClose, onDone }: ChangePr
     onDone()
   }
   return (
-    <Dialog title={`New password of ${user}`} action="Set" onAction={change} onClose={onClose} isDisabled={password === ''}>
+    <Dialog title={`New password for ${user}`} action="Set" onAction={change} onClose={onClose} isDisabled={password === ''}>
       <PasswordField label="Password" value={password} onValue={setText} />
-      {passwords.length > 0 && <p>Whoever has logged in with the old one is refused within a second. Tokens stay.</p>}
+      {passwords.length > 0 && <p>Clients that authenticated with the old password are rejected within a second. Tokens remain valid.</p>}
     </Dialog>
   )
 }
 
 const DAY_MS = 86_400_000
-const LASTS = { 30: '30 days', 90: '90 days', 365: 'a year', 0: 'no end' } as const
+const LIFETIMES = { 30: '30 days', 90: '90 days', 365: '1 year', 0: 'no expiry' } as const
 
-function TokenDialog({ user: { user }, onClose, onDone, onMade }: ChangeProps & { readonly onMade: (token: string) => void }) {
+function TokenDialog({ user: { user }, onClose, onDone, onCreated }: ChangeProps & { readonly onCreated: (token: string) => void }) {
   const [name, setName] = useState('')
   const [days, setDays] = useState('90')
   const create = async (): Promise<void> => {
     const expiresMs = days === '0' ? 0 : Date.now() + Number(days) * DAY_MS
-    onMade((await call('Access', 'createToken', { user, name, expiresMs })).token)
+    onCreated((await call('Access', 'createToken', { user, name, expiresMs })).token)
     onDone()
   }
   return (
     <Dialog title={`New token for ${user}`} action="Create" onAction={create} onClose={onClose} isDisabled={name === ''}>
       <div class="row">
-        <TextField label="What it is for" value={name} onValue={setName} />
-        <Choice label="It lasts" value={days} onValue={setDays} among={LASTS} />
+        <TextField label="Name" value={name} onValue={setName} />
+        <Choice label="Valid for" value={days} onValue={setDays} options={LIFETIMES} />
       </div>
-      <p>Whoever shows it may do what {user} may. It is shown once, when it is made.</p>
+      <p>The token has all permissions of {user} and is shown only once, when it is created.</p>
     </Dialog>
   )
 }
@@ -141,7 +141,7 @@ function RevokeDialog({ user: { user }, token: { name }, onClose, onDone }: Chan
   }
   return (
     <Dialog title={`Revoke ${name}`} action="Revoke" onAction={revoke} onClose={onClose} isDangerous confirmName={name}>
-      <p>Whatever shows this token is refused within a second.</p>
+      <p>Clients that use this token are rejected within a second.</p>
     </Dialog>
   )
 }
@@ -152,10 +152,10 @@ function RemoveDialog({ user: { user, tokens, ruleCount }, onClose }: ChangeProp
     go(hrefOf(['access']))
   }
   return (
-    <Dialog title={`Remove ${user}`} action="Remove" onAction={remove} onClose={onClose} isDangerous confirmName={user}>
+    <Dialog title={`Delete ${user}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={user}>
       <p>
-        {plural(tokens.length, 'token')} and {plural(numberOf(ruleCount), 'rule')} go with it. Whoever is logged in as {user} is refused
-        from then on.
+        {plural(tokens.length, 'token')} and {plural(numberOf(ruleCount), 'ACL')} will be deleted with the user. Clients authenticated as{' '}
+        {user} are rejected from then on.
       </p>
     </Dialog>
   )

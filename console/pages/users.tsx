@@ -1,9 +1,9 @@
-/** All users, and a new one. */
+/** The list of users, and the dialog that creates one. */
 import { useState } from 'preact/hooks'
 import type { UserDescription } from '../../protocol/gen/tidemark/v1/access.ts'
 import { call, type Json } from '../api/call.ts'
 import { setPassword } from '../api/passwords.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Dialog } from '../parts/dialog.tsx'
 import { PasswordField, TextField } from '../parts/field.tsx'
@@ -19,16 +19,16 @@ const COLUMNS: readonly Column<User>[] = [
   { title: 'User', isWide: true, value: ({ user }) => user, cell: ({ user }) => <a href={hrefOf(['access', user])}>{user}</a> },
   { title: 'Password', value: passwordOf },
   { title: 'Tokens', value: ({ tokens }) => tokens.map(({ name }) => name).join(', ') || '–' },
-  { title: 'Rules', isNumber: true, value: ({ ruleCount }) => numberOf(ruleCount) },
+  { title: 'ACLs', isNumber: true, value: ({ ruleCount }) => numberOf(ruleCount) },
 ]
 
 export function passwordOf({ passwords }: User): string {
   return passwords.length === 0 ? 'none' : 'set'
 }
 
-export function Users({ sought }: { readonly sought: string }) {
+export function Users({ searchText }: { readonly searchText: string }) {
   const { value, error } = useLoaded((signal) => call('Access', 'describeUsers', {}, { signal }), [], 0)
-  const { canChange } = useRights()
+  const { canChange } = usePermissions()
   const [isAdding, setAdding] = useState(false)
   if (value === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   return (
@@ -43,9 +43,9 @@ export function Users({ sought }: { readonly sought: string }) {
       <Table
         label="Users"
         columns={COLUMNS}
-        rows={value.users.filter(({ user }) => matches(user, sought))}
+        rows={value.users.filter(({ user }) => matches(user, searchText))}
         keyOf={({ user }) => user}
-        empty={sought === '' ? 'There is no user yet.' : `No user fits “${sought}”.`}
+        empty={searchText === '' ? 'No users yet.' : `No user matches “${searchText}”.`}
       />
       {isAdding && <NewUser users={value.users} onClose={() => setAdding(false)} />}
     </>
@@ -73,10 +73,10 @@ function NewUser({ users, onClose }: { readonly users: readonly User[]; readonly
       <PasswordField label="Password" value={password} onValue={setText} />
       <p role="status">
         {known !== undefined && known.passwords.length > 0
-          ? `There is a user ${user} already.`
+          ? `User ${user} already exists.`
           : rules > 0
-            ? `${plural(rules, 'rule')} for that name will count for this user.`
-            : 'The user can log in, and may do nothing until a rule allows it.'}
+            ? `${plural(rules, 'existing ACL')} for this name will apply to the new user.`
+            : 'The user can log in, but has no permissions until an ACL grants them.'}
       </p>
     </Dialog>
   )

@@ -1,4 +1,4 @@
-/** What can be done with a webhook: each change in a dialog that says what it will do. */
+/** The action buttons of a webhook, each with a confirmation dialog. */
 import { useState } from 'preact/hooks'
 import type { PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { base64Of } from '../api/base64.ts'
@@ -18,10 +18,10 @@ interface ChangesProps {
 
 type Change = 'resume' | 'pause' | 'settings' | 'secret' | 'delete'
 
-const WORDS: Readonly<Record<Change, string>> = {
+const LABELS: Readonly<Record<Change, string>> = {
   resume: 'Send now',
   pause: 'Pause',
-  settings: 'Change',
+  settings: 'Edit',
   secret: 'New secret',
   delete: 'Delete',
 }
@@ -34,7 +34,7 @@ export function WebhookChanges({ isPaused, isFailing, ...props }: ChangesProps) 
       <Test name={props.subscription.name} />
       {changes.map((one) => (
         <button key={one} type="button" class={one === 'resume' ? 'primary' : ''} onClick={() => setChange(one)}>
-          {one === 'resume' && isPaused ? 'Resume' : WORDS[one]} …
+          {one === 'resume' && isPaused ? 'Resume' : LABELS[one]} …
         </button>
       ))}
       {change !== undefined && <ChangeDialog {...props} change={change} onClose={() => setChange(undefined)} />}
@@ -46,7 +46,7 @@ type ChangeProps = Omit<ChangesProps, 'isPaused' | 'isFailing'> & { readonly cha
 
 function ChangeDialog({ change, subscription, onDone, onSecret, onClose }: ChangeProps) {
   const { name } = subscription
-  const ask = async (what: 'pauseSubscription' | 'resumeSubscription'): Promise<void> => {
+  const send = async (what: 'pauseSubscription' | 'resumeSubscription'): Promise<void> => {
     await call('Push', what, { name })
     onDone()
   }
@@ -62,48 +62,48 @@ function ChangeDialog({ change, subscription, onDone, onSecret, onClose }: Chang
   switch (change) {
     case 'resume':
       return (
-        <Dialog title={`Go on with ${name}`} action="Send" onAction={() => ask('resumeSubscription')} onClose={onClose}>
-          <p>What waits is sent at once, also what failed and would be tried again later.</p>
+        <Dialog title={`Resume ${name}`} action="Send" onAction={() => send('resumeSubscription')} onClose={onClose}>
+          <p>Pending records are sent immediately, including those that are waiting for a retry.</p>
         </Dialog>
       )
     case 'pause':
       return (
-        <Dialog title={`Pause ${name}`} action="Pause" onAction={() => ask('pauseSubscription')} onClose={onClose}>
-          <p>Nothing is sent until it is resumed.</p>
+        <Dialog title={`Pause ${name}`} action="Pause" onAction={() => send('pauseSubscription')} onClose={onClose}>
+          <p>No requests are sent until the webhook is resumed.</p>
         </Dialog>
       )
     case 'settings':
-      return <WebhookDialog present={subscription} onClose={onClose} onDone={onDone} />
+      return <WebhookDialog existing={subscription} onClose={onClose} onDone={onDone} />
     case 'secret':
       return (
-        <Dialog title={`New secret for ${name}`} action="Make it" onAction={renewSecret} onClose={onClose}>
-          <p>Requests are signed with it from now on, and for a day with the old one too.</p>
+        <Dialog title={`New secret for ${name}`} action="Generate" onAction={renewSecret} onClose={onClose}>
+          <p>Requests are signed with the new secret from now on, and also with the old one for one day.</p>
         </Dialog>
       )
     case 'delete':
       return (
         <Dialog title={`Delete ${name}`} action="Delete" onAction={remove} onClose={onClose} isDangerous confirmName={name}>
-          <p>Nothing more is sent, and its secret is forgotten.</p>
+          <p>The webhook stops sending requests, and its signing secret is deleted.</p>
         </Dialog>
       )
   }
 }
 
-/** Sends a request without a record, and says what the address answers. */
+/** Sends a test request without a record, and shows the result as the button's label. */
 function Test({ name }: { readonly name: string }) {
-  const [told, setTold] = useState('Test')
+  const [label, setLabel] = useState('Test')
   const test = async (): Promise<void> => {
-    setTold('Waits …')
+    setLabel('Testing …')
     try {
       const { attempt } = await call('Push', 'testSubscription', { name })
-      setTold(attempt?.problem || `Answered ${attempt?.status}`)
+      setLabel(attempt?.problem || `Status ${attempt?.status}`)
     } catch (error) {
-      setTold((error as Error).message)
+      setLabel((error as Error).message)
     }
   }
   return (
-    <button type="button" class="cut" title={told} onClick={() => void test()} aria-live="polite">
-      {told}
+    <button type="button" class="cut" title={label} onClick={() => void test()} aria-live="polite">
+      {label}
     </button>
   )
 }

@@ -1,4 +1,4 @@
-/** Makes a webhook, or changes one. */
+/** The dialog that creates or edits a webhook. */
 import { useState } from 'preact/hooks'
 import type { PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { call, type Json } from '../api/call.ts'
@@ -6,19 +6,19 @@ import { Dialog } from '../parts/dialog.tsx'
 import { TextField } from '../parts/field.tsx'
 
 interface WebhookDialogProps {
-  /** Undefined: a new one is made. */
-  readonly present?: Json<PushSubscription>
+  /** The webhook to edit. Omitted when creating one. */
+  readonly existing?: Json<PushSubscription>
   readonly onClose: () => void
-  /** `secret`: of a new one. */
+  /** `secret` is the signing secret of a new webhook, and empty after an edit. */
   readonly onDone: (secret: string) => void
 }
 
-export function WebhookDialog({ present, onClose, onDone }: WebhookDialogProps) {
-  const isNew = present === undefined
-  const [name, setName] = useState(present?.name ?? '')
-  const [topic, setTopic] = useState(present?.topic ?? '')
-  const [url, setUrl] = useState(present?.url ?? '')
-  const [filter, setFilter] = useState(present?.filter.join('\n') ?? '')
+export function WebhookDialog({ existing, onClose, onDone }: WebhookDialogProps) {
+  const isNew = existing === undefined
+  const [name, setName] = useState(existing?.name ?? '')
+  const [topic, setTopic] = useState(existing?.topic ?? '')
+  const [url, setUrl] = useState(existing?.url ?? '')
+  const [filter, setFilter] = useState(existing?.filter.join('\n') ?? '')
   const save = async (): Promise<void> => {
     const conditions = filter.split('\n').filter((line) => line.trim() !== '')
     if (isNew) onDone((await call('Push', 'createSubscription', { subscription: { name, topic, url, filter: conditions } })).secret)
@@ -29,8 +29,8 @@ export function WebhookDialog({ present, onClose, onDone }: WebhookDialogProps) 
   }
   return (
     <Dialog
-      title={isNew ? 'New webhook' : `Change ${name}`}
-      action={isNew ? 'Create' : 'Change'}
+      title={isNew ? 'New webhook' : `Edit ${name}`}
+      action={isNew ? 'Create' : 'Save'}
       onAction={save}
       onClose={onClose}
       isDisabled={[name, topic, url].includes('')}
@@ -38,12 +38,12 @@ export function WebhookDialog({ present, onClose, onDone }: WebhookDialogProps) 
       {isNew && (
         <div class="row">
           <TextField label="Name" value={name} onValue={setName} />
-          <TextField label="Sends the records of the topic" value={topic} onValue={setTopic} />
+          <TextField label="Topic" value={topic} onValue={setTopic} />
         </div>
       )}
-      <TextField label="To the address" value={url} onValue={setUrl} hint="https://example.com/hooks" />
+      <TextField label="URL" value={url} onValue={setUrl} hint="https://example.com/hooks" />
       <label class="field">
-        <span>Only what meets these conditions, one on each line</span>
+        <span>Filter (optional, one condition per line)</span>
         <textarea
           rows={3}
           value={filter}
@@ -53,7 +53,9 @@ export function WebhookDialog({ present, onClose, onDone }: WebhookDialogProps) 
         />
       </label>
       <p>
-        {isNew ? 'Each record that is written from then on is sent until the address takes it.' : 'It counts from the next request on.'}
+        {isNew
+          ? 'Each record written from now on is sent to the URL, and retried if the request fails.'
+          : 'The change applies from the next request.'}
       </p>
     </Dialog>
   )

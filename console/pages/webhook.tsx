@@ -1,7 +1,7 @@
-/** One webhook: whether its address takes the records, and what became of the latest requests. */
+/** The page of one webhook: its delivery state and the results of its latest requests. */
 import { useState } from 'preact/hooks'
 import { call } from '../api/call.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { count, numberOf, span, time } from '../parts/format.ts'
 import { Figure, Head, Loading, Problem, State } from '../parts/notices.tsx'
@@ -18,23 +18,23 @@ const ATTEMPTS: readonly Column<Attempt>[] = [
   { title: 'Partition', isNumber: true, value: ({ partition }) => numberOf(partition) },
   { title: 'Offset', isNumber: true, value: ({ offset }) => numberOf(offset), cell: ({ offset }) => count(offset) },
   { title: 'Attempt', isNumber: true, value: ({ attempt }) => numberOf(attempt) },
-  { title: 'Took', isNumber: true, value: ({ tookMs }) => numberOf(tookMs), cell: ({ tookMs }) => span(tookMs) },
+  { title: 'Duration', isNumber: true, value: ({ tookMs }) => numberOf(tookMs), cell: ({ tookMs }) => span(tookMs) },
   {
-    title: 'Answer',
+    title: 'Response',
     isWide: true,
     value: ({ problem }) => problem,
-    cell: ({ problem, status }) => (problem === '' ? <State mood="good">{status}</State> : <State mood="bad">{problem}</State>),
+    cell: ({ problem, status }) => (problem === '' ? <State tone="good">{status}</State> : <State tone="bad">{problem}</State>),
   },
 ]
 
 async function loadWebhook(name: string, signal: AbortSignal): Promise<Webhook> {
-  // A name that it does not know the node refuses.
+  // The node returns an error for an unknown name, so the list has an element.
   return (await call('Push', 'listSubscriptions', { name }, { signal })).subscriptions[0] as Webhook
 }
 
 export function WebhookPage({ name }: { readonly name: string }) {
   const { value, error, reload } = useLoaded((signal) => loadWebhook(name, signal), [name], 2000)
-  const { canChange } = useRights({ group: name })
+  const { canChange } = usePermissions({ group: name })
   const [secret, setSecret] = useState('')
   if (value?.subscription === undefined) return error === undefined ? <Loading /> : <Problem error={error} />
   const { subscription, paused, trouble, nodes } = value
@@ -63,10 +63,10 @@ export function WebhookPage({ name }: { readonly name: string }) {
         <Figure label="State">
           <WebhookState webhook={value} />
         </Figure>
-        <Figure label="Taken">{count(sumOf(value, ({ delivered }) => delivered))}</Figure>
+        <Figure label="Delivered">{count(sumOf(value, ({ delivered }) => delivered))}</Figure>
         <Figure label="Failed">{count(sumOf(value, ({ failed }) => failed))}</Figure>
-        <Figure label="Given up">{count(sumOf(value, ({ givenUp }) => givenUp))}</Figure>
-        <Figure label="Passed over">{count(sumOf(value, ({ passedOver }) => passedOver))}</Figure>
+        <Figure label="Dead-lettered">{count(sumOf(value, ({ givenUp }) => givenUp))}</Figure>
+        <Figure label="Filtered out">{count(sumOf(value, ({ passedOver }) => passedOver))}</Figure>
       </dl>
       <About webhook={value} />
       <h2>Latest requests</h2>
@@ -75,7 +75,7 @@ export function WebhookPage({ name }: { readonly name: string }) {
         columns={ATTEMPTS}
         rows={attempts}
         keyOf={({ timeMs, partition, offset }) => `${timeMs} ${partition} ${offset}`}
-        empty="Nothing was sent since the nodes have started."
+        empty="No requests since the nodes started."
       />
     </>
   )
@@ -89,11 +89,11 @@ function About({ webhook: { subscription, owner } }: { readonly webhook: Webhook
       {filter.length > 0 && (
         <>
           {' '}
-          that meet <code>{filter.join(', ')}</code>
+          if they match <code>{filter.join(', ')}</code>
         </>
       )}
-      {Object.keys(headers).length > 0 && `, with ${Object.keys(headers).join(', ')}`}, with the rights of {owner}.{' '}
-      <a href={hrefOf(['queues', topic, name])}>What waits, and what was given up</a>
+      {Object.keys(headers).length > 0 && `, with the headers ${Object.keys(headers).join(', ')}`}, using the permissions of {owner}.{' '}
+      <a href={hrefOf(['queues', topic, name])}>Backlog and dead letters</a>
     </p>
   )
 }

@@ -1,9 +1,9 @@
-/** All webhooks: which records the cluster sends to which address, and whether they are taken. */
+/** The list of webhooks, with their topic, URL and delivery state. */
 import { useState } from 'preact/hooks'
 import type { PushDescription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { call, type Json } from '../api/call.ts'
 import { clusterNow } from '../api/clock.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { Filter, matches } from '../parts/filter.tsx'
 import { count, numberOf, span } from '../parts/format.ts'
@@ -27,10 +27,10 @@ export function attemptsOf({ nodes }: Webhook): Webhook['nodes'][number]['attemp
 export function WebhookState({ webhook }: { readonly webhook: Webhook }) {
   const trouble = webhook.trouble || webhook.nodes.find((node) => node.trouble !== '')?.trouble
   const heldMs = Math.max(0, ...webhook.nodes.map(({ heldUntilMs }) => numberOf(heldUntilMs))) - clusterNow()
-  if (webhook.paused) return <State mood="warn">paused</State>
-  if (trouble) return <State mood="bad">sends nothing</State>
-  if (heldMs > 0) return <State mood="bad">fails, left alone for {span(heldMs)}</State>
-  return attemptsOf(webhook)[0]?.problem ? <State mood="warn">fails</State> : <State mood="good">sends</State>
+  if (webhook.paused) return <State tone="warn">paused</State>
+  if (trouble) return <State tone="bad">blocked</State>
+  if (heldMs > 0) return <State tone="bad">failing, suspended for {span(heldMs)}</State>
+  return attemptsOf(webhook)[0]?.problem ? <State tone="warn">failing</State> : <State tone="good">active</State>
 }
 
 const COLUMNS: readonly Column<Webhook>[] = [
@@ -46,13 +46,13 @@ const COLUMNS: readonly Column<Webhook>[] = [
     cell: ({ subscription }) => <a href={hrefOf(['topics', subscription?.topic ?? ''])}>{subscription?.topic}</a>,
   },
   {
-    title: 'Address',
+    title: 'URL',
     value: ({ subscription }) => subscription?.url,
     cell: ({ subscription }) => <code class="cut">{subscription?.url}</code>,
   },
-  { title: 'State', value: ({ paused }) => (paused ? 'paused' : 'sends'), cell: (webhook) => <WebhookState webhook={webhook} /> },
+  { title: 'State', value: ({ paused }) => (paused ? 'paused' : 'active'), cell: (webhook) => <WebhookState webhook={webhook} /> },
   {
-    title: 'Taken',
+    title: 'Delivered',
     isNumber: true,
     value: (webhook) => sumOf(webhook, ({ delivered }) => delivered),
     cell: (webhook) => count(sumOf(webhook, ({ delivered }) => delivered)),
@@ -67,10 +67,10 @@ const COLUMNS: readonly Column<Webhook>[] = [
 
 export function WebhooksPage({ route }: { readonly route: Route }) {
   const { value, error, reload } = useLoaded((signal) => call('Push', 'listSubscriptions', {}, { signal }), [])
-  const { canChange } = useRights()
+  const { canChange } = usePermissions()
   const [isCreating, setCreating] = useState(false)
   const [secret, setSecret] = useState('')
-  const sought = route.query.get('q') ?? ''
+  const searchText = route.query.get('q') ?? ''
   const created = (made: string): void => {
     setSecret(made)
     reload()
@@ -78,7 +78,7 @@ export function WebhooksPage({ route }: { readonly route: Route }) {
   return (
     <>
       <Head title="Webhooks">
-        <Filter label="Find a webhook" value={sought} />
+        <Filter label="Find a webhook" value={searchText} />
         {canChange('read', 'topic') && (
           <button type="button" class="primary" onClick={() => setCreating(true)}>
             New webhook …
@@ -93,9 +93,9 @@ export function WebhooksPage({ route }: { readonly route: Route }) {
         <Table
           label="Webhooks"
           columns={COLUMNS}
-          rows={value.subscriptions.filter(({ subscription }) => matches(`${subscription?.name} ${subscription?.url}`, sought))}
+          rows={value.subscriptions.filter(({ subscription }) => matches(`${subscription?.name} ${subscription?.url}`, searchText))}
           keyOf={({ subscription }) => subscription?.name ?? ''}
-          empty={sought === '' ? 'The cluster sends records to no address yet.' : `No webhook fits “${sought}”.`}
+          empty={searchText === '' ? 'No webhooks yet.' : `No webhook matches “${searchText}”.`}
         />
       )}
       {isCreating && <WebhookDialog onClose={() => setCreating(false)} onDone={created} />}

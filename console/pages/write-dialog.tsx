@@ -1,4 +1,4 @@
-/** Writes one record. */
+/** The dialog that writes one record to a topic. */
 import { useState } from 'preact/hooks'
 import { writeRecords } from '../api/records.ts'
 import { Dialog } from '../parts/dialog.tsx'
@@ -10,7 +10,7 @@ export function WriteDialog({ topic, onClose }: { readonly topic: string; readon
   return (
     <Dialog title={`Write to ${topic}`} action="Write" onAction={write} onClose={onClose} isDisabled={value === ''}>
       <label class="field">
-        <span>Key, if it has one</span>
+        <span>Key (optional)</span>
         <input value={key} onInput={({ currentTarget }) => setKey(currentTarget.value)} spellcheck={false} />
       </label>
       <label class="field">

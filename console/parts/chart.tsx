@@ -5,13 +5,13 @@ import { utcOffset } from './format.ts'
 
 export interface Curve {
   readonly label: string
-  /** One for each time. Null: not known. */
+  /** One value per entry of `times`; null if the value is unknown. */
   readonly values: readonly (number | null)[]
 }
 
 interface ChartProps {
   readonly label: string
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly times: readonly number[]
   readonly curves: readonly Curve[]
   readonly format: (value: number) => string

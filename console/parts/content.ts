@@ -1,9 +1,9 @@
-/** What a key, a value or a header looks like to a person. */
+/** Formats and searches record keys, values and headers. */
 import { bytesFrom } from '../api/base64.ts'
 import type { Content, Message } from '../api/records.ts'
 import { indentJson, isJson } from './json.ts'
 
-/** So many bytes of a value are shown: a browser stands still over more. */
+/** Maximum number of value bytes displayed. Rendering more would freeze the browser. */
 export const SHOWN_MAX = 100_000
 
 export function bytesOf({ kind, text }: Content): Uint8Array {
@@ -17,7 +17,7 @@ export function sizeOf({ kind, text }: Content): number {
 
 const SHORT = 240
 
-/** The beginning, for a line in a list. */
+/** A truncated preview for a row of a list. */
 export function shortOf({ kind, text }: Content): string {
   if (kind === 'none') return 'null'
   if (kind === 'binary') return `0x${hexOf(text.slice(0, 64))}…`
@@ -28,17 +28,17 @@ function hexOf(base64: string): string {
   return Array.from(atob(base64), (letter) => letter.charCodeAt(0).toString(16).padStart(2, '0')).join('')
 }
 
-export type Look = 'JSON' | 'Text' | 'Hex'
+export type ValueFormat = 'JSON' | 'Text' | 'Hex'
 
 /** `isTruncated`: the content is only the beginning of the value. */
-export function textOf(content: Content, look: Look, isTruncated = false): string {
-  // A line for sixteen bytes is five times as long as they are.
-  if (look === 'Hex') return dump(bytesOf(content).subarray(0, SHOWN_MAX / 4))
+export function textOf(content: Content, format: ValueFormat, isTruncated = false): string {
+  // A hex dump is about five times as long as its input.
+  if (format === 'Hex') return dump(bytesOf(content).subarray(0, SHOWN_MAX / 4))
   const text = textual(content)
-  return look === 'JSON' && isJson(text, isTruncated) ? indentJson(text, SHOWN_MAX) : text
+  return format === 'JSON' && isJson(text, isTruncated) ? indentJson(text, SHOWN_MAX) : text
 }
 
-/** Sixteen bytes a line: where they are, what they are, and what they are as letters. */
+/** A hex dump with 16 bytes per line: offset, hex values and ASCII. */
 function dump(bytes: Uint8Array): string {
   const lines: string[] = []
   for (let at = 0; at < bytes.length; at += 16) {
@@ -50,14 +50,14 @@ function dump(bytes: Uint8Array): string {
   return lines.join('\n')
 }
 
-/** Whole lines, together so long or a little longer. The browser lays out only those in sight. */
+/** Splits text into blocks of whole lines, about 5,000 characters each, so that the browser can lay out only the visible blocks. */
 export function piecesOf(text: string): readonly string[] {
   return text.match(/[^]{1,5000}[^\n]*\n?/g) ?? []
 }
 
-/** Whether the text is in the key, the value or a header, in capitals or not. */
-export function contains({ key, value, headers }: Message, sought: string): boolean {
-  const text = sought.toLowerCase()
+/** Case-insensitive search in the key, the value and the headers. */
+export function contains({ key, value, headers }: Message, searchText: string): boolean {
+  const text = searchText.toLowerCase()
   const has = (content: Content): boolean => textual(content).toLowerCase().includes(text)
   return has(key) || has(value) || headers.some(([name, content]) => name.toLowerCase().includes(text) || has(content))
 }

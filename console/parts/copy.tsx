@@ -1,15 +1,15 @@
-/** A button that copies a text. */
+/** A button that copies text to the clipboard. */
 import { useState } from 'preact/hooks'
 
 interface CopyProps {
-  /** Or how to get it. */
+  /** The text, or a function that loads it. */
   readonly text: string | (() => Promise<string>)
   readonly title: string
 }
 
 export function Copy({ text, title }: CopyProps) {
   const [isDone, setDone] = useState(false)
-  // Browsers let only pages from this machine, or with TLS, copy.
+  // The Clipboard API is only available over HTTPS and on localhost.
   if (!isSecureContext) return null
   const copy = async (): Promise<void> => {
     await navigator.clipboard.writeText(typeof text === 'string' ? text : await text())

@@ -1,4 +1,4 @@
-/** Changes: each in a dialog that says what it will do. What deletes asks for the name of what is deleted. */
+/** The confirmation dialog for every change. It describes the effect, and for a deletion requires the user to type the resource name. */
 import type { ComponentChildren } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { ChangeProblem } from './notices.tsx'
@@ -6,16 +6,16 @@ import { ChangeProblem } from './notices.tsx'
 interface DialogProps {
   readonly title: string
   readonly children: ComponentChildren
-  /** The word on the button that does it. */
+  /** The label of the submit button. */
   readonly action: string
-  /** Rejects with what is shown then. The dialog closes when it resolves. */
+  /** Performs the change. The dialog closes if it resolves, and shows the error if it rejects. */
   readonly onAction: () => Promise<void>
   readonly onClose: () => void
-  /** Cannot be undone. */
+  /** The change cannot be undone. */
   readonly isDangerous?: boolean
-  /** Has to be typed before. */
+  /** The user must type this name to enable the submit button. */
   readonly confirmName?: string
-  /** Something is missing yet. */
+  /** Disables the submit button, for example while the input is incomplete. */
   readonly isDisabled?: boolean
 }
 

@@ -1,4 +1,4 @@
-/** What somebody fills in: a text, or one of several words. */
+/** Labelled form fields: text, password and select. */
 interface FieldProps {
   readonly label: string
   readonly value: string
@@ -29,12 +29,12 @@ export function PasswordField({ label, value, onValue }: FieldProps) {
   )
 }
 
-export function Choice({ label, value, onValue, among }: FieldProps & { readonly among: Readonly<Record<string, string>> }) {
+export function Choice({ label, value, onValue, options }: FieldProps & { readonly options: Readonly<Record<string, string>> }) {
   return (
     <label class="field">
       <span>{label}</span>
       <select value={value} onChange={({ currentTarget }) => onValue(currentTarget.value)}>
-        {Object.entries(among).map(([name, words]) => (
+        {Object.entries(options).map(([name, words]) => (
           <option key={name} value={name}>
             {words}
           </option>

@@ -1,4 +1,4 @@
-/** The field that looks through a list. The key `/` leads to it from anywhere. */
+/** The search field of a list. The `/` shortcut focuses it. */
 import { setQuery } from './route.ts'
 
 export function Filter({ label, value }: { readonly label: string; readonly value: string }) {
@@ -15,6 +15,6 @@ export function Filter({ label, value }: { readonly label: string; readonly valu
   )
 }
 
-export function matches(text: string, sought: string): boolean {
-  return text.toLowerCase().includes(sought.toLowerCase())
+export function matches(text: string, searchText: string): boolean {
+  return text.toLowerCase().includes(searchText.toLowerCase())
 }

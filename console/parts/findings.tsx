@@ -6,9 +6,9 @@ export function Findings({ label, findings }: { readonly label: string; readonly
   if (findings.length === 0) return null
   return (
     <ul class="problems" aria-label={label}>
-      {findings.map(({ mood, state, subject, text, code }, at) => (
+      {findings.map(({ tone, state, subject, text, code }, at) => (
         <li key={at}>
-          <State mood={mood}>{state}</State>{' '}
+          <State tone={tone}>{state}</State>{' '}
           {subject !== undefined && (
             <>
               <a href={subject.href}>{subject.name}</a>:{' '}

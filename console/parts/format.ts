@@ -1,4 +1,4 @@
-/** Numbers, sizes and times as people read them. Large numbers arrive as text. */
+/** Formats numbers, sizes and times for display. Accepts strings too, because 64-bit integers are strings in JSON. */
 const whole = new Intl.NumberFormat('en', { maximumFractionDigits: 0 })
 const short = new Intl.NumberFormat('en', { maximumSignificantDigits: 3 })
 const UNITS = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB']
@@ -41,7 +41,7 @@ const SPANS: readonly (readonly [ms: number, unit: string])[] = [
   [1000, 's'],
 ]
 
-/** `3 min`. */
+/** Formats a duration in its largest whole unit, such as `3 min`. */
 export function span(ms: number | string | undefined): string {
   const value = numberOf(ms)
   const [size, unit] = SPANS.find(([size]) => value >= size) ?? [1, 'ms']

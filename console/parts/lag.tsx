@@ -1,4 +1,4 @@
-/** How far a group or a queue was behind: as curves for its page, and as a small one for a line in a table. */
+/** Lag history of a group or queue: charts for its page, and a sparkline for a table row. */
 import { useRef } from 'preact/hooks'
 import { type LagCurve, lagsOf, type Reader } from '../api/lags.ts'
 import { useLoaded } from '../api/use-loaded.ts'
@@ -7,7 +7,7 @@ import { count, span } from './format.ts'
 
 const HOUR_S = 3600
 
-interface Look {
+interface Sample {
   readonly time: number
   readonly records: number
   readonly ms: number
@@ -15,22 +15,22 @@ interface Look {
 
 interface LagChartsProps {
   readonly reader: Reader
-  /** As the page has it now. */
+  /** `records` and `ms` are the current lag. */
   readonly records: number
   readonly ms: number
-  /** Changes with every look at the group. */
-  readonly look: unknown
-  /** What the records are called. */
+  /** The latest poll result. A new sample is recorded whenever its identity changes. */
+  readonly pollResult: unknown
+  /** The title of the record count chart. */
   readonly label: string
 }
 
-/** The last hour as the nodes remember it, and from the opening of the page on every look. */
-export function LagCharts({ reader, records, ms, look, label }: LagChartsProps) {
+/** Shows the history stored by the nodes up to when the page was opened, followed by one sample per poll. */
+export function LagCharts({ reader, records, ms, pollResult, label }: LagChartsProps) {
   const { value: before } = useLoaded(async (signal) => (await lagsOf([reader], signal))[0], [reader], 0)
-  const looks = useRef<{ last: unknown; readonly all: Look[] }>({ last: undefined, all: [] })
-  const { all } = looks.current
-  if (looks.current.last !== look) {
-    looks.current.last = look
+  const samples = useRef<{ last: unknown; readonly all: Sample[] }>({ last: undefined, all: [] })
+  const { all } = samples.current
+  if (samples.current.last !== pollResult) {
+    samples.current.last = pollResult
     const time = Date.now() / 1000
     all.push({ time, records, ms })
     while ((all[0]?.time ?? time) < time - HOUR_S) all.shift()
@@ -48,14 +48,14 @@ export function LagCharts({ reader, records, ms, look, label }: LagChartsProps) 
   return (
     <div class="charts">
       <Chart label={label} times={times} curves={[{ label: unit, values: valuesOf('records') }]} format={count} />
-      <Chart label="Behind by" times={times} curves={[{ label: age, values: valuesOf('ms') }]} format={span} />
+      <Chart label="Time lag" times={times} curves={[{ label: age, values: valuesOf('ms') }]} format={span} />
     </div>
   )
 }
 
 const [WIDTH, HEIGHT] = [100, 20]
 
-/** The last hour in a line of a table. */
+/** The lag of the last hour, sized for a table row. */
 export function Sparkline({ curve }: { readonly curve: LagCurve | undefined }) {
   const known = (curve?.records ?? []).filter((value) => value !== null)
   const [first, last] = [known[0], known.at(-1)]

@@ -1,8 +1,8 @@
-/** One message: a line, and everything about it when it is opened. */
+/** One message: a row that expands to show its metadata, headers and value. */
 import { useMemo, useState } from 'preact/hooks'
 import { type Message, readRecords, valueOf } from '../api/records.ts'
 import { useLoaded } from '../api/use-loaded.ts'
-import { type Look, piecesOf, shortOf, SHOWN_MAX, sizeOf, textOf } from './content.ts'
+import { type ValueFormat, piecesOf, shortOf, SHOWN_MAX, sizeOf, textOf } from './content.ts'
 import { Copy } from './copy.tsx'
 import { bytes, count, time } from './format.ts'
 import { JsonBlock, JsonLine } from './highlight.tsx'
@@ -14,8 +14,8 @@ interface MessageProps {
   readonly message: Message
   /** Shown instead of the value. */
   readonly line: string | undefined
-  /** Is marked where it is seen. */
-  readonly sought: string
+  /** The search text, which is highlighted in the row. */
+  readonly searchText: string
 }
 
 export function MessageHeadings({ keyTitle, valueTitle }: { readonly keyTitle: string; readonly valueTitle: string }) {
@@ -29,10 +29,10 @@ export function MessageHeadings({ keyTitle, valueTitle }: { readonly keyTitle: s
   )
 }
 
-export function MessageRow({ topic, message, line, sought }: MessageProps) {
+export function MessageRow({ topic, message, line, searchText }: MessageProps) {
   const [isOpen, setOpen] = useState(false)
   const { partition, offset, timestampMs, key, value } = message
-  const preview = useMemo(() => previewOf(message, line, sought), [message, line, sought])
+  const preview = useMemo(() => previewOf(message, line, searchText), [message, line, searchText])
   return (
     <li class={isOpen ? 'open' : undefined}>
       <button type="button" class="line" aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
@@ -42,7 +42,7 @@ export function MessageRow({ topic, message, line, sought }: MessageProps) {
         <span class="where" title={`partition ${partition}, offset ${offset}`}>
           {partition}:{offset}
         </span>
-        <span class={key.kind === 'none' ? 'key faint' : 'key'}>{marked(shortOf(key), sought)}</span>
+        <span class={key.kind === 'none' ? 'key faint' : 'key'}>{marked(shortOf(key), searchText)}</span>
         <span class={value.kind === 'none' ? 'value faint' : 'value'}>{preview}</span>
       </button>
       {isOpen && <Details topic={topic} message={message} />}
@@ -51,20 +51,20 @@ export function MessageRow({ topic, message, line, sought }: MessageProps) {
 }
 
 /** During a search, the match is marked instead of the JSON syntax. */
-function previewOf({ value, valueBytes }: Message, line: string | undefined, sought: string) {
+function previewOf({ value, valueBytes }: Message, line: string | undefined, searchText: string) {
   const text = line ?? shortOf(value)
-  const isHighlighted = line === undefined && sought === '' && value.kind === 'text' && isJson(value.text, sizeOf(value) < valueBytes)
-  return isHighlighted ? <JsonLine text={text} /> : marked(text, sought)
+  const isHighlighted = line === undefined && searchText === '' && value.kind === 'text' && isJson(value.text, sizeOf(value) < valueBytes)
+  return isHighlighted ? <JsonLine text={text} /> : marked(text, searchText)
 }
 
-function marked(text: string, sought: string) {
-  const at = sought === '' ? -1 : text.toLowerCase().indexOf(sought.toLowerCase())
+function marked(text: string, searchText: string) {
+  const at = searchText === '' ? -1 : text.toLowerCase().indexOf(searchText.toLowerCase())
   if (at < 0) return text
   return (
     <>
       {text.slice(0, at)}
-      <mark>{text.slice(at, at + sought.length)}</mark>
-      {text.slice(at + sought.length)}
+      <mark>{text.slice(at, at + searchText.length)}</mark>
+      {text.slice(at + searchText.length)}
     </>
   )
 }
@@ -83,7 +83,7 @@ function Details({ topic, message }: DetailsProps) {
         <dd>{partition}</dd>
         <dt>Offset</dt>
         <dd>{count(offset)}</dd>
-        <dt>Written</dt>
+        <dt>Timestamp</dt>
         <dd>
           {time(timestampMs)} <span class="faint">({new Date(timestampMs).toISOString()})</span>
         </dd>
@@ -105,7 +105,7 @@ function Details({ topic, message }: DetailsProps) {
   )
 }
 
-/** Fetches what the list has left out, as far as it is shown. */
+/** Fetches up to `SHOWN_MAX` bytes of a value that was truncated for the list. */
 function WholeValue({ topic, message }: DetailsProps) {
   const { partition, offset, value, valueBytes } = message
   const isWhole = sizeOf(value) >= valueBytes
@@ -121,9 +121,9 @@ function Value({ topic, message }: DetailsProps) {
   const command = commandOf(topic, message)
   const isWhole = valueBytes <= SHOWN_MAX
   const hasJson = useMemo(() => isJson(textOf(value, 'Text'), !isWhole), [value])
-  const [look, setLook] = useState<Look>(value.kind === 'binary' ? 'Hex' : hasJson ? 'JSON' : 'Text')
+  const [format, setFormat] = useState<ValueFormat>(value.kind === 'binary' ? 'Hex' : hasJson ? 'JSON' : 'Text')
   const [error, setError] = useState<Error>()
-  const text = useMemo(() => textOf(value, look, !isWhole), [value, look])
+  const text = useMemo(() => textOf(value, format, !isWhole), [value, format])
   const save = async (): Promise<void> => {
     const link = document.createElement('a')
     link.href = URL.createObjectURL(await valueOf(topic, message))
@@ -134,7 +134,7 @@ function Value({ topic, message }: DetailsProps) {
   return (
     <>
       <div class="bar">
-        <select aria-label="Show as" value={look} onChange={({ currentTarget }) => setLook(currentTarget.value as Look)}>
+        <select aria-label="Show as" value={format} onChange={({ currentTarget }) => setFormat(currentTarget.value as ValueFormat)}>
           <option disabled={!hasJson}>JSON</option>
           <option>Text</option>
           <option>Hex</option>
@@ -151,15 +151,17 @@ function Value({ topic, message }: DetailsProps) {
       <Problem error={error} />
       <pre tabIndex={0} aria-label="Value">
         {piecesOf(text.slice(0, SHOWN_MAX)).map((piece, at) =>
-          look === 'JSON' ? <JsonBlock key={at} text={piece} isFirst={at === 0} /> : <div key={at}>{piece}</div>,
+          format === 'JSON' ? <JsonBlock key={at} text={piece} isFirst={at === 0} /> : <div key={at}>{piece}</div>,
         )}
       </pre>
-      {(!isWhole || text.length > SHOWN_MAX) && <p class="hint">This is the beginning. Save it to see all of it.</p>}
+      {(!isWhole || text.length > SHOWN_MAX) && <p class="hint">The value is truncated. Save it to see all of it.</p>}
     </>
   )
 }
 
-/** A line that writes the message again. Undefined: a shell would not take it, or the topic is one that only tidemark writes to. */
+/**
+ * A shell command that produces the message again. Undefined for an internal topic, and for a message that does not fit on a command line.
+ */
 function commandOf(topic: string, { key, value }: Message): string | undefined {
   if (
     topic.startsWith('__') ||

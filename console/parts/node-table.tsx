@@ -1,6 +1,6 @@
 /** The table of nodes, with their disk usage. */
 import { type DiskUsage, diskUsageOfAll, type Node } from '../api/nodes.ts'
-import { useRights } from '../api/session.ts'
+import { usePermissions } from '../api/session.ts'
 import { useLoaded } from '../api/use-loaded.ts'
 import { bytes, numberOf } from './format.ts'
 import { State } from './notices.tsx'
@@ -13,10 +13,10 @@ interface Row extends Node {
 }
 
 function NodeState({ node }: { readonly node: Node }) {
-  if (!node.alive) return <State mood="bad">silent</State>
-  if (node.diskMissingBytes !== undefined) return <State mood="bad">disk full, {bytes(node.diskMissingBytes)} missing</State>
-  if (node.shuttingDown) return <State mood="warn">stopping</State>
-  return node.draining ? <State mood="warn">drained</State> : <State mood="good">alive</State>
+  if (!node.alive) return <State tone="bad">down</State>
+  if (node.diskMissingBytes !== undefined) return <State tone="bad">disk full, {bytes(node.diskMissingBytes)} needed</State>
+  if (node.shuttingDown) return <State tone="warn">stopping</State>
+  return node.draining ? <State tone="warn">draining</State> : <State tone="good">up</State>
 }
 
 const COLUMNS: readonly Column<Row>[] = [
@@ -43,7 +43,7 @@ function diskColumn(title: string, field: keyof DiskUsage): Column<Row> {
 const DISK_COLUMNS = [diskColumn('Used by logs', 'logBytes'), diskColumn('Disk free', 'freeBytes'), diskColumn('Disk total', 'totalBytes')]
 
 export function NodeTable({ nodes, actions }: { readonly nodes: readonly Node[]; readonly actions?: Column<Node> | undefined }) {
-  const showsDisks = useRights().allows('describe', 'cluster')
+  const showsDisks = usePermissions().allows('describe', 'cluster')
   const disks = useLoaded(async (signal) => (showsDisks ? diskUsageOfAll(signal) : undefined), [showsDisks], 10_000)
   return (
     <>

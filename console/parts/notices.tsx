@@ -1,10 +1,10 @@
-/** Small things that many pages show. */
+/** Small components that many pages share. */
 import type { ComponentChildren } from 'preact'
 import { CallError } from '../api/call.ts'
 import { isIndeterminate } from '../api/failures.ts'
 import { useGaps } from '../api/gaps.ts'
 
-/** An error, in the words of the node. */
+/** Shows an error's message and code. */
 export function Problem({ error, children }: { readonly error: Error | undefined; readonly children?: ComponentChildren }) {
   if (error === undefined) return null
   return (
@@ -14,7 +14,7 @@ export function Problem({ error, children }: { readonly error: Error | undefined
   )
 }
 
-/** The error of a change, which may have been applied all the same. */
+/** Shows the error of a change, with a warning if the change may still have been applied. */
 export function ChangeProblem({ error }: { readonly error: Error | undefined }) {
   return (
     <Problem error={error}>
@@ -34,11 +34,11 @@ export function Gaps() {
   )
 }
 
-export type Mood = 'good' | 'warn' | 'bad' | 'idle'
+export type Tone = 'good' | 'warn' | 'bad' | 'idle'
 
-/** A state in a word. The colour says nothing that the word does not. */
-export function State({ mood, children }: { readonly mood: Mood; readonly children: ComponentChildren }) {
-  return <span class={`state ${mood}`}>{children}</span>
+/** A status label. The colour only repeats what the text says, for accessibility. */
+export function State({ tone, children }: { readonly tone: Tone; readonly children: ComponentChildren }) {
+  return <span class={`state ${tone}`}>{children}</span>
 }
 
 export function Loading() {
@@ -49,7 +49,7 @@ export function Loading() {
   )
 }
 
-/** A number that a page is opened for. */
+/** A key metric at the top of a page. */
 export function Figure({ label, children }: { readonly label: string; readonly children: ComponentChildren }) {
   return (
     <div class="figure">
@@ -59,7 +59,7 @@ export function Figure({ label, children }: { readonly label: string; readonly c
   )
 }
 
-/** The head of a page. What can be done there stands at the right. */
+/** The page header, with action buttons on the right. */
 export function Head({ title, children }: { readonly title: ComponentChildren; readonly children?: ComponentChildren }) {
   return (
     <header class="head">
@@ -77,7 +77,7 @@ export interface Tab {
 
 export function Tabs({ tabs, current }: { readonly tabs: readonly Tab[]; readonly current: string }) {
   return (
-    <nav class="tabs" aria-label="Parts of this page">
+    <nav class="tabs" aria-label="Tabs">
       {tabs.map(({ name, title, href }) => (
         <a key={name} href={href} aria-current={name === current ? 'page' : undefined}>
           {title}

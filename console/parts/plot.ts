@@ -1,4 +1,4 @@
-/** How curves are drawn. */
+/** Creates and styles the uPlot instance of a chart. */
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
 
@@ -8,7 +8,7 @@ interface PlotOptions {
   readonly format: (value: number) => string
 }
 
-/** A curve that has just begun is not drawn out over the whole width. */
+/** Minimum range of the time axis, so that a few samples are not stretched over the whole width. */
 const SECONDS_MIN = 60
 
 const COLOURS = ['--curve-1', '--curve-2', '--curve-3']
@@ -16,7 +16,7 @@ const COLOURS = ['--curve-1', '--curve-2', '--curve-3']
 const DASHES = [[], [6, 3], [2, 2]]
 
 export function createPlot(target: HTMLElement, data: uPlot.AlignedData, { labels, size, format }: PlotOptions): uPlot {
-  // Asked for with each drawing, because light and dark may change meanwhile.
+  // Evaluated on each redraw, because the theme may have changed.
   const colour = (name: string) => (): string => getComputedStyle(target).getPropertyValue(name)
   const axis = { stroke: colour('--faint'), grid: { stroke: colour('--line'), width: 1 }, ticks: { show: false }, font: '11px system-ui' }
   const options: uPlot.Options = {

@@ -1,6 +1,6 @@
 /**
- * Where somebody is in the console: `#/topics/orders?tab=partitions`. All that a page can be set to stands there, so that an address can be
- * sent to others. It is behind the `#` because the paths before it belong to the calls of the node.
+ * Hash-based routing, as in `#/topics/orders?tab=partitions`. The URL holds the whole state of a page, so it can be shared. The route is in
+ * the fragment because URL paths belong to the node's HTTP API.
  */
 import { useEffect, useState } from 'preact/hooks'
 
@@ -22,7 +22,7 @@ export function parseRoute(hash: string): Route {
   return { path: path.split('/').filter(Boolean).map(decoded), query: new URLSearchParams(search) }
 }
 
-/** Somebody may have typed the address. */
+/** Tolerates invalid percent-encoding, because the user may have typed the URL. */
 function decoded(part: string): string {
   try {
     return decodeURIComponent(part)
@@ -45,7 +45,7 @@ export function go(href: string): void {
   location.hash = href
 }
 
-/** Changes settings of the present page. The way back skips them. */
+/** Updates query parameters of the current page without adding a history entry. */
 export function setQuery(changes: Query): void {
   const { path, query } = parseRoute(location.hash)
   location.replace(hrefOf(path, { ...Object.fromEntries(query), ...changes }))

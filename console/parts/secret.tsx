@@ -1,8 +1,8 @@
-/** A secret that was made just now. Nobody can read it again. */
+/** Shows a newly created secret, which cannot be retrieved later. */
 import { Copy } from './copy.tsx'
 
 interface SecretProps {
-  /** What it is, as in `Token`. */
+  /** The kind of secret, such as `Token`. */
   readonly label: string
   readonly value: string
   readonly onClose: () => void
@@ -11,12 +11,12 @@ interface SecretProps {
 export function Secret({ label, value, onClose }: SecretProps) {
   return (
     <section class="notice" aria-label={`New ${label.toLowerCase()}`}>
-      <p>Keep this {label.toLowerCase()} now: it is not shown again.</p>
+      <p>Copy this {label.toLowerCase()} now. It will not be shown again.</p>
       <div class="bar">
         <input class="token" aria-label={label} value={value} readOnly onFocus={({ currentTarget }) => currentTarget.select()} />
         <Copy text={value} title="Copy" />
         <button type="button" class="small" onClick={onClose}>
-          I have it
+          Done
         </button>
       </div>
     </section>

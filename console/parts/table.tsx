@@ -1,40 +1,40 @@
 /**
- * A table that can be sorted by each column. Of a long one only the rows in sight are in the page, so that ten thousand scroll as easily as
- * ten.
+ * A table that can be sorted by each column. A long table is virtualized: only the visible rows are in the DOM, so 10,000 rows scroll
+ * smoothly.
  */
 import type { ComponentChildren } from 'preact'
 import { useMemo, useRef, useState } from 'preact/hooks'
 
 export interface Column<Row> {
   readonly title: string
-  /** What the column is sorted by, and what it shows where there is no `cell`. Undefined: nothing. */
+  /** The sort key, which is also displayed if there is no `cell`. Undefined is displayed as a dash. */
   readonly value: (row: Row) => string | number | undefined
   readonly cell?: (row: Row) => ComponentChildren
-  /** Numbers stand at the right. */
+  /** Right-aligns the column. */
   readonly isNumber?: boolean
-  /** Takes the room that others leave. */
+  /** The column takes the remaining width. */
   readonly isWide?: boolean
-  /** Sentences, which go on in the next line. Only for tables that are short. */
+  /** The text wraps. Use this only in short tables, because virtualization assumes a fixed row height. */
   readonly isProse?: boolean
 }
 
 interface TableProps<Row> {
-  /** What is listed, for those who hear the page. */
+  /** The accessible name, for screen readers. */
   readonly label: string
   readonly columns: readonly Column<Row>[]
   readonly rows: readonly Row[]
   readonly keyOf: (row: Row) => string | number
-  /** Shown instead of no rows. */
+  /** Shown when there are no rows. */
   readonly empty: ComponentChildren
-  /** The title of a column; with `-` before it, the largest first. Unset: the order of `rows`. */
+  /** The title of the initial sort column, prefixed with `-` for descending order. Defaults to the order of `rows`. */
   readonly sortedBy?: string
 }
 
 const ROW_PX = 37
-/** Shorter tables are in the page whole. */
+/** Tables up to this many rows are not virtualized. */
 const WHOLE_MAX = 150
 const AROUND = 15
-/** So many pass before others come into the page. */
+/** The scroll distance after which the rendered rows are updated. */
 const STEP_PX = 8 * ROW_PX
 
 export function Table<Row>({ label, columns, rows, keyOf, empty, sortedBy = '' }: TableProps<Row>) {
@@ -92,7 +92,7 @@ interface HeadingProps<Row> {
 function Heading<Row>({ column, order, onOrder }: HeadingProps<Row>) {
   const { title } = column
   const direction = order === title ? 'ascending' : order === `-${title}` ? 'descending' : undefined
-  // Of numbers one looks for the largest first.
+  // Numeric columns sort in descending order first.
   const next = direction === undefined ? (column.isNumber ? `-${title}` : title) : direction === 'ascending' ? `-${title}` : title
   return (
     <th class={classOf(column)} aria-sort={direction} scope="col">
@@ -104,7 +104,7 @@ function Heading<Row>({ column, order, onOrder }: HeadingProps<Row>) {
   )
 }
 
-/** Stands for the rows that are not in the page. */
+/** A spacer with the height of the rows that are not rendered. */
 function Gap({ rows, columns }: { readonly rows: number; readonly columns: number }) {
   if (rows <= 0) return null
   return (

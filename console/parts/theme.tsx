@@ -1,4 +1,4 @@
-/** Dark or light: as the system has it, until somebody chooses. */
+/** The light/dark theme selector. It follows the system setting by default. */
 import { useEffect, useState } from 'preact/hooks'
 
 const CHOICE = 'tidemark-theme'
@@ -10,7 +10,7 @@ export function Theme() {
     localStorage.setItem(CHOICE, theme)
   }, [theme])
   return (
-    <select class="plain" aria-label="Colours" value={theme} onChange={({ currentTarget }) => setTheme(currentTarget.value)}>
+    <select class="plain" aria-label="Theme" value={theme} onChange={({ currentTarget }) => setTheme(currentTarget.value)}>
       <option value="">System</option>
       <option value="light">Light</option>
       <option value="dark">Dark</option>

@@ -4,30 +4,30 @@ import type { Finding, Section } from '../api/problems.ts'
 import type { Loaded } from '../api/use-loaded.ts'
 import { Findings } from './findings.tsx'
 import { count } from './format.ts'
-import type { Mood } from './notices.tsx'
+import type { Tone } from './notices.tsx'
 
 /** Findings listed per section. */
 const LISTED_MAX = 5
 
 interface VerdictProps {
   readonly sections: readonly Section[]
-  /** The loads that the sections are derived from, by what they check. */
+  /** The loads that the sections are derived from, keyed by the name of the check. */
   readonly checks: Readonly<Record<string, Loaded<unknown>>>
-  /** What the user's permissions hide, such as `some topics`. */
+  /** The resources that the user lacks permission to check, such as `other topics`. */
   readonly hidden: readonly string[]
   readonly children: ComponentChildren
 }
 
 export function Verdict(props: VerdictProps) {
   const { sections, checks, hidden, children } = props
-  const [mood, headline] = headlineOf(props)
+  const [tone, headline] = headlineOf(props)
   // When the node is unreachable, all checks fail with the same error.
   const byError = Map.groupBy(Object.keys(checks), (name) => checks[name]?.error?.message)
   const failures = [...byError].flatMap(([message, names]): Finding[] =>
-    message === undefined ? [] : [{ mood: 'warn', state: 'unknown', text: `Could not check ${names.join(', ')}: ${message}` }],
+    message === undefined ? [] : [{ tone: 'warn', state: 'unknown', text: `Could not check ${names.join(', ')}: ${message}` }],
   )
   return (
-    <section class={`verdict ${mood}`} aria-label="Health">
+    <section class={`verdict ${tone}`} aria-label="Health">
       <p class="word" role="status">
         {headline}
       </p>
@@ -51,13 +51,13 @@ export function Verdict(props: VerdictProps) {
   )
 }
 
-function headlineOf({ sections, checks, hidden }: VerdictProps): readonly [Mood, string] {
-  const moods = new Set(sections.flatMap(({ findings }) => findings.map(({ mood }) => mood)))
+function headlineOf({ sections, checks, hidden }: VerdictProps): readonly [Tone, string] {
+  const tones = new Set(sections.flatMap(({ findings }) => findings.map(({ tone }) => tone)))
   const loads = Object.values(checks)
-  if (moods.has('bad')) return ['bad', 'Something is wrong']
-  if (moods.has('warn')) return ['warn', 'Something needs your attention']
+  if (tones.has('bad')) return ['bad', 'Something is wrong']
+  if (tones.has('warn')) return ['warn', 'Something needs your attention']
   if (loads.some(({ error, hasGaps }) => error !== undefined || hasGaps)) return ['warn', 'Not everything could be checked']
   if (loads.some(({ value }) => value === undefined)) return ['idle', 'Checking …']
-  if (hidden.length > 0) return ['idle', 'No problems found in what you may see']
-  return moods.has('idle') ? ['idle', 'No problems, but some work is paused'] : ['good', 'Everything is fine']
+  if (hidden.length > 0) return ['idle', 'No problems found in the resources you can access']
+  return tones.has('idle') ? ['idle', 'No problems, but some work is paused'] : ['good', 'Everything is fine']
 }

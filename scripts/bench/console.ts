@@ -108,7 +108,7 @@ async function message(node: NodeProcess, newPage: NewPage, tm: Tidemark): Promi
     await page.evaluate(() => document.querySelector<HTMLElement>('.messages .line')?.click())
     await settled()
     const longestMs = Math.max(...(await frames()))
-    await page.getByText('This is the beginning.').waitFor()
+    await page.getByText('The value is truncated.').waitFor()
     await page.context().close()
     return longestMs
   })

@@ -1,7 +1,6 @@
 /** The `Groups` service: which operation answers each call. */
 import type { GroupsServer } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { audited } from '../../access/audit/audited.ts'
-import { OFFSET_RESET } from '../../queues/audit-changes.ts'
 import type { Broker } from '../../broker.ts'
 import { describeGroups } from '../../groups/operations/describe-groups.ts'
 import { commitOffsets, deleteGroups, deleteOffsets, fetchOffsets, findCoordinators, listGroups } from '../../groups/operations/groups.ts'
@@ -25,6 +24,7 @@ import {
   encodeHeartbeatResult,
   encodeResetResults,
 } from './groups-codec.ts'
+import { OFFSET_RESET } from '../../groups/audit-changes.ts'
 
 export function createGroupsService(broker: Broker): GroupsServer {
   const handle = handlersFor(broker)

@@ -1,34 +1,34 @@
 /** The `Push` service: which operation answers each call. */
 import type { PushServer } from '../../../protocol/gen/tidemark/v1/push.ts'
 import { audited } from '../../access/audit/audited.ts'
-import { subscriptionAction } from '../../queues/audit-changes.ts'
 import type { Broker } from '../../broker.ts'
 import {
-  createSubscription,
-  deleteSubscription,
-  listSubscriptions,
-  pauseSubscription,
-  resumeSubscription,
-  testSubscription,
-  updateSubscription,
+  createWebhook,
+  deleteWebhook,
+  listWebhooks,
+  pauseWebhook,
+  resumeWebhook,
+  testWebhook,
+  updateWebhook,
 } from '../../webhooks/operations/webhooks.ts'
 import { handlersFor } from './calls.ts'
 import { decodeCreatePush, encodeCreated, encodeSubscription, encodeSubscriptions } from './push-codec.ts'
+import { subscriptionAction } from '../../webhooks/audit-changes.ts'
 
 export function createPushService(broker: Broker): PushServer {
   const handle = handlersFor(broker)
   return {
-    createSubscription: handle(decodeCreatePush, createSubscription, encodeCreated),
+    createSubscription: handle(decodeCreatePush, createWebhook, encodeCreated),
     updateSubscription: handle(
       ({ filter, ...change }) => ({ ...change, filter: filter?.conditions }),
-      updateSubscription,
+      updateWebhook,
       (subscription) => ({ subscription: encodeSubscription(subscription) }),
     ),
-    listSubscriptions: handle(nameOf, listSubscriptions, encodeSubscriptions),
-    pauseSubscription: handle(nameOf, audited(pauseSubscription, subscriptionAction('pause')), nothing),
-    resumeSubscription: handle(nameOf, audited(resumeSubscription, subscriptionAction('resume')), nothing),
-    testSubscription: handle(nameOf, audited(testSubscription, subscriptionAction('test')), (attempt) => ({ attempt })),
-    deleteSubscription: handle(nameOf, deleteSubscription, nothing),
+    listSubscriptions: handle(nameOf, listWebhooks, encodeSubscriptions),
+    pauseSubscription: handle(nameOf, audited(pauseWebhook, subscriptionAction('pause')), nothing),
+    resumeSubscription: handle(nameOf, audited(resumeWebhook, subscriptionAction('resume')), nothing),
+    testSubscription: handle(nameOf, audited(testWebhook, subscriptionAction('test')), (attempt) => ({ attempt })),
+    deleteSubscription: handle(nameOf, deleteWebhook, nothing),
   }
 }
 

@@ -1,5 +1,5 @@
 /** Answers the questions of server reflection. */
-import { Contract } from '../../../protocol/contract.ts'
+import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import {
   type ServerReflectionRequest as Request,
   type ServerReflectionResponse as Response,
@@ -21,7 +21,7 @@ const HIDDEN: ReadonlySet<string> = new Set([
 type Answer = NonNullable<Response['messageResponse']>
 
 export class Reflection {
-  readonly #contract = new Contract()
+  readonly #contract = new ApiDescriptors()
 
   /** Answers an encoded request with an encoded response. Throws an error of protobuf when the bytes are no request. */
   answer(bytes: Uint8Array): Buffer {

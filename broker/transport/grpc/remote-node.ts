@@ -19,19 +19,22 @@ import type { CommittedOffsets, FetchOffsetsRequest } from '../../groups/operati
 import type { PeekedJob } from '../../queues/operations/describe-queues.ts'
 import type { FetchRequest, FetchResult } from '../../records/operations/fetch.ts'
 import type { ListOffsetsPartition, ListOffsetsResult } from '../../records/operations/logs.ts'
-import type { Hop, PeekRequest, PurgedRange, RemoteNode } from '../../records/remote-node.ts'
+import type { Hop } from '../../records/remote-node.ts'
 import type { ProduceRequest } from '../../records/operations/produce.ts'
 import type { WorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
 import type { Decided, KeptJob, Peeked, QueueListing, RetentionReport } from '../../queues/coordinator.ts'
 import type { JobAnswer } from '../../queues/partition-queue.ts'
 import type { QueuePlace } from '../../queues/queue-state.ts'
 import type { WorkRequest } from '../../queues/work.ts'
-import type { PushDescription } from '../../webhooks/operations/webhooks.ts'
+import type { WebhookDescription } from '../../webhooks/operations/webhooks.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './log-codec.ts'
+import type { RemoteBroker } from '../../broker.ts'
+import type { PeekRequest } from '../../queues/operations/at-leader.ts'
+import type { PurgedRange } from '../../queues/remote-queues.ts'
 
-export class GrpcRemoteNode implements RemoteNode {
+export class GrpcRemoteNode implements RemoteBroker {
   readonly #hop: Hop
   readonly #address: PeerAddress | undefined
   readonly #channels: () => Promise<PeerChannels>
@@ -99,7 +102,7 @@ export class GrpcRemoteNode implements RemoteNode {
     )
   }
 
-  async listSubscriptions(name: string): Promise<readonly PushDescription[]> {
+  async listSubscriptions(name: string): Promise<readonly WebhookDescription[]> {
     const [{ PushService }, { decodeSubscriptions }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/push.ts'),
       import('./push-codec.ts'),

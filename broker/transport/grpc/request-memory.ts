@@ -6,7 +6,7 @@
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import { type ReceivingCallInside, receivingCallInside } from '../../../protocol/grpc-inside.ts'
+import { type ReceivingCallInternals, receivingCallInternals } from '../../../protocol/grpc-inside.ts'
 import { requestTooLarge } from '../../../protocol/request-bounds.ts'
 import type { Limits } from '../../config/config.ts'
 import { type ContentEncoding, decompress } from '../decompress.ts'
@@ -22,7 +22,7 @@ export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc
   const budget = new ReceiveBudget('bytes of gRPC requests being received', maxBytes, runtime)
   return ({ path, requestStream }, call) => {
     // Load from clients must not stop replication or the controllers' quorum.
-    const inside = INTER_NODE_CALLS.test(path) ? undefined : receivingCallInside(call)
+    const inside = INTER_NODE_CALLS.test(path) ? undefined : receivingCallInternals(call)
     if (inside !== undefined) {
       const bytesMax = Math.min(requestBytesMaxOf(path), limits.requestBytesMax)
       // Earlier requests of a stream may have taken effect.
@@ -37,7 +37,7 @@ export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc
 
 type Status = ReturnType<typeof statusOf>
 
-function meterFrames(inside: ReceivingCallInside, budget: ReceiveBudget, bytesMax: number, end: (error: TidemarkError) => void): void {
+function meterFrames(inside: ReceivingCallInternals, budget: ReceiveBudget, bytesMax: number, end: (error: TidemarkError) => void): void {
   const { decoder } = inside
   const handleDataFrame = inside.handleDataFrame.bind(inside)
   const refuse = (error: TidemarkError): void => {
@@ -60,7 +60,7 @@ function meterFrames(inside: ReceivingCallInside, budget: ReceiveBudget, bytesMa
 }
 
 function meterDecompression(
-  inside: ReceivingCallInside,
+  inside: ReceivingCallInternals,
   budget: ReceiveBudget,
   bytesMax: number,
   statusFor: (error: unknown) => Status,

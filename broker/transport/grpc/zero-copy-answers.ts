@@ -9,7 +9,7 @@
 import type { Writable } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
 import { frameOf, writeFrame } from '../../../protocol/grpc-frame.ts'
-import { type ServerCallInside, serverCallInside } from '../../../protocol/grpc-inside.ts'
+import { type ServerCallInternals, serverCallInternals } from '../../../protocol/grpc-inside.ts'
 import { logService } from '../../../protocol/log-codec.ts'
 import { replicaService } from '../../../protocol/replica-codec.ts'
 import { inPieces, type ScatterMessage } from '../../../protocol/scatter-message.ts'
@@ -31,12 +31,12 @@ class Frame {
 
 /** Has to be the first interceptor: only that one gets the call of grpc-js itself. */
 export const sendWithoutCopy: grpc.ServerInterceptor = ({ path }, call) => {
-  const inside = CARRY_BATCHES.has(path) ? serverCallInside(call) : undefined
+  const inside = CARRY_BATCHES.has(path) ? serverCallInternals(call) : undefined
   if (inside !== undefined) reachInto(inside)
   return call as grpc.ServerInterceptingCall
 }
 
-function reachInto(inside: ServerCallInside): void {
+function reachInto(inside: ServerCallInternals): void {
   const { stream, handler } = inside
   const copied = inside.serializeMessage.bind(inside)
   inside.serializeMessage = (message) => {

@@ -24,7 +24,7 @@ describe('three secured nodes', () => {
     await logIn(page, { user: 'reader', password: 'a password' })
     await page.getByRole('link', { name: 'orders' }).click()
     await page.getByRole('link', { name: 'Partitions' }).waitFor()
-    expect(await page.getByRole('button', { name: /Delete|Add partitions|Write one/ }).count()).toBe(0)
+    expect(await page.getByRole('button', { name: /Delete|Add partitions|Write message/ }).count()).toBe(0)
     await page.reload()
     await page.getByText('reader').waitFor()
     await page.getByRole('button', { name: 'Log out' }).click()
@@ -70,8 +70,8 @@ describe('three secured nodes', () => {
 it('cancels the drain of a node', async (context) => {
   const cluster = await deployConsole(SECURED_CLUSTER)
   const page = await open(context, cluster, '#/cluster')
-  await page.getByRole('button', { name: 'Fill again' }).click()
-  await page.getByRole('dialog').getByRole('button', { name: 'Fill' }).click()
+  await page.getByRole('button', { name: 'Cancel drain' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Cancel drain' }).click()
   await expect.poll(() => page.getByRole('button', { name: 'Drain …' }).count()).toBe(3)
 })
 
@@ -79,7 +79,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   it('offers no change where it is read-only, and is not there where it is off', async (context) => {
     const readOnly = await deployConsole(topology, { settings: { console: 'read-only' } })
     const page = await open(context, readOnly, '#/topics')
-    await page.getByText('There is no topic yet.').waitFor()
+    await page.getByText('No topics yet.').waitFor()
     await page.getByText('read-only').waitFor()
     expect(await page.getByRole('button', { name: 'New topic' }).count()).toBe(0)
     const off = await deployConsole(topology, { settings: { console: 'off' } })

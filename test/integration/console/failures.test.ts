@@ -95,7 +95,7 @@ it('stops the live view when a permission is revoked, and asks for a log-in when
   const permission = { operation: 'read', topic: 'orders' } as const
   const { token } = await cluster.createUser('reader', [permission])
   const page = await open(context, cluster, '#/topics/orders', { token, expected: /401|403/ })
-  await page.getByText('There is nothing here yet.').waitFor()
+  await page.getByText('No messages yet.').waitFor()
   const producer = cluster.tm.producer()
   await producer.send('orders', { value: 'before' })
   await expect.poll(() => valuesOn(page)).toEqual(['before'])
@@ -123,7 +123,7 @@ it('says that the outcome of a write is unknown unless the node has refused it',
     await dialog.getByRole('button', { name: 'Write' }).click()
     return dialog.getByRole('alert').filter({ hasText: code }).innerText()
   }
-  await page.getByRole('button', { name: 'Write one' }).click()
+  await page.getByRole('button', { name: 'Write message' }).click()
   expect(await errorOf('x'.repeat(4000), 'RECORD_TOO_LARGE')).not.toContain('unknown')
 
   const isWrite = ({ pathname, search }: URL): boolean => pathname === '/topics/orders/records' && search === ''

@@ -42,7 +42,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const producer = (await cluster.connect()).producer()
     await producer.send('orders', records(0, 300))
     const page = await open(context, cluster, '#/topics/orders?live=off', { expected: /400/ })
-    const more = page.getByRole('button', { name: 'More' })
+    const more = page.getByRole('button', { name: 'Load more' })
     await more.click()
     await expect.poll(() => valuesOn(page)).toHaveLength(100)
     await cluster.admin.admin.deleteRecords('orders', 0, 190n)

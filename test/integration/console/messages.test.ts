@@ -12,7 +12,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const cluster = deployment()
     await cluster.createTopic('orders', { partitions: 3 })
     const page = await open(context, cluster, '#/topics/orders')
-    await page.getByText('There is nothing here yet.').waitFor()
+    await page.getByText('No messages yet.').waitFor()
     const body = JSON.stringify({ key: 'c1', value: { total: 9007199254740993n.toString() } }).replace(/"(\d+)"/, '$1')
     const written = await cluster.fetch('/topics/orders/records', {
       method: 'POST',
@@ -39,7 +39,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const numbered = (from: number, count: number, step: number): string[] =>
       Array.from({ length: count }, (_, at) => `value ${from + at * step}`)
     await expect.poll(values).toEqual(numbered(399, 50, -1))
-    await page.getByRole('button', { name: 'More' }).click()
+    await page.getByRole('button', { name: 'Load more' }).click()
     await expect.poll(values).toEqual(numbered(399, 100, -1))
 
     await page.getByRole('searchbox').fill('VALUE 17')
@@ -140,7 +140,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       }, 10)
     })
     await page.getByRole('button', { name: 'large' }).click()
-    await page.getByText('This is the beginning.').waitFor()
+    await page.getByText('The value is truncated.').waitFor()
     const longestMs = await page.evaluate(() => (globalThis as unknown as { longestMs: number }).longestMs)
     console.log(`the page stood still for at most ${Math.round(longestMs)} ms`)
     await page.getByLabel('Show as').selectOption('Hex')
@@ -159,7 +159,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     const page = await open(context, cluster, '#/topics/orders')
     const shown = async (key: string): Promise<string> => {
       await page.getByRole('button', { name: key }).click()
-      await page.getByText('This is the beginning.').waitFor()
+      await page.getByText('The value is truncated.').waitFor()
       const text = (await page.getByLabel('Value', { exact: true }).textContent()) ?? ''
       await page.getByRole('button', { name: key }).click()
       return text

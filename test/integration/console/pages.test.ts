@@ -13,8 +13,8 @@ const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
   ['#/access', 'New user'],
   ['#/access/clerk', 'New password'],
   ['#/access/clerk', 'New token'],
-  ['#/access/clerk', 'New rule'],
-  ['#/access/clerk', 'Take away'],
+  ['#/access/clerk', 'New ACL'],
+  ['#/access/clerk', 'Remove ACL'],
 ]
 
 /** Every page, and a text that is there once it is ready. */
@@ -26,20 +26,20 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['#/topics/orders?tab=settings', 'retention.ms'],
   ['#/topics/orders?tab=readers', 'billing'],
   ['#/groups', 'billing'],
-  ['#/groups/billing', 'Nobody is at work.'],
+  ['#/groups/billing', 'This group has no members.'],
   ['#/queues', 'mailers'],
   ['#/queues/orders/mailers', 'ready'],
   ['#/queues/orders/mailers?tab=dead', 'too late'],
-  ['#/queues/orders/mailers?tab=partitions', 'Done below'],
+  ['#/queues/orders/mailers?tab=partitions', 'Start offset'],
   ['#/queues?tab=schedules', 'nightly'],
   ['#/webhooks', 'invoices'],
   ['#/webhooks/invoices', 'answered 422: no total'],
-  ['#/cluster', 'leads'],
-  ['#/cluster?tab=moves', 'Every replica is where it shall be.'],
+  ['#/cluster', 'leader'],
+  ['#/cluster?tab=moves', 'No reassignments in progress.'],
   ['#/cluster?tab=settings', 'data_dir'],
   ['#/access', 'clerk'],
   ['#/access/clerk', 'nightly'],
-  ['#/access?tab=rules', 'may'],
+  ['#/access?tab=rules', 'allow'],
 ]
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
@@ -71,7 +71,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       { colorScheme: 'dark', width: 390, rules: ['color-contrast'] },
     ] as const
     const faults: string[] = []
-    const pages = [...PAGES, ['#/access?tab=audit', cluster.isSecured ? 'create topic orders' : 'The audit is off.'] as const]
+    const pages = [...PAGES, ['#/access?tab=audit', cluster.isSecured ? 'create topic orders' : 'The audit log is disabled.'] as const]
     // Colours do not depend on the topology.
     for (const { rules, ...look } of cluster.isSecured ? looks.slice(0, 1) : looks) {
       const page = await open(context, cluster, '', look)

@@ -4,7 +4,7 @@
  * Kafka has no answer that says "not now": a request for which there is no room waits, and with it the connection, until there is or
  * until its time is up.
  */
-import { BATCH_HEADER_BYTES, codecOf, isChecksumRight, readAttributes, readBatchSize } from '../../../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES, codecOf, isChecksumValid, readAttributes, readBatchSize } from '../../../../protocol/batch-header.ts'
 import { codecNumber } from '../../../../protocol/compression.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
@@ -257,7 +257,7 @@ function codeFor(error: TidemarkError, topic: string, batch: Buffer): number {
 }
 
 function isDamaged(batch: Buffer): boolean {
-  return batch.length >= BATCH_HEADER_BYTES && readBatchSize(batch) === batch.length && !isChecksumRight(batch)
+  return batch.length >= BATCH_HEADER_BYTES && readBatchSize(batch) === batch.length && !isChecksumValid(batch)
 }
 
 type PartitionResponse = Response['responses'][number]['partitionResponses'][number]
