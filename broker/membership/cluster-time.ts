@@ -46,7 +46,7 @@ export class ClusterTime implements SharedTime {
    * Applies the time from a heartbeat response. `time` is undefined if the controller has no time yet or runs an older version; the
    * previous report then stays in effect.
    */
-  told(time: ToldTime | undefined): void {
+  update(time: ToldTime | undefined): void {
     if (time === undefined) return
     const atMs = this.#clock.monotonic()
     this.#lastReport = { time, atMs }
@@ -75,7 +75,7 @@ export class ClusterTime implements SharedTime {
     return ownMs > clusterMs && ownMs - clusterMs <= TRANSIT_MAX_MS ? ownMs : clusterMs
   }
 
-  get trouble(): ClockSkew | undefined {
+  get skew(): ClockSkew | undefined {
     if (this.#lastReport === undefined || !this.isShared) return undefined
     const { time, atMs } = this.#lastReport
     const [ownMs, atLeastMs, atMostMs] = [

@@ -15,12 +15,12 @@ export async function withCurrentImage<Entry, Result extends { readonly error: T
   entries: readonly Entry[],
   submit: (entries: readonly Entry[], image: MetadataImage) => Promise<readonly Result[]>,
 ): Promise<Result[]> {
-  await broker.catchUp.present()
+  await broker.catchUp.sync()
   const results = [...(await submit(entries, broker.view.image))]
   for (let attempt = 1; attempt < ATTEMPTS_MAX; attempt++) {
     const outdated = [...results.keys()].filter((at) => results[at]?.error?.code === 'INVALID_UPDATE_VERSION')
     if (outdated.length === 0) break
-    await broker.catchUp.present()
+    await broker.catchUp.sync()
     const retried = await submit(
       outdated.map((at) => entries[at] as Entry),
       broker.view.image,

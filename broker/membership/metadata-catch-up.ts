@@ -40,10 +40,10 @@ export class MetadataCatchUp {
    * Synchronizes if any of these topics is unknown here, because another node may already have confirmed its creation. Call it before
    * responding about them.
    */
-  async knowing(topics: Iterable<string>): Promise<void> {
+  async ensureTopics(topics: Iterable<string>): Promise<void> {
     for (const topic of topics) {
       if (this.#view.image.topics.has(topic)) continue
-      await this.present()
+      await this.sync()
       return
     }
   }
@@ -52,9 +52,9 @@ export class MetadataCatchUp {
    * Call this before rejecting a request for a missing partition, because partitions may have been added. Rejects with a retriable error if
    * a partition is unknown here and the controller is unreachable.
    */
-  async knowingPartitions(topic: string, records: readonly { readonly partition: number | undefined }[]): Promise<void> {
+  async ensurePartitions(topic: string, records: readonly { readonly partition: number | undefined }[]): Promise<void> {
     const count = this.#view.image.topics.get(topic)?.partitions.length
-    if (count === undefined || records.every(({ partition = 0 }) => partition < count) || (await this.present())) return
+    if (count === undefined || records.every(({ partition = 0 }) => partition < count) || (await this.sync())) return
     const why = `this node knows ${count} partitions of ${topic} and cannot reach the controller to check for more`
     throw new TidemarkError('UNAVAILABLE', why, { outcome: 'failed' })
   }
@@ -63,25 +63,25 @@ export class MetadataCatchUp {
    * Call this before reporting that one of these topics or partitions does not exist. Contacts the controller only if one is unknown here,
    * and then rejects like `requireSync`.
    */
-  async knowingAll(partitions: readonly RequestedPartition[]): Promise<void> {
+  async ensureAll(partitions: readonly RequestedPartition[]): Promise<void> {
     const isKnown = ({ topic, topicId, partition }: RequestedPartition): boolean => {
       const { image } = this.#view
       const metadata = topicId === undefined ? image.topics.get(topic) : topicById(image, topicId)
       return metadata !== undefined && partition < metadata.partitions.length
     }
-    if (!partitions.every(isKnown) && !(await this.present()) && !partitions.every(isKnown)) throw staleMetadataError()
+    if (!partitions.every(isKnown) && !(await this.sync()) && !partitions.every(isKnown)) throw staleMetadataError()
   }
 
   /** Like `sync`, but rejects with the retriable `UNAVAILABLE` if the metadata cannot be confirmed to be current. */
-  async requirePresent(): Promise<void> {
-    if (!(await this.present())) throw staleMetadataError()
+  async requireSync(): Promise<void> {
+    if (!(await this.sync())) throw staleMetadataError()
   }
 
   /**
    * Resolves to true once this node has applied all metadata committed before the call, or to false if that cannot be confirmed in time. At
    * most one request is in flight, regardless of the number of callers.
    */
-  present(): Promise<boolean> {
+  sync(): Promise<boolean> {
     if (this.#inFlight === undefined) return this.#start()
     this.#next ??= this.#inFlight.then(() => this.#start())
     return this.#next

@@ -209,7 +209,7 @@ export class Registration {
   }
 
   #onHeartbeatResponse({ fenced, mayShutDown, time }: HeartbeatResponse): void {
-    this.#parts.time.told(time)
+    this.#parts.time.update(time)
     if (fenced !== this.#isFenced) this.#parts.runtime.log.info(fenced ? 'node.fenced' : 'node.unfenced', { nodeEpoch: this.#nodeEpoch })
     this.#lastResponseAtMs = this.#parts.runtime.clock.monotonic()
     this.#isFenced = fenced

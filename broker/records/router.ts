@@ -96,7 +96,7 @@ export class Router<Remote = unknown> {
   async toLeader<Result>(caller: Caller, target: Target, call: RetriedCall<Result, Remote>): Promise<Result> {
     let mayHaveApplied = false
     const attempt = async (): Promise<Result> => {
-      if (this.#leaderOf(target) === undefined) await this.#parts.catchUp.knowingPartitions(target.topic, [target])
+      if (this.#leaderOf(target) === undefined) await this.#parts.catchUp.ensurePartitions(target.topic, [target])
       const leader = this.#requireLeader(target)
       try {
         return await this.toNode(caller, leader, call)

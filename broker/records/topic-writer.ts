@@ -96,7 +96,7 @@ export class TopicWriter {
 
   /** Like `refusalOf`, but a partition is unknown only if the controller confirms it. */
   async confirmedRefusalOf(record: NewRecord): Promise<TidemarkError | undefined> {
-    await this.#broker.catchUp.knowingPartitions(this.#topic.name, [record])
+    await this.#broker.catchUp.ensurePartitions(this.#topic.name, [record])
     return this.refusalOf(record)
   }
 

@@ -66,7 +66,7 @@ describe('tidemark cluster', () => {
     await victim?.stop('SIGKILL')
     const sick = await tidemark('cluster', 'health', ...bootstrap)
     expect(sick.code).toBe(10)
-    expect(sick.stdout).toContain(`node 3 (${victim?.address}) does not answer`)
+    expect(sick.stdout).toContain(`node 3 (${victim?.address}) does not respond`)
     await victim?.start()
     expect((await tidemark('cluster', 'health', '--wait', '1m', ...bootstrap)).code).toBe(0)
   })
@@ -80,7 +80,7 @@ describe('tidemark cluster', () => {
       .poll(async () => (await tidemark('cluster', 'health', ...bootstrap)).stdout)
       .toMatch(/single-\d has no leader.*replicas in sync/s)
     const { code, stderr } = await tidemark('cluster', 'leaders', 'elect', '--unclean', '--yes', ...bootstrap)
-    expect([code, stderr]).toEqual([1, expect.stringMatching(/single-\d has no leader: start node 3, none of them is alive/)])
+    expect([code, stderr]).toEqual([1, expect.stringMatching(/single-\d has no leader: start node 3; no replica is alive/)])
     await victim?.start()
     await tidemark('topic', 'delete', 'single', '--yes', ...bootstrap)
     expect((await tidemark('cluster', 'health', '--wait', '1m', ...bootstrap)).code).toBe(0)
@@ -122,7 +122,7 @@ describe('tidemark cluster', () => {
       ['leaders', 'elect', '--unclean'],
     ]) {
       const { code, stderr } = await tidemark('cluster', ...verb, ...bootstrap)
-      expect([code, stderr.includes('say --yes')]).toEqual([2, true])
+      expect([code, stderr.includes('pass --yes')]).toEqual([2, true])
     }
   })
 
@@ -131,7 +131,7 @@ describe('tidemark cluster', () => {
     for (const node of ['3', '2']) {
       expect((await tidemark('cluster', 'drain', node, '--wait', '1m', '--yes', ...bootstrap)).code).toBe(0)
       const { code, stderr } = await tidemark('cluster', 'remove-controller', node, '--yes', ...bootstrap)
-      expect([code, stderr]).toEqual([0, expect.stringContaining(`node ${node} votes no more`)])
+      expect([code, stderr]).toEqual([0, expect.stringContaining(`node ${node} was removed from the quorum`)])
       await cluster.nodes[Number(node) - 1]?.stop()
       expect((await tidemark('cluster', 'remove-node', node, '--yes', ...bootstrap)).code).toBe(0)
     }

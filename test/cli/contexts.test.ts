@@ -25,7 +25,7 @@ describe('contexts', () => {
       { name: 'here', bootstrap: '127.0.0.1:1', current: 'yes' },
       { name: 'there', bootstrap: 'a:9092,b:2', current: '' },
     ])
-    expect(await cli('context use there')).toMatchObject({ code: 0, stderr: 'there (a:9092,b:2) is in use\n' })
+    expect(await cli('context use there')).toMatchObject({ code: 0, stderr: 'using context there (a:9092,b:2)\n' })
     await cli('context remove there')
     expect(JSON.parse(readFileSync(file, 'utf8'))).toEqual({ clusters: { here: '127.0.0.1:1' } })
     expect(readdirSync(join(config, 'tidemark'))).toEqual(['contexts.json'])
@@ -56,9 +56,9 @@ describe('contexts', () => {
   it.each([
     ['context use nobody', /no context named "nobody" \[USAGE\]/],
     ['topic list --context nobody', /no context named "nobody" \[USAGE\]/],
-    ['topic list --context a --bootstrap b', /either --bootstrap or --context \[USAGE\]/],
+    ['topic list --context a --bootstrap b', /--bootstrap and --context cannot be combined \[USAGE\]/],
     ['context add bad http://x/y', /is not an address/],
-    ['context add bad', /the addresses of its nodes are missing/],
+    ['context add bad', /the cluster addresses are missing/],
   ])('%s is refused', async (args, message) => {
     expect(await cli(args)).toMatchObject({ code: 2, stderr: expect.stringMatching(message) })
   })

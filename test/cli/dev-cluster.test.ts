@@ -46,24 +46,24 @@ it('dev --nodes refuses a number that is none', async () => {
     text += String(chunk)
   })
   expect(await once(child, 'exit')).toEqual([2, null])
-  expect(text).toContain('--nodes is 1 to 9, not 99')
+  expect(text).toContain('--nodes must be between 1 and 9, not 99')
 })
 
 it('dev --nodes says which process each node is, how to start one that ended again, and leaves that one its temporary directory', async () => {
   const child = startCli(['dev', '--nodes', '3', '--port', '0', '--temporary', '--set', 'auto_create_topics=false'])
   const ended = once(child, 'exit')
-  const welcome = await untilPrinted(child, /said then\./)
+  const welcome = await untilPrinted(child, /printed when it exits\./)
   const [, second = ''] = /nodes 1 to 3: \d+, (\d+), \d+/.exec(welcome) ?? []
-  const said = untilPrinted(child, /terminal of its own:\n\n.*\n/)
+  const said = untilPrinted(child, /another terminal:\n\n.*\n/)
   process.kill(Number(second), 'SIGKILL')
   const [, command = ''] = / {2}\S+ (serve --node-id 2 .*)\n/.exec(await said) ?? []
   expect(command).toContain('--set auto_create_topics=false --set voters=1@127.0.0.1:')
   const again = startCli(command.split(' '))
   try {
     await untilPrinted(again, /node\.started/)
-    const left = untilPrinted(child, /A node still runs on .*/)
+    const left = untilPrinted(child, /Keeping .* because a node is still using it/)
     child.kill('SIGINT')
-    const [, directory = ''] = /A node still runs on (.*): that stays/.exec(await left) ?? []
+    const [, directory = ''] = /Keeping (.*) because a node is still using it/.exec(await left) ?? []
     await ended
     const stopped = finished(again)
     again.kill('SIGTERM')
@@ -84,5 +84,5 @@ it('dev --nodes ends at once where one of its ports is taken', async () => {
   const { port } = other.address() as AddressInfo
   const { code, stderr } = await finished(startCli(['dev', '--nodes', '3', '--port', String(port - 1), '--temporary']))
   other.close()
-  expect([code, stderr]).toEqual([1, expect.stringMatching(/^error: 127\.0\.0\.1:\d+ is taken; .*\[ADDRESS_IN_USE\]/)])
+  expect([code, stderr]).toEqual([1, expect.stringMatching(/^error: 127\.0\.0\.1:\d+ is already in use; .*\[ADDRESS_IN_USE\]/)])
 })

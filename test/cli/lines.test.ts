@@ -66,7 +66,7 @@ describe('lines', () => {
     }
     await expect(lines(endless(), { maxBytes: 10_000 })).rejects.toMatchObject({
       code: 'USAGE',
-      message: 'a line has more than 10000 bytes',
+      message: 'a line is longer than 10000 bytes',
     })
   })
 })

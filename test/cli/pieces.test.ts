@@ -53,11 +53,11 @@ describe('how a line becomes a record', () => {
 
   it('refuses a line without the separator, saying which and showing its beginning only', () => {
     const line = bytes('x'.repeat(500))
-    expect(() => recordMaker({ ...plain, keySeparator: ':' })(line, 7)).toThrow(usage(/^line 7 has no ":": "x{80}"$/))
+    expect(() => recordMaker({ ...plain, keySeparator: ':' })(line, 7)).toThrow(usage(/^line 7 has no key separator ":": "x{80}"$/))
   })
 
   it.each([
-    [{ ...plain, key: 'k', keySeparator: ':' }, /either --key or --key-separator/],
+    [{ ...plain, key: 'k', keySeparator: ':' }, /--key and --key-separator cannot be combined/],
     [{ ...plain, keySeparator: '' }, /is empty/],
     [{ header: ['nothing'] }, /"nothing" is not of the form key=value/],
     [{ ...plain, partition: '-1' }, /--partition is "-1", expected a whole number/],

@@ -16,7 +16,7 @@ const cli = (...args: string[]) => runCli(args, { env: nobody, cwd: directory })
 
 describe('wrong usage ends with 2, a sentence on standard error and nothing on standard output', () => {
   it.each([
-    [['topc', 'list'], /^error: unknown command 'topc'; did you mean topic\? \[USAGE\]\. `--help` shows what there is\.\n$/],
+    [['topc', 'list'], /^error: unknown command 'topc'; did you mean topic\? \[USAGE\]\. Run with `--help` for usage\.\n$/],
     [['topic', 'lits'], /unknown command 'lits'; did you mean list\?/],
     [['produce', 'a', '--compresion', 'zstd'], /unknown option '--compresion'; did you mean --compression\?/],
     [['produce', 'a', '--compression', 'brotli'], /Allowed choices are none, gzip, zstd, lz4, snappy/],
@@ -25,22 +25,22 @@ describe('wrong usage ends with 2, a sentence on standard error and nothing on s
     [['topic', 'list', '-o', 'xml'], /Allowed choices are table, json, jsonl, yaml/],
     [['consume', 'a', '--offset', 'somewhere'], /"somewhere" is not an offset.*\[USAGE\]/],
     [['consume', 'a', '--offset', '2026-12-21'], /a time begins with @, as in @2026-12-21 \[USAGE\]/],
-    [['consume', 'a', '-f', '%x'], /"%x" in the format means nothing.*\[USAGE\]/],
+    [['consume', 'a', '-f', '%x'], /"%x" is not a format placeholder.*\[USAGE\]/],
     [['consume', 'a', '-n', 'ten'], /--num is "ten"/],
-    [['topic', 'alter', 'a'], /say what to change/],
-    [['topic', 'delete', 'a'], /say --yes when nobody can be asked/],
-    [['completion', 'tcsh'], /unknown shell "tcsh", there is bash, zsh, fish/],
+    [['topic', 'alter', 'a'], /nothing to change: pass --config or --reset/],
+    [['topic', 'delete', 'a'], /pass --yes to confirm, because standard input is not a terminal/],
+    [['completion', 'tcsh'], /unknown shell "tcsh", expected one of bash, zsh, fish/],
     [['topic', 'list', '--timeout', 'soon'], /--timeout is "soon", expected a duration.*\[USAGE\]/],
-    [['consume', 'a', '-e', '--follow'], /either --exit-at-end or --follow/],
+    [['consume', 'a', '-e', '--follow'], /--exit-at-end and --follow cannot be combined/],
     [['bench', 'produce', '--rate', '5'], /unknown option '--rate'/],
     [['bench', 'e2e', '--records', '5'], /unknown option '--records'/],
     [['config', 'print', '--set', 'limits.fetch_byte=1'], /did you mean limits\.fetch_bytes\?/],
     [['config', 'print', '--config', 'missing.yaml'], /missing\.yaml cannot be read.*\[INVALID_CONFIG\]/],
-    [['log', 'dump', 'missing.log'], /there is no missing\.log \[USAGE\]/],
+    [['log', 'dump', 'missing.log'], /missing\.log does not exist \[USAGE\]/],
     [['log', 'dump', '.'], /\. is not a segment/],
-    [['log', 'verify', 'missing'], /there is no missing \[USAGE\]/],
-    [['log', 'verify', '.'], /\. is neither a data directory nor a partition of one/],
-    [['dev', '--port', '1', '--listen', '2'], /either --port or --listen/],
+    [['log', 'verify', 'missing'], /missing does not exist \[USAGE\]/],
+    [['log', 'verify', '.'], /\. is neither a data directory nor a partition directory/],
+    [['dev', '--port', '1', '--listen', '2'], /--port and --listen cannot be combined/],
     [[], /^Usage: tidemark/],
     [['topic'], /^Usage: tidemark topic/],
   ])('%j', async (args, message) => {
@@ -72,7 +72,7 @@ describe('a full disk behind the output', () => {
     expect(await runCli(args, { env: nobody, stdout })).toEqual({
       code: 1,
       stdout: '',
-      stderr: 'error: standard output cannot be written: no space left on device [ENOSPC]. Look at the disk that it goes to.\n',
+      stderr: 'error: standard output cannot be written: no space left on device [ENOSPC]. Check the disk that the output is redirected to.\n',
     })
     closeSync(stdout)
   })

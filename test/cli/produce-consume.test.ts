@@ -82,7 +82,7 @@ describe('produce and consume', () => {
       })
       expect(await cli(['produce', topic, 'a', '--key-separator', ':'])).toMatchObject({
         code: 2,
-        stderr: expect.stringMatching(/are for lines/),
+        stderr: expect.stringMatching(/apply only to line input/),
       })
     } finally {
       rmSync(directory, { recursive: true })
@@ -95,7 +95,7 @@ describe('produce and consume', () => {
     expect(found.stdout.split('\n').toSorted()).toEqual(['', 'eu-orders of eu-orders', 'us-orders of us-orders'])
     expect(await cli(['consume', '--regex', 'nothing', '-e'])).toMatchObject({
       code: 3,
-      stderr: expect.stringMatching(/no topic is found by nothing/),
+      stderr: expect.stringMatching(/no topic matches nothing/),
     })
     expect(await cli(['consume', '--regex', '(', '-e'])).toMatchObject({
       code: 2,
@@ -103,7 +103,7 @@ describe('produce and consume', () => {
     })
     expect(await cli(['consume', '*-orders', '-e'])).toMatchObject({
       code: 2,
-      stderr: expect.stringMatching(/names no topic; with --regex/),
+      stderr: expect.stringMatching(/is not a topic name; pass --regex/),
     })
 
     const member = startCli(['consume', '--regex', 'orders$', '-g', 'all', '--offset', 'start', '-f', '%t %v\\n'], { env: env() })

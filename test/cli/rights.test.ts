@@ -57,7 +57,7 @@ describe('tidemark user', () => {
     expect(await as(['--user', 'second', '--password-file', file('second.pw')], 'topic list')).toMatchObject({ code: 0 })
     expect(await as(['--password-file', file('second.pw')], 'topic list')).toMatchObject({
       code: 2,
-      stderr: expect.stringContaining('say whose it is with --user'),
+      stderr: expect.stringContaining('so it requires --user'),
     })
   })
 
@@ -78,7 +78,7 @@ describe('tidemark user', () => {
     const { spawn } = await import('node:child_process')
     const terminal = spawn('script', ['-qec', command, '/dev/null'], { env: { ...process.env, ...NO_CONTEXTS } })
     const end = finished(terminal)
-    await untilPrinted(terminal, /password of admin: /)
+    await untilPrinted(terminal, /password for admin: /)
     terminal.stdin.write('of the admin\r')
     const { stdout } = await end
     expect(stdout).toContain('orders.eu')

@@ -51,7 +51,7 @@ describe('Ctrl-C while the leader of a partition answers nothing', () => {
     expect(await interrupted(['produce', 't', '-p', '1'], isSent, 'x\n')).toEqual({
       code: 130,
       stdout: '',
-      stderr: expect.stringMatching(/^interrupted; not everything .*\n$/),
+      stderr: expect.stringMatching(/^interrupted; some operations did not finish .*\n$/),
     })
   })
 })

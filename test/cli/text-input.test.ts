@@ -78,9 +78,9 @@ describe('lines', () => {
 
   it('that are not what their mark or the person says are refused', async () => {
     await expect(decoded(Buffer.from([0xff, 0xfe, 0x00, 0xd8, 0x41, 0x00]))).rejects.toThrow(
-      /orders.txt is not utf-16le throughout: --encoding bytes/,
+      /orders.txt is not valid utf-16le: pass --encoding bytes/,
     )
-    await expect(decoded(windows1252('größer'), 'utf-8')).rejects.toThrow(/orders.txt is not utf-8 throughout/)
+    await expect(decoded(windows1252('größer'), 'utf-8')).rejects.toThrow(/orders.txt is not valid utf-8/)
     await expect(decoded(Buffer.from('a'), 'klingon')).rejects.toThrow(/--encoding is "klingon", expected bytes, utf-8/)
   })
 })
@@ -99,7 +99,7 @@ describe('a file of settings', () => {
     ],
     [littleEndian(text), /^tidemark.yaml looks like utf-16le: .*`iconv -f UTF-16LE/],
     [bigEndian(text), /^tidemark.yaml looks like utf-16be: /],
-    [Buffer.from([0xff, 0xfe, 0x00, 0xd8, 0x41, 0x00]), /begins with the mark of utf-16le/],
+    [Buffer.from([0xff, 0xfe, 0x00, 0xd8, 0x41, 0x00]), /has a utf-16le byte order mark but is not valid/],
   ])('that is written in something else is refused, naming it: %#', (bytes, message) => {
     expect(() => decodeText(bytes, 'tidemark.yaml')).toThrow(
       expect.objectContaining({ code: 'INVALID_CONFIG', message: expect.stringMatching(message) }),

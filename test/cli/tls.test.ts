@@ -105,7 +105,7 @@ describe('tidemark quorum recover', () => {
     const recover = async (...tls: string[]) => (await runCli(['quorum', 'recover', '1', '--data-dir', dataOf(0), '--yes', ...tls])).stderr
     expect(await recover()).toContain('[TLS_REQUIRED]')
     expect(await recover('--tls')).toMatch(/certificate.*\[UNAVAILABLE\]/)
-    expect(await recover('--tls-ca', file('ca.pem'))).toContain('controller 2 can be reached')
+    expect(await recover('--tls-ca', file('ca.pem'))).toContain('controller 2 is reachable')
     voters[1]?.kill('SIGKILL')
     await ends[1]
   }, 60_000)

@@ -10,7 +10,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { VERSION } from '../../protocol/version.ts'
 import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
-import { parseSource } from '../house/source.ts'
+import { parseSource } from '../architecture/source.ts'
 import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
 
 /** Some room above what it has: a package that came along by mistake shows. */
@@ -107,7 +107,7 @@ describe('the packed package', () => {
   it('has the console', async () => {
     const command = join(installed, 'dist/cli/tidemark.mjs')
     await using server = new Server(oldest, [command, 'dev', '--temporary', '--port', '0'], { cwd: directory.path, env })
-    const [, address = ''] = await server.said(/Look at it: (\S+)/)
+    const [, address = ''] = await server.said(/Console: (\S+)/)
     const page = await (await fetch(address)).text()
     const [script = ''] = /assets\/[\w-]+\.js/.exec(page) ?? []
     expect((await fetch(new URL(script, address))).headers.get('content-type')).toContain('javascript')

@@ -71,7 +71,7 @@ describe('the first node of a grown cluster, started on an empty disk as it was 
     first.settings = joining(second, third)
     await expect(first.start()).rejects.toMatchObject({
       code: 'DATA_DIR_INVALID',
-      message: expect.stringMatching(/has records of cluster/),
+      message: expect.stringMatching(/contains records of cluster/),
     })
     first.port = await freePort()
     first.settings = {}
@@ -133,7 +133,7 @@ describe('join', () => {
     await expect.poll(() => votersOf(first)).toEqual([1, 2])
     await expect(third.start()).rejects.toMatchObject({
       code: 'DATA_DIR_INVALID',
-      message: expect.stringMatching(/has records of cluster/),
+      message: expect.stringMatching(/contains records of cluster/),
     })
   })
 })

@@ -107,7 +107,7 @@ function claimReasons(broker: HealthDeps): HealthReason[] {
  * wrong clock.
  */
 function clockWarnings({ time, config }: HealthDeps): HealthReason[] {
-  const { trouble } = time
+  const { skew: trouble } = time
   if (trouble === undefined) return []
   const { kind, differenceMs, ownMs, clusterMs } = trouble
   const span = formatTimeSpan(differenceMs)

@@ -224,7 +224,7 @@ class FetchOperation implements PendingFetch {
    */
   async #confirmOutOfRange(entry: FetchPartition): Promise<FetchResult> {
     try {
-      const isCurrent = await this.#broker.catchUp.present()
+      const isCurrent = await this.#broker.catchUp.sync()
       const partition = this.#broker.partitions.find(entry.topic, entry.partition, entry.topicId)
       partition.checkLeadership(entry.leaderEpoch)
       partition.checkWatermarkKnown()

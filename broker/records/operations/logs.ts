@@ -100,7 +100,7 @@ export async function findOffsets(broker: LogsDeps, partitions: readonly ListOff
   return Promise.all(
     partitions.map(async ({ topic, partition: number, leaderEpoch, target }): Promise<ListOffsetsResult> => {
       try {
-        await broker.catchUp.knowingAll([{ topic, partition: number }])
+        await broker.catchUp.ensureAll([{ topic, partition: number }])
         const partition = broker.partitions.find(topic, number, undefined)
         partition.checkLeadership(leaderEpoch)
         const found = await findOffset(broker, partition, target)
@@ -157,7 +157,7 @@ export async function epochEnds({ access }: RequestContext, broker: LogsDeps, qu
   const ends = queries.map(async ({ topic, partition: number, leaderEpoch, epoch }): Promise<EpochEnd> => {
     try {
       access.check('describe', 'topic', topic)
-      await broker.catchUp.knowingAll([{ topic, partition: number }])
+      await broker.catchUp.ensureAll([{ topic, partition: number }])
       const partition = broker.partitions.find(topic, number, undefined)
       partition.checkLeadership(leaderEpoch)
       const isKnown = epoch >= 0 && epoch <= partition.leaderEpoch
@@ -182,7 +182,7 @@ export async function deleteRecords(
       try {
         context.access.check('delete', 'topic', topic)
         if (isInternalTopic(topic)) throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal: only tidemark deletes from it`)
-        await broker.catchUp.knowingAll([{ topic, topicId, partition: number }])
+        await broker.catchUp.ensureAll([{ topic, topicId, partition: number }])
         const partition = broker.partitions.find(topic, number, topicId)
         partition.checkLeadership(undefined)
         const logStartOffset = await partition.log.deleteRecordsBefore(newLogStart(partition, before))
@@ -225,7 +225,7 @@ export async function describeLogs(
   topics: readonly string[],
 ): Promise<PartitionLogDescription[]> {
   broker.checkServing()
-  await broker.catchUp.knowing(topics)
+  await broker.catchUp.ensureTopics(topics)
   const isVisible = visibleTo(access)
   if (topics.length === 0)
     return broker.partitions

@@ -53,8 +53,8 @@ export async function describeConfigs(
   resources: readonly ConfigResource[],
 ): Promise<ConfigDescription[]> {
   broker.checkServing()
-  await broker.catchUp.knowing(resources.flatMap(({ scope, name }) => (scope === 'topic' ? [name] : [])))
-  if (resources.some(({ scope }) => scope === 'cluster')) await broker.catchUp.present()
+  await broker.catchUp.ensureTopics(resources.flatMap(({ scope, name }) => (scope === 'topic' ? [name] : [])))
+  if (resources.some(({ scope }) => scope === 'cluster')) await broker.catchUp.sync()
   return resources.map((resource) => {
     const error = refusalOf(access, 'describe-configs', resource)
     return error === undefined ? describeResource(broker, resource) : { resource, error, entries: [] }

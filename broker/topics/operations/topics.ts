@@ -97,13 +97,13 @@ export async function describeTopics(
   }
   // A client that lists all topics treats a missing topic as deleted, so the list must be current.
   if (request.all || request.current) {
-    const isCurrent = await broker.catchUp.present()
+    const isCurrent = await broker.catchUp.sync()
     if (request.current && !isCurrent)
       throw new TidemarkError(
         'NOT_CONTROLLER',
         `node ${broker.config.nodeId} cannot confirm that its metadata is current: no controller is responding`,
       )
-  } else await broker.catchUp.knowing(request.topics)
+  } else await broker.catchUp.ensureTopics(request.topics)
   if (broker.config.autoCreateTopics && !request.all) await createMissing(context, broker, request)
   const image = broker.view.image
   const { access } = context

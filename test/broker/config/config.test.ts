@@ -74,11 +74,11 @@ describe('values', () => {
 
   it.each([
     ['node_id', '-1', /whole number/],
-    ['node_id', '4294967296', /allowed is 0 to 2147483647/],
+    ['node_id', '4294967296', /expected 0 to 2147483647/],
     ['insecure', 'yes', /true or false/],
     ['log_level', 'loud', /debug, info, warn, error, silent/],
     ['roles', 'broker,broker', /broker, controller or both/],
-    ['roles', 'broker', /needs `join`/],
+    ['roles', 'broker', /requires `join`/],
     ['retention_check', '1ms', /100ms to 1d/],
     ['limits.fetch_bytes', '3 bananas', /a size such as/],
   ])('%s=%s is refused with what is allowed', (key, text, message) => {
@@ -96,7 +96,7 @@ describe('keys', () => {
   })
 
   it.each([['just text'], [[1, 2]], [7]])('a file that is %j is refused', (file) => {
-    expect(() => loadNodeConfig({ file, filePath: 'my.yaml' })).toThrow(invalid(/my\.yaml: settings have names/))
+    expect(() => loadNodeConfig({ file, filePath: 'my.yaml' })).toThrow(invalid(/my\.yaml: expected a mapping of settings/))
   })
 
   it('that hold themselves, as an alias of YAML can, are no settings', () => {
@@ -131,8 +131,8 @@ describe('listening', () => {
   })
 
   it.each([
-    ['127.0.0.1:9092,9092', /each port once, and 9092 is there twice/],
-    ['0.0.0.0:9092,10.0.0.1:9092', /9092 is there twice/],
+    ['127.0.0.1:9092,9092', /distinct ports, but 9092 appears twice/],
+    ['0.0.0.0:9092,10.0.0.1:9092', /9092 appears twice/],
     ['127.0.0.1:9092,', /expected an address/],
     [Array.from({ length: 10 }, (_, at) => `127.0.0.1:${9000 + at}`).join(), /at most 9 addresses/],
   ])('on %s is refused, whatever is allowed', (listen, message) => {
@@ -156,9 +156,9 @@ describe('TLS', () => {
   })
 
   it.each([
-    [{ 'tls.mode': 'required' }, /tls\.mode is set and tls\.cert is not/],
-    [{ 'tls.cert': 'node.pem' }, /tls\.key is not/],
-    [{ ...files, 'tls.client_auth': 'need' }, /tls\.ca does not say whose certificates count/],
+    [{ 'tls.mode': 'required' }, /tls\.mode requires tls\.cert/],
+    [{ 'tls.cert': 'node.pem' }, /requires tls\.key/],
+    [{ ...files, 'tls.client_auth': 'need' }, /tls\.client_auth=need requires tls\.ca/],
   ])('is refused if it says less than it seems to: %j', (flags, message) => {
     expect(() => loadNodeConfig({ flags })).toThrow(invalid(message))
   })
@@ -178,13 +178,13 @@ describe('what others are told', () => {
   it.each(['0.0.0.0:9092', '[::]:9092', '[0:0:0:0:0:0:0:0]:9092', 'example.com:0', 'example.com:9092,0.0.0.0:9092'])(
     'must be something they can dial: %s is not',
     (advertise) => {
-      expect(() => load({ advertise })).toThrow(invalid(/nobody can dial/))
+      expect(() => load({ advertise })).toThrow(invalid(/clients cannot connect to/))
     },
   )
 
   it('has an address for each port at most, unless all come to one port', () => {
     const advertise = 'a:1,b:2,c:3'
-    expect(() => load({ listen: '0.0.0.0:1,0.0.0.0:2', advertise })).toThrow(invalid(/advertise has 3 addresses and listen has 2/))
+    expect(() => load({ listen: '0.0.0.0:1,0.0.0.0:2', advertise })).toThrow(invalid(/advertise has 3 addresses but listen has only 2/))
     expect(() => load({ listen: '0.0.0.0:1,0.0.0.0:2,0.0.0.0:3,0.0.0.0:4', advertise })).not.toThrow()
     expect(() => load({ advertise })).not.toThrow()
   })
@@ -217,10 +217,10 @@ describe('the table', () => {
   })
 
   it.each<[Record<string, string>, RegExp]>([
-    [{ 'auth.mode': 'required', voters: '1@127.0.0.1:9092,2@127.0.0.1:9093' }, /auth\.cluster_secret_file is not set/],
-    [{ 'auth.oidc_issuer': 'http://login.example.com', 'auth.oidc_audience': 'a' }, /expected an address with https/],
-    [{ 'auth.oidc_issuer': 'https://login.example.com' }, /auth\.oidc_audience is not/],
-    [{ 'auth.admins': ';', 'auth.admin_password_file': 'a' }, /names nobody/],
+    [{ 'auth.mode': 'required', voters: '1@127.0.0.1:9092,2@127.0.0.1:9093' }, /needs auth\.cluster_secret_file/],
+    [{ 'auth.oidc_issuer': 'http://login.example.com', 'auth.oidc_audience': 'a' }, /expected an https URL/],
+    [{ 'auth.oidc_issuer': 'https://login.example.com' }, /requires auth\.oidc_audience/],
+    [{ 'auth.admins': ';', 'auth.admin_password_file': 'a' }, /requires at least one user in auth\.admins/],
   ])('refuses rights that nobody could keep, or that say less than they seem to: %j', (flags, problem) => {
     expect(() => loadNodeConfig({ flags })).toThrow(problem)
   })

@@ -202,7 +202,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await write('0')).toMatchObject({ status: 200, body: { offset: 0 } })
     expect(await write('0')).toMatchObject({
       status: 409,
-      body: { code: 'UNEXPECTED_OFFSET', message: 'ledger-0 ends at offset 1, and not at 0' },
+      body: { code: 'UNEXPECTED_OFFSET', message: 'ledger-0 ends at offset 1, expected 0' },
     })
     const race = await Promise.all(Array.from({ length: 20 }, () => write('"1"')))
     expect(race.filter(({ status }) => status === 200)).toHaveLength(1)

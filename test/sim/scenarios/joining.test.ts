@@ -52,7 +52,7 @@ it('a controller that was taken out and is started as before says whom it waits 
     node.start({ roles: ['broker', 'controller'] })
     await s.until('it says so', () => s.said.some(({ nodeId, event }) => nodeId === NEWCOMER && event === 'quorum.awaited'))
     const { fields } = s.said.find(({ event }) => event === 'quorum.awaited') ?? {}
-    expect(fields).toMatchObject({ nodeIds: [1, 2, 3], hint: expect.stringContaining('started with join') })
+    expect(fields).toMatchObject({ nodeIds: [1, 2, 3], hint: expect.stringContaining('start it with join') })
     node.kill()
   }))
 
