@@ -1,8 +1,8 @@
 /**
- * Who may do what on this node: it keeps the rules of the metadata at hand, and gives each caller an `Access` of its own.
+ * The node's authorizer. It indexes the ACLs from the cluster metadata and creates an `Access` for each caller.
  *
- * What changes in the metadata counts from the next question on. A log-in ends with the credential it was made by; whoever keeps a
- * connection for it is told (`watch`).
+ * A metadata change applies from the next authorization check. A `Login` ends when its credential is revoked or replaced, and `watch`
+ * notifies the connections that use it.
  */
 import { type AccessChange, accessKey, isSameEntry } from '../../controller/metadata/access.ts'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
@@ -12,32 +12,32 @@ import type { AuthSettings } from '../config/config.ts'
 import { type Access, type AclOperation, ANONYMOUS, type Login, type ResourceType } from './access.ts'
 import { AclIndex, type Question, type Verdict } from './acl-index.ts'
 
-/** Answers that one caller's `Access` remembers. */
-const REMEMBERED_MAX = 10_000
+/** Maximum number of decisions cached per `Access`. */
+const DECISION_CACHE_MAX = 10_000
 
 export type { Login }
 
-export interface Decided {
+export interface AuthorizationEvent {
   readonly principal: string
   readonly host: string
   readonly operation: AclOperation
   readonly type: ResourceType
   readonly name: string
   readonly isAllowed: boolean
-  /** Refused only in name: rights are not enforced yet. */
+  /** False if ACLs are not enforced: the denial is logged, but the request proceeds. */
   readonly isEnforced: boolean
 }
 
 export interface AccessControlParts {
   readonly settings: AuthSettings
-  /** In milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   readonly now: () => number
   readonly image: () => MetadataImage
-  /** Told of every refusal. */
-  readonly decided: (decision: Decided) => void
+  /** Called for every denial. */
+  readonly decided: (decision: AuthorizationEvent) => void
 }
 
-const REFUSED: Readonly<Record<ResourceType, ErrorCode>> = {
+const DENIAL_CODES: Readonly<Record<ResourceType, ErrorCode>> = {
   topic: 'TOPIC_AUTHORIZATION_FAILED',
   group: 'GROUP_AUTHORIZATION_FAILED',
   cluster: 'CLUSTER_AUTHORIZATION_FAILED',
@@ -48,8 +48,8 @@ export class AccessControl {
   readonly settings: AuthSettings
   readonly #parts: AccessControlParts
   readonly #index = new AclIndex()
-  readonly #watched = new Map<string, Set<() => void>>()
-  /** Grows with every change of a rule: what was remembered before does not count. */
+  readonly #watchers = new Map<string, Set<() => void>>()
+  /** Incremented on every change of the access metadata, which invalidates cached decisions. */
   #generation = 0
 
   constructor(parts: AccessControlParts) {
@@ -66,7 +66,7 @@ export class AccessControl {
     return this.settings.mode === 'required'
   }
 
-  /** Whether anybody may do anything without having logged in. */
+  /** True if unauthenticated clients have at least one permission. */
   get admitsStrangers(): boolean {
     return !this.isEnforced || this.#index.allowsAnonymous
   }
@@ -75,37 +75,37 @@ export class AccessControl {
     if (changes.length === 0) return
     for (const change of changes) {
       this.#index.apply(change)
-      for (const ended of [...(this.#watched.get(change.key) ?? [])]) ended()
+      for (const ended of [...(this.#watchers.get(change.key) ?? [])]) ended()
     }
     this.#generation++
   }
 
-  /** `host`: the address that the caller comes from. `login`: undefined for who has not logged in. */
+  /** `host` is the client's IP address. `login` is undefined for an unauthenticated client. */
   accessOf(login: Login | undefined, host: string): Access {
     return new CallerAccess(this, login, host)
   }
 
-  /** Why a log-in does not count any more; undefined: it does. */
+  /** Returns an error if the login has expired or its credential was revoked or replaced. */
   endOf({ user, credential, expiresMs }: Login): TidemarkError | undefined {
     if (expiresMs !== undefined && this.#parts.now() >= expiresMs)
-      return new TidemarkError('UNAUTHENTICATED', `the log-in of ${user} is over`)
+      return new TidemarkError('UNAUTHENTICATED', `the session of ${user} has expired`)
     const isPresent = credential === undefined || isSameEntry(this.#parts.image().access.get(accessKey(credential)), credential)
     return isPresent ? undefined : new TidemarkError('UNAUTHENTICATED', `the credential of ${user} was revoked or replaced`)
   }
 
-  /** Until a log-in expires; infinity: it does not. */
+  /** Time until the login expires, or infinity if it has no expiry. */
   msLeft({ expiresMs }: Login): number {
     return expiresMs === undefined ? Number.POSITIVE_INFINITY : Math.max(0, expiresMs - this.#parts.now())
   }
 
-  /** Calls `ended` once the credential of a log-in has changed. Returns how to stop. */
+  /** Calls `ended` when the login's credential changes. Returns a function that unsubscribes. */
   watch({ credential }: Login, ended: () => void): () => void {
     if (credential === undefined) return () => {}
     const key = accessKey(credential)
-    const watchers = this.#watched.get(key) ?? new Set()
-    this.#watched.set(key, watchers.add(ended))
+    const watchers = this.#watchers.get(key) ?? new Set()
+    this.#watchers.set(key, watchers.add(ended))
     return () => {
-      if (watchers.delete(ended) && watchers.size === 0) this.#watched.delete(key)
+      if (watchers.delete(ended) && watchers.size === 0) this.#watchers.delete(key)
     }
   }
 
@@ -122,29 +122,33 @@ export class AccessControl {
     return this.settings.admins.some((admin) => principal === `User:${admin}`)
   }
 
-  /** A refusal, told to the audit; undefined where rights are not enforced. */
-  refuse(question: Question, { rule }: Verdict): TidemarkError | undefined {
-    const { principal, host, operation, type, name } = question
+  /** Audits a denial and returns its error, or undefined if ACLs are not enforced. */
+  refuse(request: Question, { rule }: Verdict): TidemarkError | undefined {
+    const { principal, host, operation, type, name } = request
     const { isEnforced } = this
     this.#parts.decided({ principal, host, operation, type, name, isAllowed: false, isEnforced })
     if (!isEnforced) return undefined
-    const what = type === 'cluster' ? 'the cluster' : `${type} ${JSON.stringify(name)}`
-    const who = principal === ANONYMOUS ? 'who has not logged in' : principal
-    const grant = principal === ANONYMOUS ? '' : grantOf(principal.slice('User:'.length), operation, type, name)
-    return new TidemarkError(REFUSED[type], `${who} may not ${operation} ${what}${rule?.denied ? ': an ACL denies it' : grant}`, {
-      outcome: 'failed',
-    })
+    const resource = type === 'cluster' ? 'the cluster' : `${type} ${JSON.stringify(name)}`
+    const subject = principal === ANONYMOUS ? 'an unauthenticated client' : principal
+    const grant = principal === ANONYMOUS ? '' : grantHint(principal.slice('User:'.length), operation, type, name)
+    return new TidemarkError(
+      DENIAL_CODES[type],
+      `${subject} may not ${operation} ${resource}${rule?.denied ? ': an ACL denies it' : grant}`,
+      {
+        outcome: 'failed',
+      },
+    )
   }
 }
 
-/** The command that an administrator types. Nothing where a shell would take a name for more than a name. */
-function grantOf(user: string, operation: AclOperation, type: ResourceType, name: string): string {
+/** Suggests the command that grants the permission. Returns an empty string if a name contains characters that a shell could interpret. */
+function grantHint(user: string, operation: AclOperation, type: ResourceType, name: string): string {
   if (![user, name].every((word) => /^[\w.:@-]+$/.test(word))) return ''
-  // Who reads or writes has to describe first, and one of the two rights brings that along.
+  // Producers and consumers are denied `describe` first. Suggest `read` or `write`, which they need next and which imply it.
   const describes = operation === 'describe' && (type === 'topic' || type === 'group')
-  const right = describes || operation === 'read' ? '--read' : operation === 'write' ? '--write' : `--operation ${operation}`
+  const flag = describes || operation === 'read' ? '--read' : operation === 'write' ? '--write' : `--operation ${operation}`
   const toWrite = describes && type === 'topic' ? ', or --write,' : ''
-  return `; \`tidemark acl grant ${user} ${right} --${type}${type === 'cluster' ? '' : ` ${name}`}\`${toWrite} allows it`
+  return `; \`tidemark acl grant ${user} ${flag} --${type}${type === 'cluster' ? '' : ` ${name}`}\`${toWrite} allows it`
 }
 
 class CallerAccess implements Access {
@@ -152,7 +156,7 @@ class CallerAccess implements Access {
   readonly #control: AccessControl
   readonly #login: Login | undefined
   readonly #host: string
-  readonly #remembered = new Map<string, TidemarkError | undefined>()
+  readonly #decisionCache = new Map<string, TidemarkError | undefined>()
   #generation = -1
 
   constructor(control: AccessControl, login: Login | undefined, host: string) {
@@ -167,16 +171,16 @@ class CallerAccess implements Access {
   }
 
   refusal(operation: AclOperation, type: ResourceType, name: string): TidemarkError | undefined {
-    const ended = this.#ended()
+    const ended = this.#loginError()
     if (ended !== undefined) return ended
     const key = `${operation} ${type} ${name}`
-    if (this.#generation !== this.#control.generation || this.#remembered.size >= REMEMBERED_MAX) this.#remembered.clear()
-    else if (this.#remembered.has(key)) return this.#remembered.get(key)
+    if (this.#generation !== this.#control.generation || this.#decisionCache.size >= DECISION_CACHE_MAX) this.#decisionCache.clear()
+    else if (this.#decisionCache.has(key)) return this.#decisionCache.get(key)
     this.#generation = this.#control.generation
     const { principal } = this
     const verdict = this.#control.decide(principal, this.#host, operation, type, name)
     const refusal = verdict.isAllowed ? undefined : this.#control.refuse({ principal, host: this.#host, operation, type, name }, verdict)
-    this.#remembered.set(key, refusal)
+    this.#decisionCache.set(key, refusal)
     return refusal
   }
 
@@ -187,15 +191,15 @@ class CallerAccess implements Access {
 
   allows(operation: AclOperation, type: ResourceType, name: string): boolean {
     if (!this.#control.isEnforced) return true
-    return this.#ended() === undefined && this.#control.decide(this.principal, this.#host, operation, type, name).isAllowed
+    return this.#loginError() === undefined && this.#control.decide(this.principal, this.#host, operation, type, name).isAllowed
   }
 
   allowsSome(operation: AclOperation, type: ResourceType): boolean {
     if (!this.#control.isEnforced) return true
-    return this.#ended() === undefined && this.#control.allowsSome(this.principal, this.#host, operation, type)
+    return this.#loginError() === undefined && this.#control.allowsSome(this.principal, this.#host, operation, type)
   }
 
-  #ended(): TidemarkError | undefined {
+  #loginError(): TidemarkError | undefined {
     return this.#login && this.#control.isEnforced ? this.#control.endOf(this.#login) : undefined
   }
 }

@@ -1,13 +1,19 @@
-/** What one caller may do, as the operations ask for it. The words are those of Kafka's rules, because its clients and tools speak them. */
+/**
+ * The authorization interface that operations use. Resource types and operations are Kafka's, because Kafka clients and tools manage the
+ * ACLs.
+ */
 import type { AccessEntry } from '../../controller/metadata/access.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 
-/** How somebody came in. */
+/** The result of a successful authentication. */
 export interface Login {
   readonly user: string
-  /** What it was made by; the log-in ends when this changes. Undefined: a certificate, or what the node's own settings name. */
+  /**
+   * The password or token that was used. The login ends when this entry changes. Undefined for a client certificate, an OIDC token and the
+   * configured admin password.
+   */
   readonly credential: AccessEntry | undefined
-  /** In milliseconds since 1970; undefined: never. */
+  /** Milliseconds since the Unix epoch. Undefined if the login does not expire. */
   readonly expiresMs: number | undefined
 }
 
@@ -32,7 +38,7 @@ export type AclOperation = (typeof ACL_OPERATIONS)[number]
 /** The name of the only resource of the type `cluster`. */
 export const CLUSTER_NAME = 'kafka-cluster'
 
-/** Who has not logged in. */
+/** The principal of unauthenticated clients. */
 export const ANONYMOUS = 'User:ANONYMOUS'
 
 /** An operation on a resource. */
@@ -41,15 +47,15 @@ export type Permission = readonly [operation: AclOperation, type: ResourceType, 
 export interface Access {
   /** How the caller authenticated, and its IP address. Absent where no ACLs apply. */
   readonly identity?: { readonly login: Login | undefined; readonly host: string }
-  /** As in `User:billing`. */
+  /** For example `User:billing`. */
   readonly principal: string
-  /** Why the caller may not do it; undefined: it may. A refusal goes into the audit. */
+  /** Returns the authorization error, or undefined if the operation is allowed. Denials are audited. */
   refusal(operation: AclOperation, type: ResourceType, name: string): TidemarkError | undefined
-  /** Throws the refusal. */
+  /** Like `refusal`, but throws the error. */
   check(operation: AclOperation, type: ResourceType, name: string): void
-  /** For lists, which leave out what the caller may not see. Nothing of it goes into the audit. */
+  /** Checks a permission without auditing a denial. Use it to filter listings. */
   allows(operation: AclOperation, type: ResourceType, name: string): boolean
-  /** Whether a rule lets the caller do it with any resource of the type. */
+  /** True if an ACL allows the operation on at least one resource of the type. */
   allowsSome(operation: AclOperation, type: ResourceType): boolean
 }
 
@@ -65,12 +71,12 @@ export const FULL_ACCESS: Access = {
 /** The access of a node that acts on its own behalf. Unlike `FULL_ACCESS`, it is exempt from quotas too. */
 export const NODE_ACCESS: Access = { ...FULL_ACCESS }
 
-/** Throws the refusal of the first permission that the caller lacks. */
+/** Throws the authorization error for the first permission that the caller lacks. */
 export function authorize(access: Access, permissions: readonly Permission[]): void {
   for (const permission of permissions) access.check(...permission)
 }
 
-/** The address without the port. */
+/** Extracts the IP address from `address:port`. */
 export function hostOf(peer: string): string {
   return peer.slice(0, peer.lastIndexOf(':')).replace(/^::ffff:/, '')
 }

@@ -1,7 +1,8 @@
 /**
- * The rules of who may do what, arranged so that a question costs as much as the name it asks about is long, however many rules there are.
+ * An index of ACLs. The cost of a lookup depends on the length of the resource name, not on the number of ACLs.
  *
- * A rule that denies wins over every one that allows. Where no rule fits, nothing is allowed. Three additions to Kafka's semantics:
+ * A deny rule takes precedence over all allow rules, and access is denied if no rule matches. There are three additions to Kafka's
+ * semantics:
  *
  * - An allow rule for `User:*` applies to authenticated users only. A deny rule for `User:*` also applies to `User:ANONYMOUS`.
  * - Reading an internal topic requires an allow rule with its exact name, because it contains data of other topics.
@@ -13,16 +14,16 @@ import type { Acl } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { type AclOperation, ANONYMOUS, type ResourceType } from './access.ts'
 
-const EVERYBODY = 'User:*'
+const WILDCARD_PRINCIPAL = 'User:*'
 const ANY = '*'
 
-/** Who may do the one may do the other. */
+/** For each operation, the other operations whose allow rules imply it. */
 const IMPLIED_BY: Partial<Readonly<Record<AclOperation, readonly string[]>>> = {
   describe: ['read', 'write', 'delete', 'alter'],
   'describe-configs': ['alter-configs'],
 }
 
-/** The rules of one principal, by type and name of what they are about. */
+/** The ACLs of one principal, keyed by resource type and name. */
 interface Rules {
   readonly exact: Map<string, Acl[]>
   readonly prefixed: Map<string, Acl[]>
@@ -30,7 +31,7 @@ interface Rules {
 
 export interface Question {
   readonly principal: string
-  /** The address that the principal comes from. */
+  /** The client's IP address. */
   readonly host: string
   readonly operation: AclOperation
   readonly type: ResourceType
@@ -39,7 +40,7 @@ export interface Question {
 
 export interface Verdict {
   readonly isAllowed: boolean
-  /** What decided; undefined: no rule fits. */
+  /** The deciding rule, or undefined if no rule matches. */
   readonly rule: Acl | undefined
   /** Why access is denied, where `rule` alone does not show it. */
   readonly explanation?: string
@@ -53,31 +54,31 @@ export class AclIndex {
     if (after?.$case === 'acl') this.#add(after.value)
   }
 
-  decide(question: Question): Verdict {
+  decide(request: Question): Verdict {
     let allowing: Acl | undefined
     let explanation: string | undefined
-    for (const rule of this.#fitting(question)) {
-      if (!covers(rule, question)) continue
+    for (const rule of this.#matching(request)) {
+      if (!covers(rule, request)) continue
       if (rule.denied) return { isAllowed: false, rule }
-      const exclusion = exclusionFrom(rule, question)
+      const exclusion = exclusionFrom(rule, request)
       if (exclusion === undefined) allowing ??= rule
       else explanation ??= exclusion
     }
-    const inherited = question.type === 'topic' ? this.#sourceDeny(question) : undefined
+    const inherited = request.type === 'topic' ? this.#sourceDeny(request) : undefined
     if (inherited !== undefined)
       return { isAllowed: false, rule: inherited, explanation: 'a deny rule on a topic also applies to its dead-letter topics' }
     if (allowing !== undefined) return { isAllowed: true, rule: allowing }
     return { isAllowed: false, rule: undefined, ...(explanation !== undefined && { explanation }) }
   }
 
-  /** Whether a rule allows it for any resource of the type. */
+  /** True if a rule allows the operation on at least one resource of the type. */
   allowsSome({ principal, host, operation, type }: Omit<Question, 'name'>): boolean {
-    const fits = (rule: Acl): boolean =>
+    const matches = (rule: Acl): boolean =>
       !rule.denied &&
       rule.resourceType === type &&
       (rule.operation === operation || rule.operation === 'all') &&
       (rule.host === ANY || rule.host === host)
-    return this.#allOf(principal).some((rule) => fits(rule) && (principal !== ANONYMOUS || rule.principal === ANONYMOUS))
+    return this.#allOf(principal).some((rule) => matches(rule) && (principal !== ANONYMOUS || rule.principal === ANONYMOUS))
   }
 
   /** Whether an allow rule names `User:ANONYMOUS`. */
@@ -85,26 +86,28 @@ export class AclIndex {
     return allIn(this.#rules.get(ANONYMOUS)).some(({ denied }) => !denied)
   }
 
-  /** A deny rule on a topic whose dead letters the topic in question can hold. */
-  #sourceDeny(question: Question): Acl | undefined {
-    const { principal, name } = question
-    const denies = (rule: Acl): boolean => rule.denied && covers(rule, question)
+  /** Finds a deny rule on a source topic, if the requested topic could be one of its dead-letter topics. */
+  #sourceDeny(request: Question): Acl | undefined {
+    const { principal, name } = request
+    const denies = (rule: Acl): boolean => rule.denied && covers(rule, request)
     // A prefix rule that matches the source also matches the dead-letter topic itself, unless that name was truncated.
     for (const source of deadLetterSources(name))
       for (const { exact } of this.#rulesOf(principal)) {
         const rule = exact.get(keyOf('topic', source))?.find(denies)
         if (rule !== undefined) return rule
       }
-    const kept = truncatedDeadLetterSource(name)
-    if (kept === undefined) return undefined
-    return this.#allOf(principal).find((rule) => rule.resourceType === 'topic' && rule.resourceName.startsWith(kept) && denies(rule))
+    const sourcePrefix = truncatedDeadLetterSource(name)
+    if (sourcePrefix === undefined) return undefined
+    return this.#allOf(principal).find(
+      (rule) => rule.resourceType === 'topic' && rule.resourceName.startsWith(sourcePrefix) && denies(rule),
+    )
   }
 
   *#allOf(principal: string): Generator<Acl> {
     for (const rules of this.#rulesOf(principal)) yield* allIn(rules)
   }
 
-  *#fitting({ principal, type, name }: Question): Generator<Acl> {
+  *#matching({ principal, type, name }: Question): Generator<Acl> {
     for (const { exact, prefixed } of this.#rulesOf(principal)) {
       yield* exact.get(keyOf(type, name)) ?? []
       yield* exact.get(keyOf(type, ANY)) ?? []
@@ -114,7 +117,7 @@ export class AclIndex {
   }
 
   #rulesOf(principal: string): Rules[] {
-    return [principal, EVERYBODY].flatMap((whose) => this.#rules.get(whose) ?? [])
+    return [principal, WILDCARD_PRINCIPAL].flatMap((owner) => this.#rules.get(owner) ?? [])
   }
 
   #add(rule: Acl): void {
@@ -130,8 +133,8 @@ export class AclIndex {
     if (rules === undefined) return
     const named = rule.prefixed ? rules.prefixed : rules.exact
     const key = keyOf(rule.resourceType, rule.resourceName)
-    const left = (named.get(key) ?? []).filter((other) => !isSameRule(other, rule))
-    if (left.length > 0) named.set(key, left)
+    const remaining = (named.get(key) ?? []).filter((other) => !isSameRule(other, rule))
+    if (remaining.length > 0) named.set(key, remaining)
     else named.delete(key)
     if (rules.exact.size + rules.prefixed.size === 0) this.#rules.delete(rule.principal)
   }
@@ -143,22 +146,22 @@ function* allIn(rules: Rules | undefined): Generator<Acl> {
 }
 
 /** Whether the host and the operation of the rule match. Only allow rules imply other operations. */
-function covers({ host, operation, denied }: Acl, question: Question): boolean {
-  if (host !== ANY && host !== question.host) return false
-  if (operation === question.operation || operation === 'all') return true
-  return !denied && IMPLIED_BY[question.operation]?.includes(operation) === true
+function covers({ host, operation, denied }: Acl, request: Question): boolean {
+  if (host !== ANY && host !== request.host) return false
+  if (operation === request.operation || operation === 'all') return true
+  return !denied && IMPLIED_BY[request.operation]?.includes(operation) === true
 }
 
 /** Why a matching allow rule does not apply; undefined if it does. */
 function exclusionFrom(rule: Acl, { principal, operation, type, name }: Question): string | undefined {
-  if (principal === ANONYMOUS && rule.principal === EVERYBODY)
+  if (principal === ANONYMOUS && rule.principal === WILDCARD_PRINCIPAL)
     return 'an allow rule for * applies to authenticated users only; clients without credentials need a rule for ANONYMOUS'
   if (type === 'topic' && operation === 'read' && isInternalTopic(name) && (rule.prefixed || rule.resourceName === ANY))
     return 'reading an internal topic requires a rule with its exact name; wildcard and prefix rules do not apply'
   return undefined
 }
 
-/** Of rules with the same principal, resource and kind of name. */
+/** Compares two rules that are known to have the same principal and resource pattern. */
 function isSameRule(a: Acl, b: Acl): boolean {
   return a.host === b.host && a.operation === b.operation && a.denied === b.denied
 }

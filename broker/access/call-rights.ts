@@ -1,34 +1,35 @@
 /**
- * Which rights each call needs: of every gRPC call and of every request of Kafka's protocol. The operations ask for them; a test plays each
- * row without them, and docs/security.md has the table. Where rights are enforced, a gRPC call without a row is refused.
+ * The permissions that each gRPC call and each Kafka API requires. The operations perform the checks. A test sends every request without
+ * its permissions, and the table in docs/security.md is generated from this file. When ACLs are enforced, a gRPC call that is not listed
+ * here is denied.
  */
 import type { AclOperation, ResourceType } from './access.ts'
 
 export interface Right {
   readonly operation: AclOperation
   readonly type: ResourceType
-  /** One of the rights with the same word here is enough. */
+  /** Permissions with the same value are alternatives: any one of them is sufficient. */
   readonly or?: string
 }
 
 const topic = (operation: AclOperation): Right => ({ operation, type: 'topic' })
 const group = (operation: AclOperation): Right => ({ operation, type: 'group' })
 const cluster = (operation: AclOperation): Right => ({ operation, type: 'cluster' })
-const either = (...rights: readonly Right[]): readonly Right[] => rights.map((right) => ({ ...right, or: 'either' }))
+const either = (...permissions: readonly Right[]): readonly Right[] => permissions.map((permission) => ({ ...permission, or: 'either' }))
 
-/** For everybody who has come in: it says nothing of what others have. */
-const NOTHING: readonly Right[] = []
+/** For requests that any admitted client may send, because they reveal nothing about other users' resources. */
+const NONE: readonly Right[] = []
 
 const CREATE = either(topic('create'), cluster('create'))
 const INIT_PRODUCER = either(topic('write'), cluster('idempotent-write'))
-/** Of settings of a topic. Those of a node take the same of the cluster. */
+/** For topic settings. Node settings require the same operation on the cluster. */
 const DESCRIBE_CONFIGS = [topic('describe-configs')]
 const ALTER_CONFIGS = [topic('alter-configs')]
 const COMMIT = [group('read'), topic('read')]
 
-/** By the path of the call, without `/tidemark.v1.`. Only `Access/Authenticate` is missing, by which anybody may log in. */
+/** Keyed by the method path without `/tidemark.v1.`. `Access/Authenticate` is not listed, because it needs no credentials. */
 export const GRPC_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
-  'Cluster/DescribeCluster': NOTHING,
+  'Cluster/DescribeCluster': NONE,
   'Cluster/DescribeTopics': [topic('describe')],
   'Cluster/CreateTopics': CREATE,
   'Cluster/DeleteTopics': [topic('delete')],
@@ -97,7 +98,7 @@ export const GRPC_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   'Schedules/CancelDelayedRecords': [topic('delete')],
 }
 
-/** By the name of the request. */
+/** Keyed by the Kafka API name. */
 export const KAFKA_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   Produce: [topic('write')],
   Fetch: [topic('read')],
@@ -112,9 +113,9 @@ export const KAFKA_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   SyncGroup: [group('read')],
   DescribeGroups: [group('describe')],
   ListGroups: [group('describe')],
-  SaslHandshake: NOTHING,
-  SaslAuthenticate: NOTHING,
-  ApiVersions: NOTHING,
+  SaslHandshake: NONE,
+  SaslAuthenticate: NONE,
+  ApiVersions: NONE,
   CreateTopics: CREATE,
   DeleteTopics: [topic('delete')],
   DeleteRecords: [topic('delete')],
@@ -138,7 +139,7 @@ export const KAFKA_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
   DescribeClientQuotas: [cluster('describe-configs')],
   AlterClientQuotas: [cluster('alter-configs')],
   DescribeQuorum: [cluster('describe')],
-  DescribeCluster: NOTHING,
+  DescribeCluster: NONE,
   ConsumerGroupHeartbeat: [group('read'), topic('describe')],
   ConsumerGroupDescribe: [group('describe')],
   ShareGroupHeartbeat: [group('read'), topic('describe')],

@@ -2,6 +2,9 @@
  * Formats the subject of an X.509 certificate as an RFC 2253 string, the way Java's `X500Principal.getName()` and therefore Kafka do.
  *
  * The subject is read from DER, because the parsed form that Node.js provides loses the order and the grouping of the attributes.
+ *
+ * Not `@peculiar/asn1-x509`, which `tidemark cert create` uses: it decodes an invalid UTF8String as Latin-1, so two different subjects
+ * could map to the same principal. Java's format and escaping would have to be written here in any case.
  */
 import { isAscii, isUtf8 } from 'node:buffer'
 import { TidemarkError } from '../../protocol/errors.ts'

@@ -37,7 +37,7 @@ export function encodeCaller(access: Access, clientId: string | undefined, versi
   return Buffer.from(JSON.stringify(caller)).toString('base64url')
 }
 
-/** Undefined: the header is malformed. */
+/** Returns undefined if the header is malformed. */
 export function decodeCaller(header: string): ForwardedCaller | undefined {
   try {
     const caller = JSON.parse(Buffer.from(header, 'base64url').toString()) as ForwardedCaller
@@ -58,14 +58,14 @@ export async function forwardedAccess(control: AccessControl, view: MetadataView
   if (caller === undefined) throw new TidemarkError('INVALID_REQUEST', 'the forwarded caller is malformed', { outcome: 'failed' })
   const { host, user, credential: named, expiresMs, version = 0 } = caller
   if (host === undefined) return unauthenticatedAccess(caller)
-  // The user or an ACL may be so new that only the forwarding node knows it.
+  // The user or an ACL may be so recent that this node's metadata does not have it yet.
   await view.waitForVersion(version - 1, { timeoutMs: CATCH_UP_MS })
   if (user === undefined) return control.accessOf(undefined, host)
   const credential = named && view.image.access.get(named.key)
   if (named === undefined || (credential !== undefined && credentialDigest(credential) === named.digest))
     return control.accessOf({ user, credential, expiresMs }, host)
   if (view.image.version < version)
-    throw new TidemarkError('UNAVAILABLE', `the metadata of this node is too old to know the credential of ${user}`, { outcome: 'failed' })
+    throw new TidemarkError('UNAVAILABLE', `this node's metadata is too old to verify the credential of ${user}`, { outcome: 'failed' })
   throw new TidemarkError('UNAUTHENTICATED', `the credential of ${user} was revoked or replaced`, { outcome: 'failed' })
 }
 

@@ -1,5 +1,5 @@
 /**
- * Tells a node who calls: from the certificate of a connection, from what a call shows, or from a log-in. Only where `auth.mode` is not off.
+ * Authenticates callers by client certificate, `authorization` header or SASL login. A node has a `Guard` only if `auth.mode` is not `off`.
  */
 import { createHash } from 'node:crypto'
 import { BlockList, isIPv6 } from 'node:net'
@@ -22,12 +22,12 @@ import { Logins } from './logins.ts'
 import { NodeSecret } from './node-secret.ts'
 import { readSecretFile } from './secret-file.ts'
 
-/** Callers whose rights are remembered. */
+/** Maximum number of authenticated callers in the cache. */
 const CALLERS_MAX = 10_000
 
-/** A log-in whose end is awaited is looked at this often at least, and not more often than this. */
-const LOOK_MAX_MS = 86_400_000
-const LOOK_MIN_MS = 100
+/** Bounds of the timer that checks whether a login has expired. */
+const EXPIRY_CHECK_MAX_MS = 86_400_000
+const EXPIRY_CHECK_MIN_MS = 100
 
 export interface GuardParts {
   readonly settings: AuthSettings
@@ -37,7 +37,7 @@ export interface GuardParts {
   /** Undefined: no cluster secret is configured. The node then uses a random one until it stops. */
   readonly nodes: NodeSecret | undefined
   readonly audit: Audit
-  /** Whether clients can show one at all. */
+  /** True if the TLS listener requests client certificates. */
   readonly asksForCertificates: boolean
 }
 
@@ -48,21 +48,21 @@ export class Guard {
   readonly #settings: AuthSettings
   readonly #audit: Audit
   readonly #view: MetadataView
-  readonly #asksForCertificates: boolean
-  /** Undefined: there is none. */
+  readonly #requestsClientCertificates: boolean
+  /** Undefined if OIDC is not configured. */
   readonly #provider: Lazy<IdentityProvider> | undefined
   readonly #timers: Timers
   readonly #now: () => number
-  /** Connections with TLS, by their other end. */
-  readonly #secured = new Set<string>()
+  /** The peer addresses of TLS connections. */
+  readonly #tlsPeers = new Set<string>()
   readonly #tlsProxies = new BlockList()
-  /** Users whose certificate a connection has shown, by its other end. */
+  /** Logins from client certificates, keyed by peer address. */
   readonly #certificates = new Map<string, Login>()
-  /** By the digest of address and what was shown: a client sends the same with every call. */
+  /** Caches authentication, because a client sends the same credentials with every call. Keyed by a digest of address and credentials. */
   readonly #callers = new Map<string, { readonly login: Login | undefined; readonly access: Access }>()
 
   private constructor({ settings, runtime, view, time, audit, asksForCertificates }: GuardParts, nodes: NodeSecret, logins: Logins) {
-    this.#asksForCertificates = asksForCertificates
+    this.#requestsClientCertificates = asksForCertificates
     this.#settings = settings
     this.#nodes = nodes
     this.#audit = audit
@@ -92,7 +92,7 @@ export class Guard {
     })
   }
 
-  /** Rejects with `INVALID_CONFIG` when a file is wrong. */
+  /** Rejects with `INVALID_CONFIG` if the admin password file is invalid. */
   static async open(parts: GuardParts): Promise<Guard> {
     const { settings, runtime, view, time, audit } = parts
     const { adminPasswordFile, admins } = settings
@@ -114,15 +114,15 @@ export class Guard {
     return new Guard(parts, nodes, logins)
   }
 
-  /** A connection has TLS. */
+  /** Records that a connection uses TLS. */
   secured(peer: string): void {
-    this.#secured.add(peer)
+    this.#tlsPeers.add(peer)
   }
 
-  /** Whether nobody between the two ends can read what is said. */
+  /** True if the connection is safe from eavesdropping: it uses TLS, is on loopback, or comes from one of `auth.tls_proxies`. */
   isPrivate(peer: string): boolean {
     const host = hostOf(peer)
-    return this.#secured.has(peer) || isLoopback(host) || this.#tlsProxies.check(host, familyOf(host))
+    return this.#tlsPeers.has(peer) || isLoopback(host) || this.#tlsProxies.check(host, familyOf(host))
   }
 
   /** Throws `TLS_REQUIRED` if `authorization` holds a password and the connection is not private. */
@@ -143,11 +143,11 @@ export class Guard {
   }
 
   connectionClosed(peer: string): void {
-    this.#secured.delete(peer)
+    this.#tlsPeers.delete(peer)
     this.#certificates.delete(peer)
   }
 
-  /** What this node shows to others. */
+  /** The value that this node presents to other nodes to prove that it has the cluster secret. */
   get nodeProof(): string {
     return this.#nodes.proof
   }
@@ -156,17 +156,17 @@ export class Guard {
     return proof !== undefined && this.#nodes.isProvenBy(proof)
   }
 
-  /** Who a connection is by the certificate that it has shown. */
+  /** The login from the connection's client certificate, if any. */
   certificateLogin(peer: string): Login | undefined {
     return this.#certificates.get(peer)
   }
 
-  /** The rights of a connection by itself. */
+  /** The access of a connection without further credentials: that of its client certificate, or anonymous. */
   accessOf(peer: string): Access {
     return this.control.accessOf(this.certificateLogin(peer), hostOf(peer))
   }
 
-  /** The rights of who has logged in on a connection. */
+  /** Audits a login and returns its access. */
   accessFor(login: Login | undefined, peer: string): Access {
     if (login !== undefined) this.#audit.loggedIn(login.user, hostOf(peer))
     return this.control.accessOf(login, hostOf(peer))
@@ -177,55 +177,57 @@ export class Guard {
     return forwardedAccess(this.control, this.#view, caller)
   }
 
-  /** Calls `ended` once what the caller has logged in with does not count any more. Returns how to stop. */
-  whenEnded(access: Access, ended: (why: TidemarkError) => void): () => void {
+  /** Calls `ended` when the caller's login expires or is revoked. Returns a function that unsubscribes. */
+  whenEnded(access: Access, ended: (error: TidemarkError) => void): () => void {
     const login = access.identity?.login
     if (login === undefined || !this.control.isEnforced) return () => {}
     let timer: Timer | undefined
     const stop = (): void => {
-      forget()
+      unwatch()
       timer?.cancel()
     }
-    const look = (): void => {
+    const check = (): void => {
       timer?.cancel()
-      const why = this.control.endOf(login)
-      if (why !== undefined) {
+      const error = this.control.endOf(login)
+      if (error !== undefined) {
         stop()
-        ended(why)
+        ended(error)
       } else if (login.expiresMs !== undefined)
-        timer = this.#timers.after(Math.max(LOOK_MIN_MS, Math.min(login.expiresMs - this.#now(), LOOK_MAX_MS)), look)
+        timer = this.#timers.after(Math.max(EXPIRY_CHECK_MIN_MS, Math.min(login.expiresMs - this.#now(), EXPIRY_CHECK_MAX_MS)), check)
     }
-    const forget = this.control.watch(login, look)
-    look()
+    const unwatch = this.control.watch(login, check)
+    check()
     return stop
   }
 
   /**
-   * The rights of a call or a stream that shows `authorization`. Rejects with `UNAUTHENTICATED` also when it shows nothing, unless something
-   * is allowed to those who have not logged in.
+   * Like `identify`, but also rejects an anonymous caller with `UNAUTHENTICATED`, unless anonymous clients have at least one permission.
    */
   async admit(peer: string, authorization: string | undefined, relay?: string): Promise<Access> {
     const access = await this.identify(peer, authorization, relay)
     if (access.principal === ANONYMOUS && !this.control.admitsStrangers) {
-      const unasked = this.#asksForCertificates ? '' : ', and the node asks for no certificates (tls.client_auth)'
-      throw new TidemarkError('UNAUTHENTICATED', `nobody has logged in${unasked}`, { outcome: 'failed' })
+      const hint = this.#requestsClientCertificates ? '' : ' (the node does not request client certificates, see tls.client_auth)'
+      throw new TidemarkError('UNAUTHENTICATED', `authentication is required, but the request has no credentials${hint}`, {
+        outcome: 'failed',
+      })
     }
     return access
   }
 
   /**
-   * The rights of a call that shows `authorization`, as HTTP has it: `Bearer TOKEN` or `Basic …`. Undefined: it shows nothing. Rejects with
-   * `UNAUTHENTICATED` or `TLS_REQUIRED`.
+   * Authenticates a request and returns its access. `authorization` is the header value, `Bearer TOKEN` or `Basic …`, if the request has
+   * one. Rejects with `UNAUTHENTICATED` or `TLS_REQUIRED`.
    *
-   * `relay`: the connection of the node that relays the request. `peer` is then not a connection of this node.
+   * If another node relays the request, `relay` is that node's connection, and `peer` is the original client, which is not connected to
+   * this node.
    */
   async identify(peer: string, authorization: string | undefined, relay?: string): Promise<Access> {
     this.#checkPrivacy(relay ?? peer, authorization)
     const certified = relay === undefined ? this.#certificates.get(peer) : undefined
-    const shown = JSON.stringify([hostOf(peer), certified?.user, authorization])
-    const key = createHash('sha256').update(shown).digest('base64')
-    const known = this.#callers.get(key)
-    if (known !== undefined && (known.login === undefined || this.control.endOf(known.login) === undefined)) return known.access
+    const credentials = JSON.stringify([hostOf(peer), certified?.user, authorization])
+    const key = createHash('sha256').update(credentials).digest('base64')
+    const cached = this.#callers.get(key)
+    if (cached !== undefined && (cached.login === undefined || this.control.endOf(cached.login) === undefined)) return cached.access
     const login = authorization === undefined ? certified : await this.logIn(hostOf(peer), authorization)
     const access = this.accessFor(login, peer)
     if (this.#callers.size >= CALLERS_MAX) this.#callers.clear()
@@ -238,25 +240,26 @@ export class Guard {
     try {
       return await this.#logIn(authorization)
     } catch (error) {
-      if (TidemarkError.is(error) && error.code === 'UNAUTHENTICATED') this.logins.failed(host, error, basicOf(authorization)?.user)
+      if (TidemarkError.is(error) && error.code === 'UNAUTHENTICATED') this.logins.failed(host, error, parseBasic(authorization)?.user)
       throw error
     }
   }
 
   async #logIn(authorization: string): Promise<Login> {
-    const basic = basicOf(authorization)
+    const basic = parseBasic(authorization)
     if (basic !== undefined) return this.logins.checkPassword(basic.user, basic.password)
-    const [, scheme = '', shown = ''] = /^(\w+) +(\S+)$/.exec(authorization) ?? []
-    if (!/^bearer$/i.test(scheme)) throw new TidemarkError('UNAUTHENTICATED', 'the call shows neither a token nor a password')
-    return this.checkToken(shown)
+    const [, scheme = '', credentials = ''] = /^(\w+) +(\S+)$/.exec(authorization) ?? []
+    if (!/^bearer$/i.test(scheme))
+      throw new TidemarkError('UNAUTHENTICATED', 'the authorization header must contain a Bearer token or Basic credentials')
+    return this.checkToken(credentials)
   }
 
-  /** A token of the cluster or of the identity provider. Rejects with `UNAUTHENTICATED`. */
+  /** Verifies a session token, an API token or an OIDC token. Rejects with `UNAUTHENTICATED`. */
   async checkToken(token: string): Promise<Login> {
     const login = this.logins.checkToken(token)
     if (login !== undefined) return login
     const provider = await this.#provider?.load()
-    if (provider === undefined) throw new TidemarkError('UNAUTHENTICATED', 'what the call shows is no token of this cluster')
+    if (provider === undefined) throw new TidemarkError('UNAUTHENTICATED', 'the token was not issued by this cluster')
     return provider.check(token)
   }
 }
@@ -269,10 +272,10 @@ function familyOf(address: string): 'ipv4' | 'ipv6' {
   return isIPv6(address) ? 'ipv6' : 'ipv4'
 }
 
-/** User and password, if that is what a call shows. */
-function basicOf(authorization: string): { readonly user: string; readonly password: string } | undefined {
-  const [, shown] = /^basic +(\S+)$/i.exec(authorization) ?? []
-  if (shown === undefined) return undefined
-  const [, user = '', password = ''] = /^([^:]*):(.*)$/s.exec(Buffer.from(shown, 'base64').toString('utf8')) ?? []
+/** Parses Basic credentials. Returns undefined for any other scheme. */
+function parseBasic(authorization: string): { readonly user: string; readonly password: string } | undefined {
+  const [, credentials] = /^basic +(\S+)$/i.exec(authorization) ?? []
+  if (credentials === undefined) return undefined
+  const [, user = '', password = ''] = /^([^:]*):(.*)$/s.exec(Buffer.from(credentials, 'base64').toString('utf8')) ?? []
   return { user, password }
 }

@@ -1,7 +1,7 @@
 /**
- * Log-ins by tokens of a company's identity provider (OpenID Connect). Loaded by the first such token.
+ * Authentication with OIDC tokens. Loaded when the first such token arrives.
  *
- * The provider is the one that the settings name: nothing in a token says where keys are fetched from, or how it is signed.
+ * The issuer comes from the node's settings. A token cannot choose where keys are fetched from, or an algorithm outside `ALGORITHMS`.
  */
 import { decodeProtectedHeader, errors, type JWTPayload, jwtVerify, type JWTVerifyGetKey } from 'jose'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -10,7 +10,7 @@ import type { Login } from './access-control.ts'
 import { outdatedToken } from './outdated-token.ts'
 import { ProviderKeys, type ProviderRuntime } from './provider-keys.ts'
 
-/** Those with a public key. With a shared one everybody who can check a token could make one. */
+/** Asymmetric algorithms only. With a shared key, any party that can verify a token could also forge one. */
 const ALGORITHMS = ['RS256', 'RS384', 'RS512', 'PS256', 'PS384', 'PS512', 'ES256', 'ES384', 'ES512', 'EdDSA', 'Ed25519']
 
 /** How far the provider's clock may be ahead of the cluster's (`nbf`). Expiry is exact. */
@@ -23,7 +23,7 @@ export class IdentityProvider {
   readonly #now: () => number
   readonly #keys: ProviderKeys
 
-  /** `now`: in milliseconds since 1970. */
+  /** `now` returns milliseconds since the Unix epoch. */
   constructor(settings: OidcSettings, now: () => number, runtime: ProviderRuntime) {
     this.#settings = settings
     this.#now = now
@@ -94,6 +94,6 @@ function refusalOf(error: unknown): TidemarkError {
   return refused(`the provider's key is unusable: ${(error as Error).message}`)
 }
 
-function refused(why: string): TidemarkError {
-  return new TidemarkError('UNAUTHENTICATED', `the OIDC token is rejected: ${why}`, { outcome: 'failed' })
+function refused(reason: string): TidemarkError {
+  return new TidemarkError('UNAUTHENTICATED', `the OIDC token is rejected: ${reason}`, { outcome: 'failed' })
 }

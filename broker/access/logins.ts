@@ -1,11 +1,11 @@
 /**
- * How users come in: by SCRAM, by a password that the node checks, or by a token.
+ * Verifies credentials: SCRAM exchanges, plaintext passwords and tokens.
  *
- * A client that authenticates with a password gets a short-lived token that every node accepts: it is signed (`session-token.ts`), so
- * nothing has to be stored.
+ * A client that authenticates with a password gets a short-lived session token. The token is signed (`session-token.ts`), so every node can
+ * verify it without storing anything.
  *
- * Wrong passwords are bounded by address, and checking them, which costs milliseconds, happens one at a time: those who are logged in do not
- * notice. A password that was right before is known by its digest and costs nothing.
+ * Failed attempts are rate-limited per IP address. Verifying a plaintext password takes milliseconds of CPU time, so verifications run one
+ * at a time and do not slow down authenticated clients. Verified passwords are cached by digest.
  */
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
 import type { MetadataImage } from '../../controller/metadata/image.ts'
@@ -17,61 +17,64 @@ import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { Login } from './access-control.ts'
 import { isOutdatedToken, outdatedToken } from './outdated-token.ts'
-import { fitsPassword, isWrongPassword, ScramExchange, type Secrets, secretsOf, wrongPassword } from './scram-exchange.ts'
+import { verifyPassword, isWrongPassword, ScramExchange, type Secrets, secretsOf, wrongPassword } from './scram-exchange.ts'
 import { parseSession, SESSION_PREFIX, type SessionKeys, signSession } from './session-token.ts'
 
-/** What a log-in with a password lasts for a client that shows its token from then on. */
+/** Lifetime of a session token. */
 export const SESSION_MS = 3_600_000
 
 export const TOKEN_PREFIX = 'tmk_'
 
 const NONCE_BYTES = 18
 
-/** Longer than any token of ours; those of identity providers are not looked at here. */
+/** Longer than any token that the cluster issues. OIDC tokens are verified elsewhere. */
 const TOKEN_LENGTH_MAX = 4096
 
-/** Passwords that wait to be checked. */
+/** Maximum number of queued password verifications. */
 const CHECKS_MAX = 256
 
-/** Passwords that were right. */
-const KNOWN_MAX = 10_000
+/** Maximum number of verified passwords in the cache. */
+const VERIFIED_MAX = 10_000
 
-/** Wrong log-ins that an address may have at once; one more is forgiven each second. */
+/** An address may fail this many times in a burst, and then once per `FAILURE_INTERVAL_MS`. */
 const FAILURES_MAX = 20
-const FORGIVEN_EVERY_MS = 1000
+const FAILURE_INTERVAL_MS = 1000
 const ADDRESSES_MAX = 100_000
 
 export interface LoginsParts {
   readonly image: () => MetadataImage
   readonly runtime: Pick<Runtime, 'clock' | 'random'>
-  /** In milliseconds since 1970, by the clocks of all nodes. */
+  /** Cluster time, in milliseconds since the Unix epoch. */
   readonly now: () => number
-  /** A user of the node's own settings: the first administrator. */
+  /** The first superuser, if its password is configured in `auth.admin_password_file`. */
   readonly builtin: { readonly user: string; readonly password: string } | undefined
   readonly sessionKeys: SessionKeys
   /** False while other nodes may issue session tokens without a cluster signature that this node can verify. */
   readonly requiresClusterSignature: () => boolean
-  /** Somebody was refused; `user`: if there is one of that name. `reason` is for the operator: the caller does not learn who exists. */
+  /**
+   * Reports a failed attempt. `user` is set only if that user exists. `reason` is for the operator and may reveal whether a user exists, so
+   * it must not be sent to the client.
+   */
   readonly refused: (host: string, user: string | undefined, reason: string) => void
 }
 
 export class Logins {
   readonly #parts: LoginsParts
-  /** Makes up secrets for users that do not exist, always the same ones. */
-  readonly #inventing: Uint8Array
+  /** A random key from which stable decoy credentials for unknown users are derived. Also keys the digests in `#verified`. */
+  readonly #decoyKey: Uint8Array
   readonly #builtin = new Map<ScramMechanism, Secrets>()
   readonly #checks = new Semaphore(1)
   #checkCount = 0
-  /** The cluster's tokens by their digest. */
+  /** API tokens, keyed by digest. */
   readonly #tokens = new Map<string, AccessToken>()
-  /** Digests of passwords that were right, with the credential they were right for. */
-  readonly #known = new Map<string, Secrets>()
-  /** When the failures of an address are forgiven, on the monotonic clock. */
+  /** Maps the digest of a verified user and password to the credential that it matched. */
+  readonly #verified = new Map<string, Secrets>()
+  /** For each address, the monotonic time at which its failure count returns to zero. */
   readonly #failures = new Map<string, number>()
 
   private constructor(parts: LoginsParts) {
     this.#parts = parts
-    this.#inventing = parts.runtime.random.bytes(32)
+    this.#decoyKey = parts.runtime.random.bytes(32)
     this.apply([...parts.image().access].map(([key, after]) => ({ key, before: undefined, after })))
   }
 
@@ -79,7 +82,7 @@ export class Logins {
     const logins = new Logins(parts)
     if (parts.builtin !== undefined) {
       const { user, password } = parts.builtin
-      // Every node makes the same secrets of the same password, so that each knows the sessions of the others.
+      // The salt is deterministic, so that all nodes derive the same keys and accept each other's session tokens.
       const salt = createHash('sha256').update(`tidemark ${user}`).digest()
       for (const mechanism of SCRAM_MECHANISMS) {
         const salted = await saltPassword(mechanism, password, salt, ITERATIONS_MIN)
@@ -99,39 +102,39 @@ export class Logins {
   scram(mechanism: ScramMechanism): ScramExchange {
     return new ScramExchange(
       mechanism,
-      (user) => this.#secretsOf(user, mechanism) ?? this.#invent(user, mechanism),
+      (user) => this.#secretsOf(user, mechanism) ?? this.#decoySecrets(user, mechanism),
       () => Buffer.from(this.#parts.runtime.random.bytes(NONCE_BYTES)).toString('base64'),
     )
   }
 
-  /** The log-in that an exchange has proven. */
+  /** The login for a completed SCRAM exchange. */
   loginOf({ user }: ScramExchange, mechanism: ScramMechanism): Login {
     return { user, credential: this.#credentialOf(user, mechanism), expiresMs: undefined }
   }
 
-  /** Rejects with `UNAUTHENTICATED`, and with `BUSY` when too many passwords wait to be checked. */
+  /** Rejects with `UNAUTHENTICATED`, or with `BUSY` if too many verifications are queued. */
   async checkPassword(user: string, password: string): Promise<Login> {
     const mechanism = SCRAM_MECHANISMS.find((one) => this.#secretsOf(user, one) !== undefined) ?? SCRAM_MECHANISMS[0]
     const secrets = this.#secretsOf(user, mechanism)
-    const digest = createHmac('sha256', this.#inventing).update(`${user}\0${password}`).digest('base64')
-    const isKnown = secrets !== undefined && isSameSecret(this.#known.get(digest), secrets)
-    if (!isKnown) {
-      const fits = await this.#check(mechanism, secrets ?? this.#invent(user, mechanism), password)
-      if (!fits || secrets === undefined) throw wrongPassword()
-      if (this.#known.size >= KNOWN_MAX) this.#known.clear()
-      this.#known.set(digest, secrets)
+    const digest = createHmac('sha256', this.#decoyKey).update(`${user}\0${password}`).digest('base64')
+    const isCached = secrets !== undefined && isSameSecret(this.#verified.get(digest), secrets)
+    if (!isCached) {
+      const matches = await this.#check(mechanism, secrets ?? this.#decoySecrets(user, mechanism), password)
+      if (!matches || secrets === undefined) throw wrongPassword()
+      if (this.#verified.size >= VERIFIED_MAX) this.#verified.clear()
+      this.#verified.set(digest, secrets)
     }
     return { user, credential: this.#credentialOf(user, mechanism), expiresMs: undefined }
   }
 
-  /** A token of the cluster, or of a log-in before. Undefined: it is neither. Throws `UNAUTHENTICATED`. */
+  /** Verifies a session token or an API token. Returns undefined for any other kind of token. Throws `UNAUTHENTICATED`. */
   checkToken(token: string): Login | undefined {
     if (token.length > TOKEN_LENGTH_MAX) return undefined
     if (token.startsWith(SESSION_PREFIX)) return this.#checkSession(token)
     return token.startsWith(TOKEN_PREFIX) ? this.#checkStored(token) : undefined
   }
 
-  /** A token that stands for the log-in for an hour. Undefined: it was not made by a password. */
+  /** Issues a session token for a login. Returns undefined if the user has no password. */
   sessionOf(login: Login): { readonly token: string; readonly expiresMs: number } | undefined {
     const { user, credential } = login
     const mechanism = credential?.$case === 'scram' ? (credential.value.mechanism as ScramMechanism) : SCRAM_MECHANISMS[0]
@@ -141,32 +144,35 @@ export class Logins {
     return { token: signSession({ user, mechanism, expiresMs }, secrets.serverKey, this.#parts.sessionKeys), expiresMs }
   }
 
-  /** Throws `BUSY` while an address has failed too often. */
+  /** Throws `BUSY` while the address is rate-limited after failed attempts. */
   checkPatience(host: string): void {
-    const waitMs = (this.#failures.get(host) ?? 0) - FAILURES_MAX * FORGIVEN_EVERY_MS - this.#parts.runtime.clock.monotonic()
+    const waitMs = (this.#failures.get(host) ?? 0) - FAILURES_MAX * FAILURE_INTERVAL_MS - this.#parts.runtime.clock.monotonic()
     if (waitMs > 0)
-      throw new TidemarkError('BUSY', `too many log-ins from ${host} were wrong`, { retryAfterMs: Math.ceil(waitMs), outcome: 'failed' })
+      throw new TidemarkError('BUSY', `too many failed authentication attempts from ${host}`, {
+        retryAfterMs: Math.ceil(waitMs),
+        outcome: 'failed',
+      })
   }
 
-  /** `why`: what the caller was told. `user`: what it calls itself. */
-  failed(host: string, why: TidemarkError, user?: string): void {
-    // What is no user may be a password in the wrong place.
+  /** Records a failed attempt. `error` is the error that the client receives, and `user` is the name that it claimed. */
+  failed(host: string, error: TidemarkError, user?: string): void {
+    // An unknown user name is not logged, because it may be a password typed into the wrong field.
     const isUser = user !== undefined && SCRAM_MECHANISMS.some((mechanism) => this.#secretsOf(user, mechanism) !== undefined)
-    if (user && isWrongPassword(why)) this.#parts.refused(host, isUser ? user : undefined, isUser ? 'wrong password' : 'no such user')
-    else this.#parts.refused(host, isUser ? user : undefined, why.message)
-    if (isOutdatedToken(why)) return
+    if (user && isWrongPassword(error)) this.#parts.refused(host, isUser ? user : undefined, isUser ? 'wrong password' : 'no such user')
+    else this.#parts.refused(host, isUser ? user : undefined, error.message)
+    if (isOutdatedToken(error)) return
     const nowMs = this.#parts.runtime.clock.monotonic()
     if (this.#failures.size >= ADDRESSES_MAX) this.#failures.clear()
-    this.#failures.set(host, Math.max(nowMs, this.#failures.get(host) ?? 0) + FORGIVEN_EVERY_MS)
+    this.#failures.set(host, Math.max(nowMs, this.#failures.get(host) ?? 0) + FAILURE_INTERVAL_MS)
   }
 
   async #check(mechanism: ScramMechanism, secrets: Secrets, password: string): Promise<boolean> {
     if (this.#checkCount >= CHECKS_MAX)
-      throw new TidemarkError('BUSY', 'too many passwords wait to be checked', { retryAfterMs: 1000, outcome: 'failed' })
+      throw new TidemarkError('BUSY', 'too many password verifications are queued', { retryAfterMs: 1000, outcome: 'failed' })
     this.#checkCount++
     await this.#checks.acquire()
     try {
-      return await fitsPassword(mechanism, secrets, password)
+      return await verifyPassword(mechanism, secrets, password)
     } finally {
       this.#checks.release()
       this.#checkCount--
@@ -178,9 +184,12 @@ export class Logins {
     const { user, mechanism } = session
     const secrets = this.#secretsOf(user, mechanism)
     if (secrets === undefined || !session.hasPasswordSignature(secrets.serverKey))
-      throw new TidemarkError('UNAUTHENTICATED', 'the log-in is not known: the password was changed, or another cluster gave it')
+      throw new TidemarkError(
+        'UNAUTHENTICATED',
+        'the session token is invalid: the password was changed, or another cluster issued the token',
+      )
     const nowMs = this.#parts.now()
-    if (session.expiresMs <= nowMs) throw outdatedToken('the log-in is over: log in again')
+    if (session.expiresMs <= nowMs) throw outdatedToken('the session has expired: log in again')
     if (this.#parts.requiresClusterSignature() && !session.hasClusterSignature(this.#parts.sessionKeys))
       throw outdatedToken(
         'the session token is not signed with the current key (after an upgrade, restart or secret rotation): log in again',
@@ -193,7 +202,7 @@ export class Logins {
   #checkStored(token: string): Login {
     const digest = digestOfToken(token)
     const stored = this.#tokens.get(digest.toString('base64'))
-    if (stored === undefined) throw new TidemarkError('UNAUTHENTICATED', 'no such token: it was taken away, or another cluster gave it')
+    if (stored === undefined) throw new TidemarkError('UNAUTHENTICATED', 'unknown token: it was revoked, or another cluster issued it')
     const { user, name, expiresMs } = stored
     if (expiresMs > 0 && expiresMs <= this.#parts.now())
       throw new TidemarkError('UNAUTHENTICATED', `the token ${name} of ${user} has expired`)
@@ -211,12 +220,17 @@ export class Logins {
     return entry?.$case === 'scram' ? entry.value : undefined
   }
 
-  #invent(user: string, mechanism: ScramMechanism): Secrets {
-    const make = (what: string): Buffer =>
-      createHmac(mechanism === 'SCRAM-SHA-256' ? 'sha256' : 'sha512', this.#inventing)
-        .update(`${what}\0${user}`)
+  #decoySecrets(user: string, mechanism: ScramMechanism): Secrets {
+    const derive = (label: string): Buffer =>
+      createHmac(mechanism === 'SCRAM-SHA-256' ? 'sha256' : 'sha512', this.#decoyKey)
+        .update(`${label}\0${user}`)
         .digest()
-    return { iterations: ITERATIONS_MIN, salt: make('salt').subarray(0, SALT_BYTES), storedKey: make('stored'), serverKey: make('server') }
+    return {
+      iterations: ITERATIONS_MIN,
+      salt: derive('salt').subarray(0, SALT_BYTES),
+      storedKey: derive('stored'),
+      serverKey: derive('server'),
+    }
   }
 }
 
@@ -225,8 +239,8 @@ export function digestOfToken(token: string): Buffer {
 }
 
 function scramKey(user: string, mechanism: ScramMechanism): string {
-  const nothing = Buffer.alloc(0)
-  return accessKey({ $case: 'scram', value: { user, mechanism, iterations: 0, salt: nothing, storedKey: nothing, serverKey: nothing } })
+  const empty = Buffer.alloc(0)
+  return accessKey({ $case: 'scram', value: { user, mechanism, iterations: 0, salt: empty, storedKey: empty, serverKey: empty } })
 }
 
 function isSameSecret(known: Secrets | undefined, secrets: Secrets): boolean {

@@ -18,7 +18,7 @@ const { InterceptingCall, status } = grpc
 const LENGTH_MIN = 16
 
 export class NodeSecret {
-  /** What a node shows to others. */
+  /** The value that this node presents to other nodes. */
   readonly proof: string
   readonly sessionKeys: SessionKeys
   /** Digests of the accepted proofs. */
@@ -43,21 +43,21 @@ export class NodeSecret {
     return this.#accepted.some((accepted) => timingSafeEqual(digest, accepted))
   }
 
-  /** Dials as `dial` does, and shows the proof with every call. `refused` is told of nodes that do not take it. */
+  /** Wraps `dial` so that every call carries the proof. `refused` is called with the address of a node that rejects it. */
   dial(dial: Dial, refused: (address: string) => void): Dial {
     return (address, options, clock) => {
       const interceptors: grpc.Interceptor[] = [
         (call, next) =>
           new InterceptingCall(
             next(call),
-            this.#showing(() => refused(address)),
+            this.#proofRequester(() => refused(address)),
           ),
       ]
       return dial(address, { ...options, interceptors } as grpc.ClientOptions, clock)
     }
   }
 
-  #showing(refused: () => void): grpc.Requester {
+  #proofRequester(refused: () => void): grpc.Requester {
     return {
       start: (metadata, _listener, next) => {
         metadata.set(NODE_PROOF_HEADER, this.proof)
@@ -77,7 +77,7 @@ async function readSecret(setting: string, path: string, files: Files): Promise<
   if (secret.length < LENGTH_MIN)
     throw new TidemarkError(
       'INVALID_CONFIG',
-      `the secret in ${path} has ${secret.length} characters, and needs ${LENGTH_MIN}: others could guess it`,
+      `the cluster secret in ${path} is too short: it has ${secret.length} characters, and at least ${LENGTH_MIN} are required`,
     )
   return secret
 }

@@ -1,4 +1,4 @@
-/** The permissions of the user on whose behalf a node runs a schedule or a push subscription. */
+/** The permissions of the user on whose behalf a node runs a schedule or a webhook. */
 import { type Access, ANONYMOUS, FULL_ACCESS } from './access.ts'
 import type { Guard } from './guard.ts'
 

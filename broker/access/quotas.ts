@@ -1,43 +1,45 @@
 /**
- * How many bytes users and clients write and read a second, and how long one has to wait who had too many.
+ * Enforces produce and consume byte-rate quotas with token buckets.
  *
- * Each node counts for itself. Who has used less than its quota may catch up on the last ten seconds at once. A request is never cut: it may
- * leave a debt, and the next one waits until that is paid. So the average is the quota, whatever the size of a batch.
+ * Each node enforces quotas separately. A caller can accumulate up to ten seconds of unused quota as a burst. A request is never split: it
+ * may overdraw the bucket, and the next request waits until the bucket has recovered. The average rate therefore equals the quota for any
+ * batch size.
  */
 import { type AccessChange, accessKey, type AccessEntry, type Quota } from '../../controller/metadata/access.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import { ANONYMOUS, NODE_ACCESS } from './access.ts'
 
-/** What can be limited, under Kafka's names. */
+/** The quota types, with Kafka's names. */
 export const QUOTA_KEYS = ['producer_byte_rate', 'consumer_byte_rate'] as const
 export type QuotaKey = (typeof QUOTA_KEYS)[number]
 
-/** What was not used for longer than this is lost. Kafka takes its average over as much. */
+/** The burst window. Kafka averages its rates over about the same period. */
 const WINDOW_MS = 10_000
 
-/** Users and clients whose bytes are counted. Anybody may use any client id. */
+/** Bounds memory, because clients can choose arbitrary client ids. */
 const BUCKETS_MAX = 100_000
 
-/** Who writes or reads. A part of `RequestContext`. */
+/** The part of `RequestContext` that selects a quota. */
 export interface QuotaCaller {
   readonly access: { readonly principal: string }
   readonly clientId?: string | undefined
 }
 
-/** The quota that counts for a caller, and who shares it. */
+/** The rate that applies to a caller, and the user and client id that share its bucket. */
 export interface QuotaMatch {
   readonly bytesPerSecond: number
-  /** Undefined: the quota is for the client whoever uses it. */
+  /** Undefined if all users with this client id share the bucket. */
   readonly user: string | undefined
-  /** Undefined: the quota is for the user whatever the client. */
+  /** Undefined if all clients of this user share the bucket. */
   readonly clientId: string | undefined
 }
 
 type QuotaOf = (user: string | undefined, clientId: string | undefined) => Quota | undefined
 
 /**
- * Kafka's order: the first quota that limits `key` counts. A default is for each user or client of its own, who do not share it.
+ * Returns the first quota that limits `key`, in Kafka's order of precedence. A default quota gives each user or client id a separate
+ * bucket.
  */
 export function matchQuota(quotaOf: QuotaOf, key: QuotaKey, user: string, clientId: string): QuotaMatch | undefined {
   const both = { user, clientId }
@@ -62,18 +64,18 @@ export class Quotas {
   readonly #clock: Clock
   readonly #quotas = new Map<string, Quota>()
   readonly #buckets = new Map<string, Bucket>()
-  /** What was looked up before; undefined: nothing limits the caller. */
-  readonly #known = new Map<string, Bucket | undefined>()
-  #heldUpCount = 0
+  /** Caches the bucket of each caller. An undefined value means that the caller has no quota. */
+  readonly #bucketByCaller = new Map<string, Bucket | undefined>()
+  #throttledCount = 0
 
-  constructor(clock: Clock, present: ReadonlyMap<string, AccessEntry> = new Map()) {
+  constructor(clock: Clock, existing: ReadonlyMap<string, AccessEntry> = new Map()) {
     this.#clock = clock
-    this.apply([...present].map(([key, after]) => ({ key, before: undefined, after })))
+    this.apply([...existing].map(([key, after]) => ({ key, before: undefined, after })))
   }
 
-  /** Requests that had to wait. */
+  /** The number of requests that were throttled. */
   get heldUpCount(): number {
-    return this.#heldUpCount
+    return this.#throttledCount
   }
 
   apply(changes: readonly AccessChange[]): void {
@@ -81,21 +83,24 @@ export class Quotas {
       if (after?.$case === 'quota') this.#quotas.set(key, after.value)
       else if (before?.$case === 'quota') this.#quotas.delete(key)
       else continue
-      this.#known.clear()
+      this.#bucketByCaller.clear()
     }
     if (this.#quotas.size === 0) this.#buckets.clear()
   }
 
-  /** How long the caller has to wait before it may go on, in whole milliseconds; 0: not at all. */
+  /** The caller's throttle time in whole milliseconds, or 0 if it is within its quota. */
   waitMs(key: QuotaKey, caller: QuotaCaller): number {
     if (this.#quotas.size === 0) return 0
     return this.#bucketOf(key, caller)?.waitMs(this.#clock.monotonic()) ?? 0
   }
 
-  /** How much one answer to the caller should have: a second's worth, or what it has saved up. 0: it has to wait. */
+  /**
+   * The size limit for the caller's next fetch response: one second of quota or the accumulated burst, whichever is larger. 0 while the
+   * caller is throttled.
+   */
   readableBytes(caller: QuotaCaller): number {
     if (this.#quotas.size === 0) return Number.POSITIVE_INFINITY
-    return this.#bucketOf('consumer_byte_rate', caller)?.bytesAtOnce(this.#clock.monotonic()) ?? Number.POSITIVE_INFINITY
+    return this.#bucketOf('consumer_byte_rate', caller)?.burstBytes(this.#clock.monotonic()) ?? Number.POSITIVE_INFINITY
   }
 
   count(key: QuotaKey, caller: QuotaCaller, bytes: number): void {
@@ -103,51 +108,51 @@ export class Quotas {
     this.#bucketOf(key, caller)?.take(bytes, this.#clock.monotonic())
   }
 
-  /** Somebody waits because of a quota. */
+  /** Counts a throttled request. */
   heldUp(): void {
-    this.#heldUpCount++
+    this.#throttledCount++
   }
 
-  /** Why the caller may not write or read now, with the time to wait; undefined: it may. */
+  /** Returns a `BUSY` error with the throttle time if the caller is over its quota. */
   refusal(caller: QuotaCaller, key: QuotaKey = 'producer_byte_rate'): TidemarkError | undefined {
     const retryAfterMs = this.waitMs(key, caller)
     if (retryAfterMs === 0) return undefined
     this.heldUp()
-    const verb = key === 'producer_byte_rate' ? 'writes' : 'reads'
-    return new TidemarkError('BUSY', `${nameOf(caller)} ${verb} more than its quota allows`, { retryAfterMs, outcome: 'failed' })
+    const kind = key === 'producer_byte_rate' ? 'produce' : 'consume'
+    return new TidemarkError('BUSY', `${nameOf(caller)} exceeded its ${kind} quota`, { retryAfterMs, outcome: 'failed' })
   }
 
   #bucketOf(key: QuotaKey, { access, clientId = '' }: QuotaCaller): Bucket | undefined {
     if (access === NODE_ACCESS) return undefined
     const { principal } = access
     const caller = `${key} ${principal}\0${clientId}`
-    if (this.#known.has(caller)) return this.#known.get(caller)
-    if (Math.max(this.#known.size, this.#buckets.size) >= BUCKETS_MAX) this.#forgetIdle()
+    if (this.#bucketByCaller.has(caller)) return this.#bucketByCaller.get(caller)
+    if (Math.max(this.#bucketByCaller.size, this.#buckets.size) >= BUCKETS_MAX) this.#evictIdle()
     const match = matchQuota((user, client) => this.#quotas.get(quotaKey(user, client)), key, userOf(principal), clientId)
     const bucket = match && this.#sharedBucket(key, match)
-    this.#known.set(caller, bucket)
+    this.#bucketByCaller.set(caller, bucket)
     return bucket
   }
 
   #sharedBucket(key: QuotaKey, { bytesPerSecond, user, clientId }: QuotaMatch): Bucket {
     const name = JSON.stringify([key, user ?? null, clientId ?? null])
-    const present = this.#buckets.get(name)
-    if (present?.bytesPerSecond === bytesPerSecond) return present
+    const existing = this.#buckets.get(name)
+    if (existing?.bytesPerSecond === bytesPerSecond) return existing
     const bucket = new Bucket(bytesPerSecond, this.#clock.monotonic())
     this.#buckets.set(name, bucket)
     return bucket
   }
 
-  /** Who has not used anything for a while begins anew, which makes no difference. */
-  #forgetIdle(): void {
+  /** Evicts full buckets, which are equivalent to new ones. If that is not enough, evicts all buckets. */
+  #evictIdle(): void {
     const nowMs = this.#clock.monotonic()
-    this.#known.clear()
+    this.#bucketByCaller.clear()
     for (const [name, bucket] of this.#buckets) if (bucket.isFull(nowMs)) this.#buckets.delete(name)
     if (this.#buckets.size >= BUCKETS_MAX) this.#buckets.clear()
   }
 }
 
-/** What one who is limited may still have: it fills at the rate of the quota, and is below zero while there is a debt. */
+/** A token bucket of bytes that refills at the quota rate. The balance is negative while the bucket is overdrawn. */
 class Bucket {
   readonly bytesPerSecond: number
   #bytes: number
@@ -164,22 +169,22 @@ class Bucket {
   }
 
   isFull(nowMs: number): boolean {
-    return this.#fill(nowMs) === this.#maxBytes
+    return this.#refill(nowMs) === this.#maxBytes
   }
 
   waitMs(nowMs: number): number {
-    return Math.ceil(Math.max(0, -this.#fill(nowMs) * 1000) / this.bytesPerSecond)
+    return Math.ceil(Math.max(0, -this.#refill(nowMs) * 1000) / this.bytesPerSecond)
   }
 
-  bytesAtOnce(nowMs: number): number {
-    return this.waitMs(nowMs) > 0 ? 0 : Math.max(this.bytesPerSecond, Math.floor(this.#fill(nowMs)))
+  burstBytes(nowMs: number): number {
+    return this.waitMs(nowMs) > 0 ? 0 : Math.max(this.bytesPerSecond, Math.floor(this.#refill(nowMs)))
   }
 
   take(bytes: number, nowMs: number): void {
-    this.#bytes = this.#fill(nowMs) - bytes
+    this.#bytes = this.#refill(nowMs) - bytes
   }
 
-  #fill(nowMs: number): number {
+  #refill(nowMs: number): number {
     this.#bytes = Math.min(this.#maxBytes, this.#bytes + ((nowMs - this.#atMs) * this.bytesPerSecond) / 1000)
     this.#atMs = nowMs
     return this.#bytes
@@ -190,12 +195,12 @@ export function quotaKey(user: string | undefined, clientId: string | undefined)
   return accessKey({ $case: 'quota', value: { user, clientId, limits: {} } })
 }
 
-/** Kafka's quotas name users without what its rules put in front of them. */
+/** Kafka's quotas name users without the `User:` prefix that ACLs use. */
 function userOf(principal: string): string {
   return principal.replace(/^User:/, '')
 }
 
 function nameOf({ access: { principal }, clientId }: QuotaCaller): string {
-  const client = clientId === undefined ? 'a client without a name' : `client ${JSON.stringify(clientId)}`
+  const client = clientId === undefined ? 'a client without a client id' : `client ${JSON.stringify(clientId)}`
   return principal === ANONYMOUS ? client : `${principal} with ${client}`
 }

@@ -1,34 +1,34 @@
 /**
- * Who asks, from where, and for how long: the first argument of every operation.
+ * The caller's identity, connection and deadline: the first argument of every operation.
  *
- * The transport that a request came by fills all of it, once for each call: a stream has one context, however many requests it carries.
- * What costs something to find out (the signal, the budget) is found out when an operation first reads it.
+ * The transport creates one context per call. A stream has a single context for all of its requests. Expensive fields (`signal`, `budget`)
+ * are created on first access.
  */
 import type { Access } from './access.ts'
 import type { ByteBudget } from '../limits/backpressure.ts'
 
 export interface RequestContext {
-  /** The other end of the connection, as `address:port`. */
+  /** The remote end of the connection, as `address:port`. */
   readonly peer: string
   /**
-   * The address that the caller dialled, as `host:port`. Nodes are described by the addresses that can be reached the same way. Empty: not
-   * known.
+   * The `host:port` that the caller connected to, or empty if unknown. Responses advertise the node addresses that are reachable in the
+   * same way.
    */
   readonly listener: string
-  /** At which port of the node the caller came in: its place in `listen`, from 0. */
+  /** The index in `listen` of the listener that accepted the connection. */
   readonly arrivedAt: number
-  /** What the application calls itself, for people: anybody may use any name. Undefined: it has given none. */
+  /** The client id, if the caller sent one. It is chosen by the client and is not authenticated. */
   readonly clientId: string | undefined
-  /** What the caller may do. */
+  /** The caller's permissions. */
   readonly access: Access
-  /** Aborted when the caller gives up or its connection is lost. What has not begun by then need not be done. */
+  /** Aborted when the caller cancels or disconnects. Work that has not started by then can be skipped. */
   readonly signal: AbortSignal
-  /** When the caller stops waiting, in milliseconds since 1970 by the clock of this node; infinity when it did not say. */
+  /** The caller's deadline in milliseconds since the Unix epoch, on this node's clock. Infinity if it has none. */
   readonly deadlineMs: number
-  /** Batches that came by this connection and are not acknowledged yet. */
+  /** The memory budget for this connection's unacknowledged batches. */
   readonly budget: ByteBudget
-  /** How long the caller waits for an active controller while there is none. 0: it asks again by itself. */
+  /** How long to wait for a controller election if there is no active controller. 0 if the caller retries by itself. */
   readonly electionWaitMs: number
-  /** Another node passes the request on for a client: it is answered here or not at all. */
+  /** True if another node forwarded the request for a client. It must not be forwarded again. */
   readonly isForwarded: boolean
 }

@@ -1,8 +1,11 @@
 /**
- * The node's part of SCRAM: the client proves that it knows a password without sending it, and the node that it knows the user. Channel
- * binding is not offered.
+ * The server side of SCRAM (RFC 5802). The client proves that it has the password without sending it, and the node proves that it has the
+ * user's credential. Channel binding is not supported.
  *
- * Somebody who does not exist gets as far as somebody with a wrong password, and no further.
+ * An unknown user fails at the same step and with the same error as a wrong password, which prevents user enumeration.
+ *
+ * Not a library: `node:crypto` does the cryptography, and the rest is two messages. They need decoy credentials and a workaround for
+ * librdkafka's nonce, which a conforming implementation rejects.
  */
 import { timingSafeEqual } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -11,17 +14,17 @@ import { hash, hmac, keysOf, saltPassword, type ScramMechanism } from '../../pro
 
 export type Secrets = Pick<ScramCredential, 'iterations' | 'salt' | 'storedKey' | 'serverKey'>
 
-/** What stands for a user while it logs in: the user's own secrets, or invented ones that no password fits. */
+/** Returns the user's credential or, for an unknown user, a decoy that matches no password. */
 export type FindSecrets = (user: string, mechanism: ScramMechanism) => Secrets
 
-/** What is kept of a password, from what a client makes of it. */
+/** Derives the stored credential from a salted password. */
 export function secretsOf(mechanism: ScramMechanism, saltedPassword: Uint8Array, salt: Buffer, iterations: number): Secrets {
   const { clientKey, serverKey } = keysOf(mechanism, saltedPassword)
   return { iterations, salt, storedKey: hash(mechanism, clientKey), serverKey }
 }
 
-/** Whether `password` is the one that the secrets were made of. */
-export async function fitsPassword(
+/** Verifies a plaintext password against a stored credential. */
+export async function verifyPassword(
   mechanism: ScramMechanism,
   { iterations, salt, storedKey }: Secrets,
   password: string,
@@ -30,26 +33,26 @@ export async function fitsPassword(
   return timingSafeEqual(secretsOf(mechanism, salted, salt, iterations).storedKey, storedKey)
 }
 
-/** One log-in: two messages of the client and two answers. Throws `UNAUTHENTICATED`, after which the exchange is over. */
+/** One exchange: two client messages and two responses. Methods throw `UNAUTHENTICATED`, which ends the exchange. */
 export class ScramExchange {
   readonly #mechanism: ScramMechanism
   readonly #findSecrets: FindSecrets
   readonly #makeNonce: () => string
   #user = ''
   #secrets: Secrets | undefined
-  /** What the client's last message has to begin with. */
+  /** The accepted values of the client-final message without its proof. */
   #expected: readonly string[] = []
-  #soFar = ''
+  #transcript = ''
   #isProven = false
 
-  /** `makeNonce`: printable characters without a comma, never the same ones. */
+  /** `makeNonce` must return a unique string of printable characters without a comma. */
   constructor(mechanism: ScramMechanism, findSecrets: FindSecrets, makeNonce: () => string) {
     this.#mechanism = mechanism
     this.#findSecrets = findSecrets
     this.#makeNonce = makeNonce
   }
 
-  /** Only after the proof is it certain that this is who speaks. */
+  /** The claimed user name. It is authenticated only once `isProven` is true. */
   get user(): string {
     return this.#user
   }
@@ -64,48 +67,52 @@ export class ScramExchange {
 
   /** `n,,n=user,r=nonce` → `r=nonce…,s=salt,i=iterations`. */
   begin(message: string): string {
-    if (this.isBegun) throw malformed('a log-in begins once')
+    if (this.isBegun) throw malformed('the exchange has already started')
     const parts = /^([ny]),(?:a=([^,]*))?,(n=([^,]+),r=([!-+\--~]+))$/.exec(message)
     if (parts === null)
-      throw malformed(message.startsWith('p=') ? 'channel binding is not offered' : 'the first message is not as RFC 5802 has it')
-    const [, binding = '', asWhom, bare = '', name = '', nonce = ''] = parts
+      throw malformed(
+        message.startsWith('p=') ? 'channel binding is not supported' : 'the client-first message does not conform to RFC 5802',
+      )
+    const [, binding = '', authorizationId, bare = '', name = '', nonce = ''] = parts
     this.#user = decodeName(name)
-    if (asWhom !== undefined && decodeName(asWhom) !== this.#user) throw malformed('nobody logs in as somebody else')
+    if (authorizationId !== undefined && decodeName(authorizationId) !== this.#user)
+      throw malformed('the authorization identity must equal the user name')
     const secrets = this.#findSecrets(this.#user, this.#mechanism)
     this.#secrets = secrets
-    const wholeNonce = `${nonce}${this.#makeNonce()}`
-    const answer = `r=${wholeNonce},s=${Buffer.from(secrets.salt).toString('base64')},i=${secrets.iterations}`
-    const header = `${binding},${asWhom === undefined ? '' : `a=${asWhom}`},`
+    const combinedNonce = `${nonce}${this.#makeNonce()}`
+    const serverFirst = `r=${combinedNonce},s=${Buffer.from(secrets.salt).toString('base64')},i=${secrets.iterations}`
+    const header = `${binding},${authorizationId === undefined ? '' : `a=${authorizationId}`},`
     const bound = `c=${Buffer.from(header).toString('base64')}`
-    // librdkafka before 2.6.1, which kcat and much else is built on, says its own nonce twice. The node's is checked all the same.
-    this.#expected = [`${bound},r=${wholeNonce}`, `${bound},r=${nonce}${wholeNonce}`]
-    this.#soFar = `${bare},${answer}`
-    return answer
+    // librdkafka before 2.6.1, used by kcat and many other clients, repeats the client nonce. The server nonce is still verified.
+    this.#expected = [`${bound},r=${combinedNonce}`, `${bound},r=${nonce}${combinedNonce}`]
+    this.#transcript = `${bare},${serverFirst}`
+    return serverFirst
   }
 
   /** `c=…,r=nonce…,p=proof` → `v=signature`. */
   finish(message: string): string {
     const secrets = this.#secrets
-    if (secrets === undefined || this.#expected.length === 0) throw malformed('the last message comes after the first')
+    if (secrets === undefined || this.#expected.length === 0) throw malformed('unexpected client-final message')
     const expected = this.#expected
     this.#expected = []
-    const [, said = '', proof = ''] = /^(.*),p=([A-Za-z0-9+/]+={0,2})$/s.exec(message) ?? []
-    if (!expected.includes(said)) throw malformed('the last message does not belong to the first')
+    const [, finalWithoutProof = '', proof = ''] = /^(.*),p=([A-Za-z0-9+/]+={0,2})$/s.exec(message) ?? []
+    if (!expected.includes(finalWithoutProof))
+      throw malformed('the nonce or channel binding of the client-final message does not match the exchange')
     const mechanism = this.#mechanism
-    const whole = `${this.#soFar},${said}`
-    const signature = hmac(mechanism, secrets.storedKey, whole)
+    const authMessage = `${this.#transcript},${finalWithoutProof}`
+    const signature = hmac(mechanism, secrets.storedKey, authMessage)
     const given = Buffer.from(proof, 'base64')
     const clientKey = signature.map((byte, at) => byte ^ (given[at] ?? 0))
-    const fits = timingSafeEqual(hash(mechanism, clientKey), secrets.storedKey) && given.length === signature.length
-    if (!fits) throw wrongPassword()
+    const isValid = timingSafeEqual(hash(mechanism, clientKey), secrets.storedKey) && given.length === signature.length
+    if (!isValid) throw wrongPassword()
     this.#isProven = true
-    return `v=${hmac(mechanism, secrets.serverKey, whole).toString('base64')}`
+    return `v=${hmac(mechanism, secrets.serverKey, authMessage).toString('base64')}`
   }
 }
 
-const WRONG_PASSWORD = 'the user or the password is wrong'
+const WRONG_PASSWORD = 'invalid user name or password'
 
-/** The same for every reason: it tells nobody who exists. */
+/** The same error for an unknown user and a wrong password, so that it does not reveal which users exist. */
 export function wrongPassword(): TidemarkError {
   return new TidemarkError('UNAUTHENTICATED', WRONG_PASSWORD, { outcome: 'failed' })
 }
@@ -115,10 +122,10 @@ export function isWrongPassword(error: TidemarkError): boolean {
 }
 
 function malformed(problem: string): TidemarkError {
-  return new TidemarkError('UNAUTHENTICATED', `the log-in is broken: ${problem}`, { outcome: 'failed' })
+  return new TidemarkError('UNAUTHENTICATED', `invalid SCRAM exchange: ${problem}`, { outcome: 'failed' })
 }
 
 function decodeName(text: string): string {
-  if (/=(?!2C|3D)/.test(text)) throw malformed('the name of the user is not written as RFC 5802 has it')
+  if (/=(?!2C|3D)/.test(text)) throw malformed('the user name is not escaped as RFC 5802 requires')
   return text.replaceAll('=2C', ',').replaceAll('=3D', '=')
 }

@@ -1,4 +1,4 @@
-/** Files with one secret, as people save them: with a line's end behind it, or a mark of its encoding before it. */
+/** Reads a file that contains one secret, ignoring a byte order mark and trailing line breaks. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { decodeSecret } from '../../protocol/text-files.ts'
 import type { Files } from '../../runtime/runtime.ts'
@@ -6,7 +6,7 @@ import { readSmallFile } from '../../runtime/small-file.ts'
 
 const BYTES_MAX = 4096
 
-/** Rejects with `INVALID_CONFIG`, which names the setting and the file, and nothing of what is in it. */
+/** Rejects with `INVALID_CONFIG`. The message names the setting and the file, but never quotes the contents. */
 export async function readSecretFile(setting: string, path: string, files: Files): Promise<string> {
   const name = `${setting}: ${path}`
   const bytes = await readSmallFile(files, path, BYTES_MAX).catch(({ message }: Error) => {

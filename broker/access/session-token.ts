@@ -48,7 +48,7 @@ function parseClaims(claims: string): SessionClaims {
   } catch {
     // Reported below.
   }
-  throw new TidemarkError('UNAUTHENTICATED', 'the token is damaged')
+  throw new TidemarkError('UNAUTHENTICATED', 'the session token is malformed')
 }
 
 function sign(key: Uint8Array, text: string): string {

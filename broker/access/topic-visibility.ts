@@ -15,7 +15,7 @@ export function visibleTo(access: Access): TopicFilter {
 }
 
 /**
- * Like `Access.refusal`, for a topic that the request identifies indirectly: by its id, or through a subscription. If the caller may not
+ * Like `Access.refusal`, for a topic that the request identifies indirectly: by its id, or through a webhook. If the caller may not
  * describe the topic, the error refers to it by `alias`. The audit log still records the name.
  */
 export function indirectRefusal(access: Access, operation: AclOperation, topic: string, alias: string): TidemarkError | undefined {

@@ -1,20 +1,20 @@
-/** How many connections one address may have open, and open in a second: so that one program that runs wild does not keep out all others. */
+/** Limits the open connections and the connection rate per IP address, so that one misbehaving client cannot lock out the others. */
 import type { Clock } from '../../runtime/runtime.ts'
 
-/** Addresses that are remembered without an open connection. */
-const CALM_MAX = 100_000
+/** Maximum number of tracked addresses that have no open connection. */
+const IDLE_ADDRESSES_MAX = 100_000
 
 export interface AddressLimitsOptions {
-  /** Open at the same time. */
+  /** Maximum number of concurrent connections. */
   readonly openMax: number
-  /** New ones in a second. */
+  /** Maximum number of new connections per second. */
   readonly perSecondMax: number
 }
 
 interface Address {
   openCount: number
-  /** New connections that may still come; it fills up within a second. */
-  left: number
+  /** The token bucket for new connections. It refills completely in one second. */
+  tokens: number
   atMs: number
 }
 
@@ -29,21 +29,22 @@ export class AddressLimits {
     this.#clock = clock
   }
 
-  /** Counts a new connection as open. Returns why it may not come; undefined: it may. */
+  /** Admits and counts a new connection, or returns the reason for rejecting it. */
   enter(host: string): string | undefined {
     const { openMax, perSecondMax } = this.#options
     const address = this.#addressOf(host)
     const nowMs = this.#clock.monotonic()
-    address.left = Math.min(perSecondMax, address.left + ((nowMs - address.atMs) * perSecondMax) / 1000)
+    address.tokens = Math.min(perSecondMax, address.tokens + ((nowMs - address.atMs) * perSecondMax) / 1000)
     address.atMs = nowMs
     if (address.openCount >= openMax) return `${openMax} connections from one address are open (limits.connections_per_address)`
-    if (address.left < 1) return `more than ${perSecondMax} new connections a second from one address (limits.new_connections_per_address)`
-    address.left--
+    if (address.tokens < 1)
+      return `more than ${perSecondMax} new connections per second from one address (limits.new_connections_per_address)`
+    address.tokens--
     if (address.openCount++ === 0) this.#openAddressCount++
     return undefined
   }
 
-  /** A connection that had entered is gone. */
+  /** Call this when an admitted connection closes. */
   leave(host: string): void {
     const address = this.#addresses.get(host)
     if (address === undefined || --address.openCount > 0) return
@@ -51,9 +52,9 @@ export class AddressLimits {
   }
 
   #addressOf(host: string): Address {
-    const present = this.#addresses.get(host)
-    if (present !== undefined) return present
-    if (this.#addresses.size - this.#openAddressCount >= CALM_MAX)
+    const existing = this.#addresses.get(host)
+    if (existing !== undefined) return existing
+    if (this.#addresses.size - this.#openAddressCount >= IDLE_ADDRESSES_MAX)
       for (const [name, { openCount }] of this.#addresses) if (openCount === 0) this.#addresses.delete(name)
     const address = { openCount: 0, left: this.#options.perSecondMax, atMs: this.#clock.monotonic() }
     this.#addresses.set(host, address)

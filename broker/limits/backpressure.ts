@@ -1,46 +1,42 @@
 /**
- * Byte budgets: how much work a node, a connection or a partition has in hand.
+ * Memory budgets for the bytes in flight on a node, a connection or a partition.
  *
- * A request that does not fit is refused with `BUSY`. The error says when to try again, which follows from how fast the budget drains.
- * Where a protocol has no such answer, the request waits for room. Those who wait and those who come anew then share what becomes free: the
- * new ones get no more than the others were given meanwhile. An empty budget admits any request, so that one larger than the budget
- * is slow but not impossible.
+ * A request that does not fit is rejected with `BUSY` and a retry delay based on the rate at which the budget drains. If the protocol has
+ * no such error, the request waits instead. While requests are waiting, new arrivals may take only as many bytes as the waiters have been
+ * granted, so neither group starves. An empty budget admits any request, so a request larger than the budget is slow but still possible.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock, Log } from '../../runtime/runtime.ts'
 
-/** The node warns when this share of a budget is in use, before it has to refuse anything. */
+/** The fraction of the budget at which the node logs a warning, before it has to reject requests. */
 const WARN_AT = 0.7
-/** The node warns again only after the use has fallen below this share. */
-const CALM_AT = 0.5
+/** The warning is re-armed when usage falls to this fraction. */
+const RECOVERED_AT = 0.5
 
-/**
- * Bounds of the time that a refused client is asked to wait. A shorter wait would not be worth it, a longer one would leave the client
- * idle.
- */
+/** Bounds of the retry delay. A shorter delay would be pointless, and a longer one would leave the client idle. */
 const RETRY_AFTER_MIN_MS = 10
 const RETRY_AFTER_MAX_MS = 2000
 
 export class ByteBudget {
-  readonly what: string
+  readonly name: string
   readonly maxBytes: number
   readonly #clock: Clock
   readonly #log: Log | undefined
   #usedBytes = 0
   #warned = false
   #refusedCount = 0
-  /** The present window in which released bytes are measured. */
+  /** The current window for measuring the drain rate. */
   #window = { startMs: 0, bytes: 0 }
   #drainBytesPerMs = 0
-  /** Requests that wait for room, in the order in which they came. */
+  /** Waiting requests, in arrival order. */
   readonly #waiting = new Set<{ readonly bytes: number; readonly proceed: () => void }>()
-  #isLettingIn = false
-  /** What may be taken by requests that do not wait, while others do. */
+  #isAdmissionScheduled = false
+  /** The bytes that new arrivals may take ahead of the waiting requests. */
   #aheadBytes = 0
 
-  /** `what` names the budget in messages, such as "produce bytes of the node". Without `log` the budget gives no warnings. */
-  constructor(what: string, maxBytes: number, clock: Clock, log?: Log) {
-    this.what = what
+  /** `name` describes the budget in messages, such as "produce bytes of the node". Without `log`, the budget logs no warnings. */
+  constructor(name: string, maxBytes: number, clock: Clock, log?: Log) {
+    this.name = name
     this.maxBytes = maxBytes
     this.#clock = clock
     this.#log = log
@@ -58,7 +54,7 @@ export class ByteBudget {
     return this.#usedBytes === 0 || this.#usedBytes + bytes <= this.maxBytes
   }
 
-  /** Whether a request that has not waited may take what fits: not while others wait for it, unless those had their share. */
+  /** True if a new arrival may take bytes: no request is waiting, or the waiters have had their share. */
   get isOpen(): boolean {
     return this.#waiting.size === 0 || this.#aheadBytes > 0
   }
@@ -74,46 +70,46 @@ export class ByteBudget {
     this.#usedBytes += bytes
     if (!this.#warned && this.#usedBytes >= this.maxBytes * WARN_AT) {
       this.#warned = true
-      this.#log?.warn('backpressure.near', { budget: this.what, usedBytes: this.#usedBytes, maxBytes: this.maxBytes })
+      this.#log?.warn('backpressure.near', { budget: this.name, usedBytes: this.#usedBytes, maxBytes: this.maxBytes })
     }
   }
 
   release(bytes: number): void {
     this.#usedBytes -= bytes
-    if (this.#warned && this.#usedBytes <= this.maxBytes * CALM_AT) this.#warned = false
+    if (this.#warned && this.#usedBytes <= this.maxBytes * RECOVERED_AT) this.#warned = false
     this.#measureDrain(bytes)
-    this.#letIn()
+    this.#admitWaiters()
   }
 
   /**
-   * Calls `proceed` once `bytes` fit and everyone who came earlier had a turn, but never before this call returns. `proceed` takes the
-   * bytes at once, or leaves them to the next. Returns a function that ends the wait.
+   * Calls `proceed` asynchronously once `bytes` fit and all earlier waiters have been served. `proceed` must take the bytes synchronously,
+   * or they go to the next waiter. Returns a function that cancels the wait.
    */
   whenRoom(bytes: number, proceed: () => void): () => void {
     const waiter = { bytes, proceed }
     if (this.#waiting.size === 0) this.#aheadBytes = 0
     this.#waiting.add(waiter)
-    this.#letIn()
+    this.#admitWaiters()
     return () => {
-      if (this.#waiting.delete(waiter)) this.#letIn()
+      if (this.#waiting.delete(waiter)) this.#admitWaiters()
     }
   }
 
-  /** The error for a request that does not fit now. Counts it as refused. */
+  /** Counts a rejection and returns the `BUSY` error for it. */
   refuse(bytes: number): TidemarkError {
     this.#refusedCount++
-    return new TidemarkError('BUSY', `${this.what}: ${this.#usedBytes} of ${this.maxBytes} are in use, ${bytes} more do not fit`, {
+    return new TidemarkError('BUSY', `${this.name}: ${this.#usedBytes} of ${this.maxBytes} are in use, ${bytes} more do not fit`, {
       retryAfterMs: this.#retryAfterMs(bytes),
       outcome: 'failed',
     })
   }
 
-  /** Runs in a microtask, because whoever releases bytes is in the middle of something. */
-  #letIn(): void {
-    if (this.#waiting.size === 0 || this.#isLettingIn) return
-    this.#isLettingIn = true
+  /** Admits waiters in a microtask, so that their callbacks do not run inside the code that released the bytes. */
+  #admitWaiters(): void {
+    if (this.#waiting.size === 0 || this.#isAdmissionScheduled) return
+    this.#isAdmissionScheduled = true
     queueMicrotask(() => {
-      this.#isLettingIn = false
+      this.#isAdmissionScheduled = false
       for (const waiter of this.#waiting) {
         if (!this.fits(waiter.bytes)) return
         this.#waiting.delete(waiter)
@@ -132,10 +128,10 @@ export class ByteBudget {
     this.#window = { startMs: nowMs, bytes: 0 }
   }
 
-  /** How long it takes until half of the budget is free, if it drains as fast as before. */
+  /** The estimated time until half of the budget is free, at the recent drain rate. */
   #retryAfterMs(bytes: number): number {
     if (this.#drainBytesPerMs === 0) return 100
-    const surplusBytes = this.#usedBytes + bytes - this.maxBytes * CALM_AT
+    const surplusBytes = this.#usedBytes + bytes - this.maxBytes * RECOVERED_AT
     return Math.min(RETRY_AFTER_MAX_MS, Math.max(RETRY_AFTER_MIN_MS, Math.ceil(surplusBytes / this.#drainBytesPerMs)))
   }
 }

@@ -1,11 +1,11 @@
-/** What the node counts as it works, for `/metrics`. Plain numbers, because every request changes some of them. */
+/** The node's counters for `/metrics`. They are plain fields, because they are updated on every request. */
 
 /** Upper bounds of the latency buckets, in milliseconds. One more bucket holds everything above. */
 export const LATENCY_BUCKETS_MS: readonly number[] = [0.25, 0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 10_000]
 
 /** A histogram with fixed buckets; observing allocates nothing. */
 export class LatencyHistogram {
-  /** How many observations each bucket has. They are not cumulated. */
+  /** The number of observations per bucket, not cumulative. */
   readonly counts: Float64Array = new Float64Array(LATENCY_BUCKETS_MS.length + 1)
   sumMs = 0
   count = 0
@@ -28,7 +28,7 @@ export class CompactionCounters {
   totalMs = 0
 }
 
-/** Requests of Kafka clients with one API. */
+/** Request statistics of one Kafka API. */
 export class KafkaApiCounters {
   failedCount = 0
   receivedBytes = 0
@@ -48,6 +48,6 @@ export class Counters {
   scrubbedBytes = 0
   scrubPassCount = 0
   readonly produceLatency: LatencyHistogram = new LatencyHistogram()
-  /** By the name of the API. */
+  /** Keyed by API name. */
   readonly kafka: Map<string, KafkaApiCounters> = new Map()
 }

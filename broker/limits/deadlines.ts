@@ -1,13 +1,13 @@
 /**
- * Many deadlines on one timer, so that ten thousand parked requests cost no more than one while they wait.
+ * Schedules many deadlines on one timer, so that ten thousand parked requests do not need ten thousand timers.
  *
- * The deadlines are a binary heap. The timer is armed for the earliest of them. A deadline that is removed stays in the heap until its time
- * has come, or until more than half of the heap are removed ones.
+ * The deadlines form a binary heap, and the timer is armed for the earliest. Removal is lazy: an entry stays in the heap until it reaches
+ * the top, or until more than half of the entries are removed ones.
  */
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 
 export interface Deadline {
-  /** Monotonic. */
+  /** On the monotonic clock. */
   readonly atMs: number
   /** Called once, at `atMs` or later, unless the deadline was removed before. */
   expired(): void
@@ -24,7 +24,7 @@ export class Deadlines {
   #heap: Entry[] = []
   readonly #entries = new Map<Deadline, Entry>()
   #timer: Timer | undefined
-  /** When the timer fires. Infinite: it is not armed. */
+  /** When the timer fires, or infinity if it is not armed. */
   #armedForMs = Number.POSITIVE_INFINITY
 
   constructor(clock: Clock, timers: Timers) {

@@ -22,16 +22,19 @@ const STALL_MS = 5000
 /** How often a waiting reader looks for memory to reclaim. */
 const RECLAIM_MS = 100
 
-/** A cache that has been unused for this long gives way to the read-ahead of another reader. */
+/** A cache that has been unused for this long may be evicted for the read-ahead of another reader. */
 const CACHE_IDLE_MS = 1000
 
-/** Large batches that are decompressed at once. Each takes a decompression window, and a thread of the pool that also serves file I/O. */
+/**
+ * Maximum number of large batches decompressed concurrently. Each needs a decompression window, and a thread of the pool that also serves
+ * file I/O.
+ */
 const DECOMPRESSIONS_MAX = 2
 
-/** Bytes of small batches that are decompressed in one turn of the event loop. One append can wake thousands of readers at once. */
+/** Maximum bytes of small batches decompressed per turn of the event loop. One append can wake thousands of readers at once. */
 const TURN_BYTES_MAX = 8 * 1024 * 1024
 
-/** Log reads whose batches are in memory at once while they are decoded. */
+/** Maximum number of concurrent log reads whose batches are held in memory for decoding. */
 const LOG_READS_MAX = 16
 
 interface Reclaimable {
@@ -43,7 +46,7 @@ export class ReadMemory {
   readonly budget: ByteBudget
   /** Acquire it around reading batches from a log and decoding them. Never wait for the budget meanwhile. */
   readonly logReads: Semaphore = new Semaphore(LOG_READS_MAX)
-  /** For every scan of a stored batch on this node. */
+  /** The options to use for every scan of a stored batch on this node. */
   readonly scannerOptions: ScannerOptions
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #decompressions = new Semaphore(DECOMPRESSIONS_MAX)
@@ -243,7 +246,7 @@ export class ReadLease {
     this.#charge(Math.max(0, bytes - FREE_BYTES))
   }
 
-  /** The reader is idle, and keeps its records for later. `drop` is called, perhaps at once, when it has to forget them. */
+  /** Marks the reader as idle and its records as cached. `drop` is called, possibly synchronously, when the cache is evicted. */
   cache(drop: () => void): void {
     this.memory.remove(this)
     if (this.#bytes > 0 && this.memory.addCache(this, this.#bytes - this.#chargedBytes, drop)) this.#charge(this.#bytes)

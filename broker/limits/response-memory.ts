@@ -1,22 +1,22 @@
 /**
- * The memory of fetch answers that were read from the logs and not yet taken by the socket.
+ * The memory budget for fetch responses that have been read from the logs but not yet written to the socket.
  *
- * Each stream may hold a share of unsent bytes. When it holds more, its next fetch waits until some are sent. So a slow consumer costs no
- * more than its share. While the node as a whole holds too many bytes, a stream that holds none still gets small answers, one at a time.
+ * Each stream has a share of unsent bytes. When the share is used up, the stream's next fetch waits, so a slow consumer cannot hold more
+ * than its share. When the node-wide budget is used up, a stream with no unsent bytes still gets small responses, one at a time.
  *
- * The reason: a client may leave its answers unread for hours while it works, and a few such clients fill the memory of the node. If all
- * others had to wait for them, nobody could read any more. So the memory is bounded by that of the node, plus a small answer for each
- * stream. One answer may exceed either bound.
+ * That exception is needed because a client may leave responses unread for hours, and a few such clients would otherwise block all
+ * consumers. Total memory is therefore bounded by the node-wide budget plus one small response per stream. A single response may exceed
+ * either limit.
  */
 
-/** How large an answer may be while the memory of the node is used up. A larger batch is still sent whole. */
-const SMALL_ANSWER_BYTES = 256 * 1024
+/** The response size limit while the node-wide budget is used up. A larger batch is still sent whole. */
+const SMALL_RESPONSE_BYTES = 256 * 1024
 
-/** The memory of all streams of a node together. */
+/** The node-wide budget, shared by all streams. */
 export class ResponseMemory {
   readonly #maxBytes: number
   #usedBytes = 0
-  /** Shares with fetches that wait until the node has room, in the order in which they came. */
+  /** Shares whose fetches are waiting for the node-wide budget, in arrival order. */
   readonly waiting: Set<ResponseShare> = new Set()
 
   constructor(maxBytes: number) {
@@ -45,7 +45,7 @@ export class ResponseMemory {
   }
 }
 
-/** The memory of one stream, or of one call. */
+/** The share of one stream or one unary call. */
 export class ResponseShare {
   readonly #node: ResponseMemory
   readonly #maxBytes: number
@@ -58,12 +58,12 @@ export class ResponseShare {
     this.#maxBytes = maxBytes
   }
 
-  /** How many bytes the next answer may have. */
+  /** The size limit for the next response. */
   get answerBytesMax(): number {
-    return this.#node.isFull ? SMALL_ANSWER_BYTES : Number.POSITIVE_INFINITY
+    return this.#node.isFull ? SMALL_RESPONSE_BYTES : Number.POSITIVE_INFINITY
   }
 
-  /** Calls `read` as soon as there is room, which may be now. `read` reads one answer. */
+  /** Calls `read` as soon as there is room, possibly synchronously. `read` reads one response. */
   whenRoom(read: () => void): void {
     this.#fetches.push(read)
     this.proceed()
@@ -80,9 +80,9 @@ export class ResponseShare {
     this.proceed()
   }
 
-  /** Lets waiting fetches read, as far as there is room. */
+  /** Runs waiting fetches while there is room. */
   proceed(): void {
-    // A fetch that reads may release memory, which calls this function again. The outer loop serves them all.
+    // A fetch may release memory and thereby re-enter this method. The outer loop serves the remaining fetches.
     if (this.#isProceeding) return
     this.#isProceeding = true
     try {

@@ -1,24 +1,27 @@
 /**
- * The acknowledgements of one partition that wait: until records are committed, or durable on this node, or deleted on every replica. Also
- * counts the bytes that become readable, for parked fetches.
+ * The pending acknowledgements of one partition. Also tracks how many bytes become readable when the high watermark advances, which parked
+ * fetches need.
  */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { OffsetWaiters, type Reached } from './offset-waiters.ts'
 
 /**
- * What an acknowledgement waits for, of all records below an offset. `committed`: they are below the high watermark. `durable`: this node
- * has them as durable as the topic asks. `deleted`: no replica in sync has them any more.
+ * The state that all records below an offset must reach before an acknowledgement is sent:
+ *
+ * - `committed`: below the high watermark.
+ * - `durable`: stored on this node as the topic's `durability` requires.
+ * - `deleted`: removed from every in-sync replica.
  */
-export type Awaited = 'committed' | 'durable' | 'deleted'
+export type AckCondition = 'committed' | 'durable' | 'deleted'
 
 /**
- * How many appends are counted one by one. Later ones are counted together, because there may be any number while too few replicas are in
- * sync.
+ * Maximum number of appends tracked individually. Later ones are merged, because their number is unbounded while the ISR is too small to
+ * commit.
  */
 const UNCOMMITTED_MAX = 1000
 
 export class Acknowledgements {
-  readonly #waiters: Readonly<Record<Awaited, OffsetWaiters>> = {
+  readonly #waiters: Readonly<Record<AckCondition, OffsetWaiters>> = {
     committed: new OffsetWaiters(),
     durable: new OffsetWaiters(),
     deleted: new OffsetWaiters(),
@@ -26,12 +29,12 @@ export class Acknowledgements {
   /** Appends above the high watermark, in order of offset. */
   #uncommitted: { readonly endOffset: number; readonly bytes: number }[] = []
 
-  /** How many acknowledgements wait. */
+  /** The number of pending acknowledgements. */
   get size(): number {
     return this.#waiters.committed.size + this.#waiters.durable.size + this.#waiters.deleted.size
   }
 
-  /** True when an acknowledgement waits for a deletion. That is rare, so that appends need not look for it. */
+  /** True if an acknowledgement waits for a deletion. This is rare, and lets the append path skip that check. */
   get awaitsDeletion(): boolean {
     return this.#waiters.deleted.size > 0
   }
@@ -41,9 +44,9 @@ export class Acknowledgements {
     this.#uncommitted.push({ endOffset, bytes: bytes + (last?.bytes ?? 0) })
   }
 
-  /** Only for an `offset` above what has been reached. */
-  add(what: Awaited, offset: number, deadlineMs: number, reached: Reached): void {
-    this.#waiters[what].add(offset, deadlineMs, reached)
+  /** `offset` must not have been reached yet. */
+  add(condition: AckCondition, offset: number, deadlineMs: number, reached: Reached): void {
+    this.#waiters[condition].add(offset, deadlineMs, reached)
   }
 
   /** The high watermark has moved to `offset`. Returns how many bytes became readable. */
@@ -75,20 +78,19 @@ export class Acknowledgements {
     this.#waiters.deleted.expire(nowMs, error)
   }
 
-  /** The records at and above `fromOffset` are gone from the log. */
+  /** Fails the waiters for records at or above `fromOffset`, which the log has rolled back. */
   undone(fromOffset: number, error: TidemarkError): void {
     this.#uncommitted = this.#uncommitted.filter((append) => append.endOffset <= fromOffset)
     this.#waiters.committed.rejectFrom(fromOffset, error)
     this.#waiters.durable.rejectFrom(fromOffset, error)
   }
 
-  /** Fails what waits for a commit: for now, no record can be committed. */
+  /** Fails all waiters for a commit, because no record can currently be committed. */
   rejectCommitted(error: TidemarkError): void {
     this.#waiters.committed.rejectFrom(-1, error)
   }
 
-  /** Fails every acknowledgement with `error`. */
-  dismiss(error: TidemarkError): void {
+  rejectAll(error: TidemarkError): void {
     this.undone(-1, error)
     this.#waiters.deleted.rejectFrom(-1, error)
   }

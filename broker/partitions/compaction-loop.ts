@@ -1,4 +1,4 @@
-/** Compacts the logs of the node, one at a time, the dirtiest first. Each round goes on until no log has enough to compact. */
+/** Compacts the node's logs one at a time, dirtiest first. A round continues until no log needs compaction. */
 import { CompactionPace } from '../../log/compaction-pace.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
@@ -33,13 +33,13 @@ export class CompactionLoop {
     this.#memoryBytes = config.limits.compactionMemoryBytes
     this.#pace = new CompactionPace(runtime, config.limits.compactionBytesPerSecond)
     this.#timer = runtime.timers.every(config.compactionCheckMs, () => {
-      this.#round ??= this.#work().finally(() => {
+      this.#round ??= this.#runRound().finally(() => {
         this.#round = undefined
       })
     })
   }
 
-  /** Ends the compaction under way, if any, and resolves when it has ended. */
+  /** Stops any running compaction and waits for it to end. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer.cancel()
@@ -47,8 +47,8 @@ export class CompactionLoop {
     await this.#round
   }
 
-  async #work(): Promise<void> {
-    // A log that fails, or changes while it is compacted, waits for the next round.
+  async #runRound(): Promise<void> {
+    // Each log is compacted at most once per round, even if it fails or changes during compaction.
     const done = new Set<Partition>()
     while (!this.#isClosed) {
       const next = await this.#dirtiest(done)
@@ -63,8 +63,10 @@ export class CompactionLoop {
     let ratioMax = -1
     for (const partition of this.#partitions.all()) {
       if (!isCompacted(partition.config) || partition.isChanging || partition.isRetired || done.has(partition)) continue
-      if (this.#pace.isTurnOver) await this.#pace.pause(NEVER)
-      const ratio = await partition.log.compactor.need(partition.highWatermark).catch((error: unknown) => this.#failed(partition, error))
+      if (this.#pace.shouldYield) await this.#pace.pause(NEVER)
+      const ratio = await partition.log.compactor
+        .dirtyRatioIfDue(partition.highWatermark)
+        .catch((error: unknown) => this.#failed(partition, error))
       if (ratio === undefined || ratio <= ratioMax) continue
       dirtiest = partition
       ratioMax = ratio
@@ -77,7 +79,7 @@ export class CompactionLoop {
     const { compactor } = partition.log
     const startedMs = clock.monotonic()
     this.#current = partition
-    if (partition.isLeader) compactor.replicated(partition.replicatedBelow)
+    if (partition.isLeader) compactor.setReplicatedOffset(partition.replicatedBelow)
     try {
       const { readBytes, writtenBytes, removedCount } = await compactor.run(partition.highWatermark, {
         pace: this.#pace,
@@ -97,7 +99,7 @@ export class CompactionLoop {
   #failed({ topic, partition, log }: Partition, cause: unknown): undefined {
     const error = TidemarkError.from(cause)
     const { code, message } = error
-    // The log was closed, truncated or deleted meanwhile. That is no failure.
+    // The log was closed, truncated or deleted in the meantime, which is not a failure.
     if (code === 'CANCELLED') return
     if (code === 'CORRUPT_LOG') log.damaged(error)
     this.#counters.failedCount++

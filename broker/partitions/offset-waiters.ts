@@ -1,25 +1,27 @@
 /**
- * Acknowledgements that wait until an offset of one partition is reached.
+ * Callbacks that wait for an offset of one partition to be reached.
  *
- * Records are appended in the order of their offsets. So the waiters are a queue, and nearly all work is at its ends.
+ * Records are appended in offset order, so the waiters form a sorted queue, and nearly all operations touch only its ends.
  */
 import type { TidemarkError } from '../../protocol/errors.ts'
 
-/** Called once: without an error when the offset was reached. */
+/** Called once, with an error unless the offset was reached. */
 export type Reached = (error: TidemarkError | undefined) => void
 
 interface Waiter {
-  /** Satisfied when the watched offset is at least this. */
+  /** The waiter is released when the watched offset reaches this value. */
   readonly offset: number
   readonly deadlineMs: number
   readonly reached: Reached
 }
 
-/** Replaces a released waiter until the queue is compacted. The callback of a waiter retains its batch, which no budget counts any more. */
+/**
+ * Replaces a released waiter until the queue is compacted. Otherwise its callback would retain a batch that no memory budget accounts for.
+ */
 const RELEASED: Waiter = { offset: 0, deadlineMs: 0, reached: () => {} }
 
 export class OffsetWaiters {
-  /** `#queue[#head...]` wait, in ascending order of offset. */
+  /** The waiters are `#queue[#head...]`, in ascending order of offset. */
   #queue: Waiter[] = []
   #head = 0
 
@@ -27,7 +29,7 @@ export class OffsetWaiters {
     return this.#queue.length - this.#head
   }
 
-  /** `offset` is mostly the largest so far. The answer to a duplicate waits for its first copy, which may have a smaller one. */
+  /** `offset` is usually the largest so far. The exception is a duplicate batch, which waits for the offset of the original. */
   add(offset: number, deadlineMs: number, reached: Reached): void {
     const waiter = { offset, deadlineMs, reached }
     const last = this.#queue.at(-1)

@@ -1,4 +1,4 @@
-/** Why a partition refuses a request. Each message names the partition and the values that decided. */
+/** The errors that a partition returns. Each message names the partition and the relevant values. */
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
 import { type LeaderHint, TidemarkError } from '../../protocol/errors.ts'
 
@@ -8,38 +8,33 @@ export interface Address {
 }
 
 export function notLeader(
-  where: string,
+  partitionName: string,
   nodeId: number,
   { leader, leaderEpoch }: PartitionMetadata,
   address: Address | undefined,
 ): TidemarkError {
   if (leader < 0)
-    return new TidemarkError('LEADER_NOT_AVAILABLE', `${where} has no leader at the moment`, { retryAfterMs: 20, outcome: 'failed' })
+    return new TidemarkError('LEADER_NOT_AVAILABLE', `${partitionName} has no leader at the moment`, {
+      retryAfterMs: 20,
+      outcome: 'failed',
+    })
   if (leader === nodeId)
-    return new TidemarkError('LEADER_NOT_AVAILABLE', `node ${nodeId} is about to become the leader of ${where}`, {
+    return new TidemarkError('LEADER_NOT_AVAILABLE', `node ${nodeId} is about to become the leader of ${partitionName}`, {
       retryAfterMs: 50,
       outcome: 'failed',
     })
   const hint: LeaderHint | undefined = address && { nodeId: leader, leaderEpoch, host: address.host, port: address.port }
-  return new TidemarkError('NOT_LEADER', `node ${leader} is the leader of ${where}, not node ${nodeId}`, {
+  return new TidemarkError('NOT_LEADER', `node ${leader} is the leader of ${partitionName}, not node ${nodeId}`, {
     outcome: 'failed',
     ...(hint && { leader: hint }),
   })
 }
 
-/** The replica on this node is damaged, and another one is about to lead. */
-export function givenUp(where: string): TidemarkError {
-  return new TidemarkError('LEADER_NOT_AVAILABLE', `${where} is damaged on this node, and another replica is about to become the leader`, {
-    retryAfterMs: 50,
-    outcome: 'failed',
-  })
-}
-
-/** The node's disk has failed, and another replica is about to lead. */
-export function forgotten(where: string, nodeId: number): TidemarkError {
+/** The local replica is corrupt, and leadership is about to move to another replica. */
+export function givenUp(partitionName: string): TidemarkError {
   return new TidemarkError(
     'LEADER_NOT_AVAILABLE',
-    `node ${nodeId} has lost records of ${where}, and another replica is about to become the leader`,
+    `${partitionName} is corrupt on this node, and another replica is about to become the leader`,
     {
       retryAfterMs: 50,
       outcome: 'failed',
@@ -47,26 +42,38 @@ export function forgotten(where: string, nodeId: number): TidemarkError {
   )
 }
 
-export function wrongEpoch(where: string, asked: number, present: number): TidemarkError {
-  const code = asked < present ? 'FENCED_LEADER_EPOCH' : 'UNKNOWN_LEADER_EPOCH'
-  return new TidemarkError(code, `the request is for leader epoch ${asked} of ${where}, which is in epoch ${present}`, {
+/** The node's disk has failed, and leadership is about to move to another replica. */
+export function recordsLost(partitionName: string, nodeId: number): TidemarkError {
+  return new TidemarkError(
+    'LEADER_NOT_AVAILABLE',
+    `node ${nodeId} has lost records of ${partitionName}, and another replica is about to become the leader`,
+    {
+      retryAfterMs: 50,
+      outcome: 'failed',
+    },
+  )
+}
+
+export function wrongEpoch(partitionName: string, requested: number, current: number): TidemarkError {
+  const code = requested < current ? 'FENCED_LEADER_EPOCH' : 'UNKNOWN_LEADER_EPOCH'
+  return new TidemarkError(code, `the request is for leader epoch ${requested} of ${partitionName}, which is in epoch ${current}`, {
     outcome: 'failed',
   })
 }
 
-export function noReplica(where: string, nodeId: number): TidemarkError {
-  return new TidemarkError('INELIGIBLE_REPLICA', `node ${nodeId} has no replica of ${where}`)
+export function noReplica(partitionName: string, nodeId: number): TidemarkError {
+  return new TidemarkError('INELIGIBLE_REPLICA', `node ${nodeId} has no replica of ${partitionName}`)
 }
 
-/** The same error for a request whose records were appended before: they may yet be committed. */
+/** Marks an error as indeterminate, for a request whose records were already appended and may still be committed. */
 export function afterAppend({ code, message, leader }: TidemarkError): TidemarkError {
   return new TidemarkError(code, message, { leader, outcome: 'indeterminate' })
 }
 
-export function watermarkUnknown(where: string, nodeId: number): TidemarkError {
+export function watermarkUnknown(partitionName: string, nodeId: number): TidemarkError {
   return new TidemarkError(
     'OFFSET_NOT_AVAILABLE',
-    `node ${nodeId} has only just become the leader of ${where}, and does not know its high watermark yet`,
+    `node ${nodeId} has only just become the leader of ${partitionName}, and does not know its high watermark yet`,
     {
       retryAfterMs: 20,
       outcome: 'failed',
@@ -74,10 +81,10 @@ export function watermarkUnknown(where: string, nodeId: number): TidemarkError {
   )
 }
 
-export function leadershipUnknown(where: string, nodeId: number): TidemarkError {
+export function leadershipUnknown(partitionName: string, nodeId: number): TidemarkError {
   return new TidemarkError(
     'OFFSET_NOT_AVAILABLE',
-    `node ${nodeId} cannot find out whether it is still the leader of ${where}, and so does not know where it ends`,
+    `node ${nodeId} cannot confirm that it is still the leader of ${partitionName}, so its end offset may be stale`,
     {
       retryAfterMs: 100,
       outcome: 'failed',
@@ -85,42 +92,42 @@ export function leadershipUnknown(where: string, nodeId: number): TidemarkError 
   )
 }
 
-export function tooFew(where: string, inSync: number, minIsr: number): TidemarkError {
-  return new TidemarkError('NOT_ENOUGH_REPLICAS', `${where} has ${inSync} replicas in sync and needs ${minIsr}`, {
+export function notEnoughReplicas(partitionName: string, inSync: number, minIsr: number): TidemarkError {
+  return new TidemarkError('NOT_ENOUGH_REPLICAS', `${partitionName} has ${inSync} in-sync replicas and needs ${minIsr}`, {
     outcome: 'failed',
   })
 }
 
-export function tooFewAfterAppend(where: string, inSync: number, minIsr: number): TidemarkError {
-  const message = `${where} has ${inSync} replicas in sync and needs ${minIsr}; the records were written and may yet be committed`
+export function notEnoughReplicasAfterAppend(partitionName: string, inSync: number, minIsr: number): TidemarkError {
+  const message = `${partitionName} has ${inSync} in-sync replicas and needs ${minIsr}; the records were written and may still be committed`
   return new TidemarkError('NOT_ENOUGH_REPLICAS_AFTER_APPEND', message, { outcome: 'indeterminate' })
 }
 
-export function timedOut(where: string): TidemarkError {
-  return new TidemarkError('REQUEST_TIMED_OUT', `${where} did not commit the records in time; they may still be committed`, {
+export function timedOut(partitionName: string): TidemarkError {
+  return new TidemarkError('REQUEST_TIMED_OUT', `${partitionName} did not commit the records in time; they may still be committed`, {
     outcome: 'indeterminate',
   })
 }
 
-/** What the metadata knows of a partition that is not on this node. */
-export interface KnownElsewhere {
+/** The metadata of a partition that has no replica on this node. */
+export interface RemotePartition {
   readonly topicId: string
   readonly leader: number
   readonly leaderEpoch: number
 }
 
-export function notHere(asked: {
+export function notHere(requested: {
   readonly topic: string
   readonly partition: number
   readonly topicId: string | undefined
   readonly nodeId: number
-  readonly known: KnownElsewhere | undefined
-  /** Of its leader. */
+  readonly known: RemotePartition | undefined
+  /** The address of the partition's leader. */
   readonly address: Address | undefined
-  /** This node has other partitions of the topic. */
+  /** True if this node has other partitions of the topic. */
   readonly hasTopic: boolean
 }): TidemarkError {
-  const { topic, partition, topicId, nodeId, known, address, hasTopic } = asked
+  const { topic, partition, topicId, nodeId, known, address, hasTopic } = requested
   if (known !== undefined && (topicId === undefined || topicId === known.topicId)) {
     return new TidemarkError('NOT_LEADER', `${topic}-${partition} is not on node ${nodeId}`, {
       outcome: 'failed',
@@ -128,7 +135,7 @@ export function notHere(asked: {
     })
   }
   if (hasTopic) return new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}`, { outcome: 'failed' })
-  // A sender that knows the id has seen the topic. Either this node has yet to hear of it, or it is gone.
+  // A client that sends a topic id has seen the topic, so either this node's metadata is behind or the topic was deleted.
   const code = topicId === undefined ? 'UNKNOWN_TOPIC' : 'UNKNOWN_TOPIC_ID'
   return new TidemarkError(code, `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
 }

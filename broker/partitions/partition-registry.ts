@@ -1,9 +1,9 @@
 /**
- * The partitions of this node: opens, configures and deletes them as the metadata says.
+ * Opens, configures and deletes the partitions of this node according to the cluster metadata.
  *
- * Metadata comes as deltas, in order, while opening a log takes time. So each partition has its own chain of work, and a topic that is
- * deleted while it is being opened ends deleted. Data on disk is deleted only when the metadata says that its topic was removed, never
- * because a topic is missing from the metadata.
+ * Metadata deltas arrive in order, but opening a log is asynchronous. The work for each partition is therefore chained, so that a topic
+ * that is deleted while it is being opened ends up deleted. Data on disk is deleted only on an explicit removal in the metadata, never
+ * because a topic is absent from it.
  */
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { MetadataDelta, MetadataImage, PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
@@ -15,60 +15,60 @@ import type { Runtime } from '../../runtime/runtime.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
 import { Partition, type PartitionHost } from './partition.ts'
 import type { Throttles } from './replication/throttle.ts'
-import { givenUp, type KnownElsewhere, notHere } from './partition-errors.ts'
-import { mayBeOpenedNow, openOrSetAside, UNTOLD } from './replication/damaged-replicas.ts'
+import { givenUp, type RemotePartition, notHere } from './partition-errors.ts'
+import { mayBeOpenedNow, openOrQuarantine, NEVER_REPORTED } from './replication/damaged-replicas.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 
-/** Logs that are opened at the same time: enough to keep the disk busy, few enough to bound memory and handles. */
+/** Enough concurrent opens to keep the disk busy, and few enough to bound memory and file descriptors. */
 const OPEN_CONCURRENCY = 32
 
-/** How often opening many logs reports its progress. */
+/** The interval of progress logging while logs are being opened. */
 const PROGRESS_EVERY_MS = 2000
 
-/** How often partitions are opened again that could not be opened. */
+/** The retry interval for partitions that failed to open. */
 const REOPEN_PERIOD_MS = 5000
 
-/** What the registry and its partitions need of their node. */
+/** The node services that the registry and its partitions depend on. */
 export interface RegistryHost extends PartitionHost {
   readonly throttles: Throttles
-  /** The partition was opened, or its metadata changed. */
+  /** Called when a partition has been opened or its metadata has changed. */
   reviewed(partition: Partition): void
-  /** The partition is gone from this node. */
+  /** Called when a partition has been removed from this node or has failed. */
   closed(partition: Partition): void
-  /** The log of a replica could not be opened. */
+  /** Called when the log of a replica cannot be opened. */
   unreadable(replica: { readonly topic: string; readonly topicId: string; readonly partition: number }, error: TidemarkError): void
-  /** The replica is damaged, and another one is about to lead. */
-  isGivenUp(replica: { readonly topic: string; readonly partition: number }): boolean
-  /** What the metadata knows of a partition that is not on this node. */
-  metadataOf(topic: string, partition: number): KnownElsewhere | undefined
+  /** True if the replica is corrupt and leadership is about to move to another replica. */
+  isRelinquished(replica: { readonly topic: string; readonly partition: number }): boolean
+  /** Looks up a partition that has no replica on this node. */
+  metadataOf(topic: string, partition: number): RemotePartition | undefined
 }
 
 interface OpeningSlot {
   readonly state: 'opening'
   readonly topicId: string
   opened: Promise<void>
-  /** The newest metadata, which may have changed since the opening began. */
+  /** The latest metadata, which may change while the log is being opened. */
   latest: { readonly topic: TopicMetadata; readonly metadata: PartitionMetadata }
-  readonly toldEpoch: number
+  readonly reportedEpoch: number
 }
 
-/** A partition that exists, is on its way, or could not be opened. */
+/** A partition that is being opened, is open, or has failed. */
 type Slot =
   | OpeningSlot
   | { readonly state: 'open'; readonly topicId: string; readonly partition: Partition }
-  | { readonly state: 'failed'; readonly topicId: string; readonly error: TidemarkError; readonly toldEpoch: number }
+  | { readonly state: 'failed'; readonly topicId: string; readonly error: TidemarkError; readonly reportedEpoch: number }
 
 export class PartitionRegistry {
   readonly #dataDir: DataDir
   readonly #runtime: Runtime
   readonly #host: RegistryHost
   readonly #partitionBudgetBytes: number
-  /** By topic name, then by partition number. */
+  /** Keyed by topic name, then by partition number. */
   readonly #topics = new Map<string, Map<number, Slot>>()
   readonly #namesById = new Map<string, string>()
-  /** By directory. A topic that is created again under its old name waits until the old directory is gone. */
+  /** Pending deletions, keyed by directory. A topic that is recreated with the same name waits until the old directory is deleted. */
   readonly #deletions = new Map<string, Promise<void>>()
-  /** Logs that are being truncated or begun anew. Whoever removes such a partition waits until that is over. */
+  /** Truncations and resets in progress. Deleting a partition waits for them. */
   readonly #changes = new Map<Partition, Promise<void>>()
   readonly #openings = new Semaphore(OPEN_CONCURRENCY)
 
@@ -90,8 +90,8 @@ export class PartitionRegistry {
   }
 
   /**
-   * The partition, ready for work. Throws `UNKNOWN_TOPIC`, `UNKNOWN_PARTITION`, `UNKNOWN_TOPIC_ID`, `LEADER_NOT_AVAILABLE`, `NOT_LEADER`
-   * when it is on other nodes, or why it could not be opened.
+   * Returns an open partition. Throws `UNKNOWN_TOPIC`, `UNKNOWN_PARTITION`, `UNKNOWN_TOPIC_ID`, `LEADER_NOT_AVAILABLE`, `NOT_LEADER` if
+   * only other nodes host it, or the error with which it failed to open.
    */
   find(topic: string, partition: number, topicId: string | undefined): Partition {
     const slot = this.#topics.get(topic)?.get(partition)
@@ -99,7 +99,7 @@ export class PartitionRegistry {
     if (topicId !== undefined && topicId !== slot.topicId) {
       throw new TidemarkError(
         'UNKNOWN_TOPIC_ID',
-        `topic ${topic} was created again: its id is ${slot.topicId}, the request has ${topicId}`,
+        `topic ${topic} was recreated: its id is ${slot.topicId}, but the request has ${topicId}`,
         { outcome: 'failed' },
       )
     }
@@ -109,42 +109,42 @@ export class PartitionRegistry {
       case 'opening':
         throw new TidemarkError('LEADER_NOT_AVAILABLE', `${topic}-${partition} is being opened`, { retryAfterMs: 50, outcome: 'failed' })
       case 'failed':
-        throw this.#host.isGivenUp({ topic, partition }) ? givenUp(`${topic}-${partition}`) : slot.error
+        throw this.#host.isRelinquished({ topic, partition }) ? givenUp(`${topic}-${partition}`) : slot.error
     }
   }
 
-  /** As `find`, for other nodes, which know topics by their ids. */
+  /** Like `find`, by topic id, which requests from other nodes use. */
   findById(topicId: string, partition: number): Partition {
     const topic = this.#namesById.get(topicId)
     if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC_ID', `no topic with the id ${topicId} is on this node`)
     return this.find(topic, partition, topicId)
   }
 
-  /** As `findById`, but undefined where that throws. */
+  /** Like `findById`, but returns undefined instead of throwing. */
   peekById(topicId: string, partition: number): Partition | undefined {
     const slot = this.#topics.get(this.#namesById.get(topicId) ?? '')?.get(partition)
     return slot?.state === 'open' && slot.topicId === topicId ? slot.partition : undefined
   }
 
-  /** The open partitions of a topic, by number. Throws `UNKNOWN_TOPIC`. */
+  /** The open partitions of a topic, sorted by number. Throws `UNKNOWN_TOPIC`. */
   ofTopic(topic: string): Partition[] {
     const slots = this.#topics.get(topic)
     if (slots === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
     return [...slots.entries()].sort(([a], [b]) => a - b).flatMap(([, slot]) => (slot.state === 'open' ? [slot.partition] : []))
   }
 
-  /** Sets the replica of a partition aside, and begins it anew. */
+  /** Quarantines the local log of a partition and starts an empty one, which the fetcher then fills. */
   async refetch(topicId: string, number: number): Promise<void> {
     const partition = this.peekById(topicId, number)
     if (partition !== undefined) await this.reset(partition, 0)
   }
 
-  /** Truncates the log of a partition that follows. Rejects when that failed; the log is as it was then. */
+  /** Truncates the log of a follower. Rejects if the truncation fails, which leaves the log unchanged. */
   truncate(partition: Partition, offset: number): Promise<void> {
     return this.#change(partition, () => this.#dataDir.truncateLog(partition.log, offset))
   }
 
-  /** Sets the log of a partition aside, and begins a new one at `offset`. From this call on nothing is read from the old one. */
+  /** Quarantines the log of a partition and starts an empty one at `offset`. Reads from the old log stop immediately. */
   reset(partition: Partition, offset: number): Promise<void> {
     const { topic, topicId, partition: number, config } = partition
     return this.#change(partition, async () => ({
@@ -153,12 +153,12 @@ export class PartitionRegistry {
     }))
   }
 
-  /** Every open partition, by topic and number. */
+  /** All open partitions, sorted by topic and number. */
   all(): Partition[] {
     return [...this.#topics.keys()].sort().flatMap((topic) => this.ofTopic(topic))
   }
 
-  /** As `all`, in no order and without the cost of sorting. */
+  /** Like `all`, but unsorted and therefore cheaper. */
   *open(): Iterable<Partition> {
     for (const slots of this.#topics.values()) for (const slot of slots.values()) if (slot.state === 'open') yield slot.partition
   }
@@ -167,7 +167,7 @@ export class PartitionRegistry {
     return this.#topics.values().reduce((count, slots) => count + slots.size, 0)
   }
 
-  /** Why partitions cannot be used, for the health page. */
+  /** The failed partitions with their errors, for the health check. */
   failures(): { readonly topic: string; readonly partition: number; readonly error: TidemarkError }[] {
     return [...this.#topics].flatMap(([topic, slots]) =>
       [...slots].flatMap(([partition, slot]) => (slot.state === 'failed' ? [{ topic, partition, error: slot.error }] : [])),
@@ -175,8 +175,8 @@ export class PartitionRegistry {
   }
 
   /**
-   * Opens every partition that the image assigns to this node and that is not open, also those that failed before. Resolves when each is
-   * open or has failed.
+   * Opens every partition that the image assigns to this node, retrying those that failed earlier. Resolves when each is open or has
+   * failed.
    */
   async openAll(image: MetadataImage): Promise<void> {
     for (const topic of image.topics.values()) this.#openTopic(topic)
@@ -190,14 +190,14 @@ export class PartitionRegistry {
   }
 
   /**
-   * From time to time opens partitions that could not be opened for a reason that passes: a full disk, no file descriptor. `close` resolves
-   * when none is being opened.
+   * Periodically retries partitions that failed to open for a transient reason, such as a full disk or a lack of file descriptors. `close`
+   * waits for a retry in progress.
    */
   keepOpening(view: MetadataView, health: DirectoryHealth): { close(): Promise<void> } {
     let pass: Promise<void> | undefined
     const timer = this.#runtime.timers.every(REOPEN_PERIOD_MS, () => {
-      // As long as the disk is full another attempt would only say so once more.
-      if (this.failures().length === 0 || health.trouble !== undefined) return
+      // While the disk is full, a retry would only log the same error again.
+      if (this.failures().length === 0 || health.error !== undefined) return
       pass ??= this.openAll(view.image).finally(() => {
         pass = undefined
       })
@@ -210,23 +210,22 @@ export class PartitionRegistry {
     }
   }
 
-  /** Follows a change of the metadata. */
   apply(delta: MetadataDelta): void {
     for (const topic of delta.removedTopics) this.#removeTopic(topic)
     for (const topic of delta.changedTopics) this.#openTopic(topic)
   }
 
-  /** Resolves when the partitions of these topics that are being opened now are open, or have failed. */
+  /** Resolves when the partitions of these topics that are currently being opened are open or have failed. */
   async opened(topics: readonly string[]): Promise<void> {
     await Promise.all(this.#opening(topics))
   }
 
-  /** Resolves when no log is being opened, truncated or deleted. Does not resolve as long as more of that begins all the time. */
+  /** Resolves when no log is being opened, truncated or deleted. Also waits for work that starts in the meantime. */
   async settled(): Promise<void> {
     for (let pending = this.#pending(); pending.length > 0; pending = this.#pending()) await Promise.all(pending)
   }
 
-  /** Refuses whoever waits on any partition. The data directory closes the logs. */
+  /** Fails the pending requests of all partitions. The data directory closes the logs. */
   retireAll(reason: TidemarkError): void {
     for (const partition of this.open()) partition.retire(reason)
   }
@@ -245,21 +244,21 @@ export class PartitionRegistry {
     this.#topics.set(topic.name, slots)
     this.#namesById.set(topic.topicId, topic.name)
     topic.partitions.forEach((metadata, partition) => {
-      const present = slots.get(partition)
+      const current = slots.get(partition)
       if (!metadata.replicas.includes(this.#host.nodeId)) {
-        if (present !== undefined) this.#removePartition(topic, partition, present, slots)
-      } else if (present === undefined) slots.set(partition, this.#openSlot(topic, partition, metadata, UNTOLD))
-      else if (present.state === 'open') this.#update(present.partition, topic, metadata)
-      else if (present.state === 'opening') present.latest = { topic, metadata }
-      else if (mayBeOpenedNow(present.error, metadata, this.#host.nodeId, present.toldEpoch))
-        slots.set(partition, this.#openSlot(topic, partition, metadata, present.toldEpoch))
+        if (current !== undefined) this.#removePartition(topic, partition, current, slots)
+      } else if (current === undefined) slots.set(partition, this.#openSlot(topic, partition, metadata, NEVER_REPORTED))
+      else if (current.state === 'open') this.#update(current.partition, topic, metadata)
+      else if (current.state === 'opening') current.latest = { topic, metadata }
+      else if (mayBeOpenedNow(current.error, metadata, this.#host.nodeId, current.reportedEpoch))
+        slots.set(partition, this.#openSlot(topic, partition, metadata, current.reportedEpoch))
     })
   }
 
-  #openSlot(topic: TopicMetadata, partition: number, metadata: PartitionMetadata, toldEpoch: number): Slot {
+  #openSlot(topic: TopicMetadata, partition: number, metadata: PartitionMetadata, reportedEpoch: number): Slot {
     const { topicId } = topic
-    const slot: OpeningSlot = { state: 'opening', topicId, opened: Promise.resolve(), latest: { topic, metadata }, toldEpoch }
-    // A deletion from here on waits for this slot.
+    const slot: OpeningSlot = { state: 'opening', topicId, opened: Promise.resolve(), latest: { topic, metadata }, reportedEpoch }
+    // A later deletion waits for `slot.opened`.
     slot.opened = this.#open(topic, partition, slot, this.#deletions.get(`${topic.name}-${partition}`))
     return slot
   }
@@ -270,9 +269,9 @@ export class PartitionRegistry {
     try {
       await deletion
       const options = { topic: topic.name, topicId: topic.topicId, partition: number, config: topic.config }
-      const { toldEpoch } = opening
-      const present = (): PartitionMetadata => opening.latest.metadata
-      const log = await openOrSetAside(this.#dataDir, this.#runtime.log, options, this.#host.nodeId, toldEpoch, present)
+      const { reportedEpoch } = opening
+      const current = (): PartitionMetadata => opening.latest.metadata
+      const log = await openOrQuarantine(this.#dataDir, this.#runtime.log, options, this.#host.nodeId, reportedEpoch, current)
       const partition = new Partition({
         log,
         config: topic.config,
@@ -286,31 +285,31 @@ export class PartitionRegistry {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       this.#runtime.log.error('partition.open-failed', { topic: topic.name, partition: number, code: error.code, error: error.message })
-      slot = { state: 'failed', topicId: topic.topicId, error, toldEpoch: opening.toldEpoch }
+      slot = { state: 'failed', topicId: topic.topicId, error, reportedEpoch: opening.reportedEpoch }
     } finally {
       this.#openings.release()
     }
     const slots = this.#topics.get(topic.name)
-    // Meanwhile the topic may have been removed, and even created again.
+    // The topic may have been deleted, and even recreated, in the meantime.
     if (slots?.get(number) !== opening) return
     slots.set(number, slot)
     if (slot.state === 'open') this.#host.reviewed(slot.partition)
     else if (slot.state === 'failed') this.#host.unreadable({ topic: topic.name, topicId: topic.topicId, partition: number }, slot.error)
   }
 
-  /** `change` resolves with the log there is now, and why it is as it was, if so. */
+  /** Runs a truncation or a reset. `change` resolves with the reopened log and, if the log was left unchanged, the reason. */
   async #change(
     partition: Partition,
     change: () => Promise<{ readonly log: PartitionLog; readonly failure: TidemarkError | undefined }>,
   ): Promise<void> {
     partition.beginChange()
     const changed = change()
-    const over = changed.then(
+    const finished = changed.then(
       ({ log }) => partition.replaceLog(log),
       (error: unknown) => this.#fail(partition, TidemarkError.from(error)),
     )
-    this.#changes.set(partition, over)
-    await over
+    this.#changes.set(partition, finished)
+    await finished
     this.#changes.delete(partition)
     const { failure } = await changed
     if (failure !== undefined) throw failure
@@ -325,11 +324,11 @@ export class PartitionRegistry {
     for (const [number, slot] of slots) this.#drop(topic, number, slot, reason)
   }
 
-  /** The metadata has given the replica to another node. */
+  /** Deletes a replica that has been reassigned to another node. */
   #removePartition(topic: TopicMetadata, number: number, slot: Slot, slots: Map<number, Slot>): void {
     slots.delete(number)
     this.#runtime.log.info('replica.removed', { topic: topic.name, partition: number })
-    this.#drop(topic, number, slot, new TidemarkError('NOT_LEADER', `${topic.name}-${number} is on other nodes now`))
+    this.#drop(topic, number, slot, new TidemarkError('NOT_LEADER', `${topic.name}-${number} was reassigned to other nodes`))
   }
 
   #drop(topic: TopicMetadata, number: number, slot: Slot, reason: TidemarkError): void {
@@ -344,14 +343,14 @@ export class PartitionRegistry {
     this.#deletions.set(directory, deletion)
   }
 
-  /** The log of the partition cannot be opened again. */
+  /** Marks a partition as failed because its log cannot be reopened. */
   #fail(partition: Partition, error: TidemarkError): void {
-    const { topic, topicId, partition: number, leaderEpoch: toldEpoch } = partition
+    const { topic, topicId, partition: number, leaderEpoch: reportedEpoch } = partition
     this.#runtime.log.error('partition.failed', { topic, partition: number, code: error.code, error: error.message })
     partition.retire(error)
     this.#host.closed(partition)
     if (this.peekById(topicId, number) !== partition) return
-    this.#topics.get(topic)?.set(number, { state: 'failed', topicId, error, toldEpoch })
+    this.#topics.get(topic)?.set(number, { state: 'failed', topicId, error, reportedEpoch })
     this.#host.unreadable(partition, error)
   }
 

@@ -1,9 +1,9 @@
 /**
- * One partition on this node: its log, whether it leads or follows, and its high watermark.
+ * One partition replica on this node: its log, its role (leader or follower) and its high watermark.
  *
- * The high watermark is the offset up to which records are committed: as durable as the topic asks, on every replica that counts. Consumers
- * read below it, acknowledgements wait for it. It never goes back. A leader works it out (`replication/leader-state.ts`), a follower is
- * told.
+ * Records below the high watermark are committed: all in-sync replicas have stored them as the topic's `durability` requires. Consumers
+ * read only below it, acknowledgements wait for it, and it never decreases. The leader computes it (`replication/leader-state.ts`), and
+ * followers receive it in fetch responses.
  */
 import { minInsyncOf } from '../../controller/metadata/lookup.ts'
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
@@ -11,37 +11,37 @@ import type { Appended, LogListener, PartitionLog } from '../../log/partition-lo
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { Clock } from '../../runtime/runtime.ts'
-import { Acknowledgements, type Awaited } from './acknowledgements.ts'
+import { Acknowledgements, type AckCondition } from './acknowledgements.ts'
 import type { ByteBudget } from '../limits/backpressure.ts'
 import type { Reached } from './offset-waiters.ts'
 import * as errors from './partition-errors.ts'
 import type { ParkedFetch, ParkingPlace } from './purgatory.ts'
-import { type Decided, type IsrProposal, LeaderState, type ReplicaFetched } from './replication/leader-state.ts'
+import { type IsrState, type IsrProposal, LeaderState, type ReplicaFetched } from './replication/leader-state.ts'
 import { ReplicaStarts } from './replication/replica-starts.ts'
 
-/** What a partition needs of its node. */
+/** The node services that a partition depends on. */
 export interface PartitionHost {
   readonly nodeId: number
   readonly clock: Clock
   readonly replicaLagMaxMs: number
-  /** The node is alive, not about to stop, and in the run that `nodeEpoch` stands for. */
+  /** True if the node is alive, is not shutting down, and still has the epoch `nodeEpoch`. */
   isEligible(nodeId: number, nodeEpoch: number): boolean
-  /** The disk of the node takes records. */
+  /** False if the node's disk is full. */
   hasRoom(nodeId: number): boolean
-  /** Where clients reach a node. */
+  /** The address at which clients reach a node. */
   addressOf(nodeId: number): { readonly host: string; readonly port: number } | undefined
-  /** The first acknowledgement waits: the node has to call `expireWaiters` from time to time. */
+  /** Called when the partition gets its first pending acknowledgement. The node must then call `expireWaiters` periodically. */
   waiting(partition: Partition): void
-  /** The node has to ask the controller for another ISR. */
+  /** Sends an ISR change to the controller. */
   isrWanted(partition: Partition, proposal: IsrProposal): void
-  /** A follower has more on disk: the node has to tell its leader. */
+  /** Called when a follower's log has made progress that must be reported to the leader. */
   flushed(partition: Partition): void
 }
 
 export class Partition implements LogListener, ParkingPlace {
   readonly budget: ByteBudget
   readonly parked: Set<ParkedFetch> = new Set()
-  /** Fetches of followers that wait for more. */
+  /** Follower fetches that are waiting for new records. */
   readonly parkedReplicas: ParkedReplicas = new ParkedReplicas()
   readonly #host: PartitionHost
   #log: PartitionLog
@@ -66,7 +66,7 @@ export class Partition implements LogListener, ParkingPlace {
     this.#config = parts.config
     this.#metadata = parts.metadata
     this.#host = parts.host
-    // Recovery has made the whole log durable. How much of it other replicas have is not known yet.
+    // Recovery has made the whole log durable, but the progress of the other replicas is not known yet.
     this.#highWatermark = parts.metadata.replicas.length === 1 ? parts.log.logEndOffset : parts.log.logStartOffset
     parts.log.setListener(this)
     this.#takeRole(parts.metadata)
@@ -108,7 +108,7 @@ export class Partition implements LogListener, ParkingPlace {
     return this.#leader !== undefined
   }
 
-  /** Its log is being truncated or begun anew. Until that is over nothing is read from it, and nothing is appended. */
+  /** True while the log is being truncated or reset. It can be neither read nor appended to meanwhile. */
   get isChanging(): boolean {
     return this.#isChanging
   }
@@ -121,7 +121,7 @@ export class Partition implements LogListener, ParkingPlace {
     return this.#highWatermark
   }
 
-  /** As far as this leader knows, every replica has everything below this offset on disk. 0 for a follower. */
+  /** The offset below which every replica has reported all records as fsynced. 0 on a follower. */
   get replicatedBelow(): number {
     return this.#leader?.replicatedOffset(this.#log.flushedOffset) ?? 0
   }
@@ -133,38 +133,38 @@ export class Partition implements LogListener, ParkingPlace {
   configure(config: TopicConfig): void {
     this.#config = config
     this.#log.configure(config)
-    // Other settings may commit what was waiting, or keep it from ever being committed.
+    // The new settings may commit pending records, or make it impossible to commit them.
     this.advanced()
-    this.#reportTooFew()
+    this.#failIfUnderMinIsr()
   }
 
-  /** The controller has decided something about the partition. */
+  /** Applies new partition metadata from the controller. Stale metadata is ignored. */
   follow(metadata: PartitionMetadata): void {
     if (metadata.partitionEpoch <= this.#metadata.partitionEpoch) return
     this.#metadata = metadata
     this.#takeRole(metadata)
   }
 
-  /** Throws unless this node leads the partition in `leaderEpoch` (undefined: the sender does not know and does not care). */
+  /** Throws unless this node is the leader in `leaderEpoch`. An undefined epoch matches any. */
   checkLeadership(leaderEpoch: number | undefined): void {
     if (this.#retired !== undefined) throw this.#retired
     if (this.#leader === undefined) throw this.#notLeader()
     if (leaderEpoch !== undefined && leaderEpoch !== this.leaderEpoch) throw errors.wrongEpoch(this.name, leaderEpoch, this.leaderEpoch)
   }
 
-  /** Throws as long as this node does not know what earlier leaders committed: its high watermark may be too low. */
+  /** Throws until a new leader's high watermark reaches the start of its epoch. Before that, earlier leaders may have committed more. */
   checkWatermarkKnown(): void {
     if (this.#leader === undefined || this.#highWatermark >= this.#leader.epochStartOffset) return
     throw errors.watermarkUnknown(this.name, this.#host.nodeId)
   }
 
-  /** Throws when an append could not be committed on as many replicas as the topic asks for. */
+  /** Throws if the ISR is smaller than `min.insync.replicas`. */
   checkEnoughReplicas(): void {
     const { isr, minIsr } = this.#insync()
-    if (isr.length < minIsr) throw errors.tooFew(this.name, isr.length, minIsr)
+    if (isr.length < minIsr) throw errors.notEnoughReplicas(this.name, isr.length, minIsr)
   }
 
-  /** Appends one batch; the buffer belongs to the log from here on. Throws `TidemarkError`, then nothing was appended. */
+  /** Appends one batch, and the log takes ownership of the buffer. If this throws a `TidemarkError`, nothing was appended. */
   append(batch: Buffer): Appended {
     const appended = this.#log.append(batch, { leaderEpoch: this.leaderEpoch })
     if (!appended.duplicate) {
@@ -174,14 +174,14 @@ export class Partition implements LogListener, ParkingPlace {
     return appended
   }
 
-  /** Calls `reached` once `what` is true of everything below `offset`, or with an error if that is not so by `deadlineMs` (monotonic). */
-  when(what: Awaited, offset: number, deadlineMs: number, reached: Reached): void {
-    if (this.#reachedBy(what) >= offset) {
+  /** Calls `reached` once `condition` holds for all records below `offset`, or with an error at `deadlineMs` (monotonic). */
+  when(condition: AckCondition, offset: number, deadlineMs: number, reached: Reached): void {
+    if (this.#reachedBy(condition) >= offset) {
       reached(undefined)
       return
     }
     if (!this.isWaiting) this.#host.waiting(this)
-    this.#acks.add(what, offset, deadlineMs, reached)
+    this.#acks.add(condition, offset, deadlineMs, reached)
   }
 
   /** Fails acknowledgements whose deadline (monotonic) has passed. Their records may still be committed. */
@@ -189,22 +189,22 @@ export class Partition implements LogListener, ParkingPlace {
     this.#acks.expire(nowMs, () => errors.timedOut(this.name))
   }
 
-  /** A follower has fetched, and with that has said what it has. Throws `INELIGIBLE_REPLICA` when the node has no replica. */
+  /** Records the progress that a follower reported in a fetch. Throws `INELIGIBLE_REPLICA` if that node is not a replica. */
   replicaFetched(fetched: ReplicaFetched): void {
     if (this.#leader?.isReplica(fetched.nodeId) !== true) throw errors.noReplica(this.name, fetched.nodeId)
-    this.#leader.soundUpTo = this.#starts.soundUpTo(this.#log)
+    this.#leader.logStartOffsetMax = this.#starts.logStartOffsetMax(this.#log)
     this.#leader.fetched(fetched, this.#log.writtenOffset, countsFlushed(this.#config))
     this.reviewIsr()
   }
 
-  /** The replica may be made leader, and lacks committed records. */
+  /** True if the replica is in the ELR, and so could be elected, although it lacks committed records. */
   lacksCommitted(fetched: ReplicaFetched): boolean {
     return this.#leader?.lacksCommitted(fetched, this.#highWatermark, countsFlushed(this.#config)) === true
   }
 
   /**
-   * Says if the log of the replica begins behind records that this leader still has to keep. `isCountedOn`: the cluster takes the replica
-   * for complete.
+   * Detects a replica whose log starts after records that must still be retained. Returns undefined if none are missing. `isCountedOn` is
+   * true if the controller may consider the replica complete.
    */
   lacksBeginning({
     nodeId,
@@ -214,12 +214,12 @@ export class Partition implements LogListener, ParkingPlace {
     return { isCountedOn: this.#leader.isCountedOn(nodeId) }
   }
 
-  /** The high watermark of this leader waits for the replica: it is in sync, or about to be. */
+  /** True if the high watermark waits for the replica, because it is in the ISR or about to join. */
   awaits(nodeId: number): boolean {
     return this.#leader?.awaits(nodeId) === true
   }
 
-  /** Moves the high watermark, and has the controller asked for another ISR if a replica has fallen behind or caught up. */
+  /** Advances the high watermark, and proposes an ISR change if a replica has fallen behind or caught up. */
   reviewIsr(): void {
     if (this.#leader === undefined) return
     this.advanced()
@@ -227,31 +227,31 @@ export class Partition implements LogListener, ParkingPlace {
     if (proposal !== undefined) this.#host.isrWanted(this, proposal)
   }
 
-  /** The controller has answered a proposal. The metadata will say the same later. */
-  isrDecided(state: Decided): void {
+  /** Applies the controller's response to an ISR proposal, ahead of the matching metadata update. */
+  isrDecided(state: IsrState): void {
     this.#leader?.update(state)
     this.advanced()
-    this.#reportTooFew()
+    this.#failIfUnderMinIsr()
   }
 
-  /** The controller has not done what was proposed. */
+  /** Called when the controller has rejected an ISR proposal. */
   isrRefused(proposal: IsrProposal): void {
     this.#leader?.refused(proposal)
     this.advanced()
   }
 
-  /** The leader says how far records are committed, and how far every replica has them. */
+  /** Applies the offsets from the leader's fetch response. */
   told(highWatermark: number, replicatedBelow: number): void {
-    this.#log.compactor.replicated(replicatedBelow)
-    if (this.#leader === undefined) this.#raise(Math.min(highWatermark, this.#log.logEndOffset))
+    this.#log.compactor.setReplicatedOffset(replicatedBelow)
+    if (this.#leader === undefined) this.#advanceHighWatermark(Math.min(highWatermark, this.#log.logEndOffset))
   }
 
-  /** The log is about to be truncated or begun anew, until `replaceLog`. If this node is made leader meanwhile, it leads from then on. */
+  /** Marks the start of a truncation or reset, which `replaceLog` ends. If this node is elected meanwhile, it starts leading only then. */
   beginChange(): void {
     this.#isChanging = true
   }
 
-  /** `log` takes the place of the former one. Committed records are in it, unless the leader has deleted them. */
+  /** Installs the truncated or reset log. It has all committed records, except those that the leader has deleted. */
   replaceLog(log: PartitionLog): void {
     this.#isChanging = false
     this.#log = log
@@ -263,7 +263,7 @@ export class Partition implements LogListener, ParkingPlace {
     if (this.#leader === undefined) this.#host.flushed(this)
   }
 
-  /** The log made progress, or what counts as committed may have changed. */
+  /** Re-evaluates the high watermark and the pending requests, after the log made progress or the commit conditions changed. */
   advanced(): void {
     if (this.#leader === undefined) {
       this.#host.flushed(this)
@@ -274,56 +274,56 @@ export class Partition implements LogListener, ParkingPlace {
     this.#acks.durable(own)
     if (this.#acks.awaitsDeletion) this.#acks.deleted(this.#reachedBy('deleted'))
     const offset = this.#leader.committable(own, this.#insync().minIsr, countsFlushed(this.#config))
-    if (offset !== undefined) this.#raise(offset)
+    if (offset !== undefined) this.#advanceHighWatermark(offset)
   }
 
-  /** The log has taken back appends that never reached the disk. */
+  /** Called when the log has rolled back appends that never reached the disk. */
   undone(fromOffset: number, error: TidemarkError): void {
     this.#acks.undone(fromOffset, error)
-    // Records that only the kernel had were counted as replicated, and are gone. A follower of this log would now truncate committed
-    // records.
-    if (error.code === 'STORAGE_FAILED' && this.#metadata.replicas.length > 1) this.retire(errors.forgotten(this.name, this.#host.nodeId))
+    // Records that were only in the page cache counted as replicated, and are now lost. If this node remained leader, its followers would
+    // truncate committed records.
+    if (error.code === 'STORAGE_FAILED' && this.#metadata.replicas.length > 1) this.retire(errors.recordsLost(this.name, this.#host.nodeId))
     else if (this.#leader === undefined) this.#host.flushed(this)
     else this.#leader.undone(fromOffset)
   }
 
-  /** Ends the partition on this node: whoever waits gets `reason`. The caller closes or deletes the log. */
+  /** Takes the partition out of service and fails pending requests with `reason`. The caller closes or deletes the log. */
   retire(reason: TidemarkError): void {
     this.#retired = reason
-    this.#dismiss(reason)
+    this.#failPending(reason)
   }
 
   #takeRole(metadata: PartitionMetadata): void {
     if (metadata.leader !== this.#host.nodeId || this.#isChanging) {
       const wasLeader = this.#leader !== undefined
       this.#leader = undefined
-      if (wasLeader) this.#dismiss(this.#notLeader())
+      if (wasLeader) this.#failPending(this.#notLeader())
       return
     }
     if (this.#leader?.leaderEpoch === metadata.leaderEpoch) this.#leader.update(metadata)
     else {
       this.#starts = new ReplicaStarts()
       this.#leader = new LeaderState(this.#host.nodeId, metadata, this.#log.logEndOffset, this.#host)
-      // Fetches of an earlier epoch have nothing left to wait for.
+      // Complete the fetches that were parked in an earlier epoch.
       this.parkedReplicas.wakeAll()
     }
     this.advanced()
-    this.#reportTooFew()
+    this.#failIfUnderMinIsr()
   }
 
-  /** Tells whoever waits for a commit that too few replicas are in sync. Their records are in the log, and may yet be committed. */
-  #reportTooFew(): void {
+  /** Fails the requests that wait for a commit if the ISR is too small. Their records are in the log and may still be committed. */
+  #failIfUnderMinIsr(): void {
     const { isr, minIsr } = this.#insync()
-    if (isr.length < minIsr) this.#acks.rejectCommitted(errors.tooFewAfterAppend(this.name, isr.length, minIsr))
+    if (isr.length < minIsr) this.#acks.rejectCommitted(errors.notEnoughReplicasAfterAppend(this.name, isr.length, minIsr))
   }
 
-  /** The ISR, and the size that it needs to commit a record. */
+  /** The ISR, and the minimum size that it needs to commit records. */
   #insync(): { readonly isr: readonly number[]; readonly minIsr: number } {
     return { isr: this.#leader?.isr ?? this.#metadata.isr, minIsr: minInsyncOf(this.#config, this.#metadata.replicas.length) }
   }
 
-  #dismiss(reason: TidemarkError): void {
-    this.#acks.dismiss(errors.afterAppend(reason))
+  #failPending(reason: TidemarkError): void {
+    this.#acks.rejectAll(errors.afterAppend(reason))
     for (const fetch of [...this.parked]) fetch.wake()
     this.parkedReplicas.wakeAll()
   }
@@ -332,12 +332,12 @@ export class Partition implements LogListener, ParkingPlace {
     return errors.notLeader(this.name, this.#host.nodeId, this.#metadata, this.#host.addressOf(this.#metadata.leader))
   }
 
-  #reachedBy(what: Awaited): number {
-    if (what === 'committed') return this.#highWatermark
-    return what === 'durable' ? durableOffset(this.#log, this.#config) : (this.#leader?.deletedBelow(this.#log.logStartOffset) ?? 0)
+  #reachedBy(condition: AckCondition): number {
+    if (condition === 'committed') return this.#highWatermark
+    return condition === 'durable' ? durableOffset(this.#log, this.#config) : (this.#leader?.deletedBelow(this.#log.logStartOffset) ?? 0)
   }
 
-  #raise(offset: number): void {
+  #advanceHighWatermark(offset: number): void {
     if (offset <= this.#highWatermark) return
     this.#highWatermark = offset
     const bytes = this.#acks.committed(offset)
@@ -345,11 +345,11 @@ export class Partition implements LogListener, ParkingPlace {
   }
 }
 
-/** Fetches of followers that wait for records. */
+/** Follower fetches that are waiting for new records. */
 class ParkedReplicas {
   readonly #wakes = new Set<() => void>()
-  /** Up to here they were woken already. */
-  #offeredOffset = -1
+  /** The written offset at the last wake-up. */
+  #notifiedOffset = -1
 
   add(wake: () => void): void {
     this.#wakes.add(wake)
@@ -359,10 +359,10 @@ class ParkedReplicas {
     this.#wakes.delete(wake)
   }
 
-  /** The log is written up to `offset` now. */
+  /** Wakes the fetches if the log's written offset has changed. */
   written(offset: number): void {
-    if (offset === this.#offeredOffset) return
-    this.#offeredOffset = offset
+    if (offset === this.#notifiedOffset) return
+    this.#notifiedOffset = offset
     this.wakeAll()
   }
 
@@ -371,13 +371,13 @@ class ParkedReplicas {
   }
 }
 
-/** Up to where this node alone has records as durable as the topic asks. */
+/** The offset up to which the local log meets the topic's `durability`. */
 function durableOffset(log: PartitionLog, config: TopicConfig): number {
   if (countsFlushed(config)) return log.flushedOffset
   return config.durability === 'replicated' ? log.writtenOffset : log.logEndOffset
 }
 
-/** A replica has what it has flushed. With other settings it has what it has merely written. */
+/** True if a replica's progress is its flushed offset rather than its written offset. */
 function countsFlushed({ durability }: TopicConfig): boolean {
   return durability === 'fsync'
 }

@@ -1,9 +1,9 @@
 /**
- * Parked fetches: requests that found too little to read, and wait until more is committed.
+ * Parked fetches: long polls that found fewer than `minBytes` and wait for more records to be committed.
  *
- * A fetch is parked at each of its partitions. A partition whose high watermark moves tells its parked fetches how many bytes became
- * readable. A fetch that then has `minBytes` is completed in the same turn of the event loop. Completing means to read again: a parked
- * fetch holds no data, so that a node can have very many of them.
+ * A fetch is registered with each of its partitions. When a high watermark advances, the partition notifies its fetches of the newly
+ * readable bytes, and a fetch that reaches `minBytes` completes in the same turn of the event loop. Completion reads the logs again. A
+ * parked fetch holds no data, so a node can park very many.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock, Timers } from '../../runtime/runtime.ts'
@@ -29,13 +29,13 @@ export class ParkedFetch implements Deadline {
     this.#complete = complete
   }
 
-  /** `bytes` more can be read from one of the partitions. */
+  /** Called when `bytes` more have become readable in one of the partitions. */
   bytesCommitted(bytes: number): void {
     this.#missingBytes -= bytes
     if (this.#missingBytes <= 0) this.wake()
   }
 
-  /** Completes the fetch now, whatever it still lacks: an error or a new leader must be answered at once. */
+  /** Completes the fetch regardless of `minBytes`, for example because an error or a leader change must be returned immediately. */
   wake(): void {
     if (this.#purgatory.remove(this)) this.#complete()
   }
@@ -59,18 +59,17 @@ export class Purgatory {
     return this.#fetches.size
   }
 
-  /** No more fetches can be parked. */
   get isFull(): boolean {
     return this.#fetches.size >= this.#parkedMax
   }
 
   /**
-   * Parks a fetch until `missingBytes` more can be read at its places, its deadline (monotonic) has passed, or somebody wakes or removes
-   * it. Throws `BUSY` when too many fetches are parked.
+   * Parks a fetch until `missingBytes` more are readable in its partitions, its deadline (monotonic) passes, or it is woken or removed.
+   * Throws `BUSY` if too many fetches are parked.
    */
   park(places: readonly ParkingPlace[], missingBytes: number, deadlineMs: number, complete: () => void): ParkedFetch {
     if (this.isFull) {
-      throw new TidemarkError('BUSY', `${this.#fetches.size} fetches are parked, the node allows no more`, { retryAfterMs: 1000 })
+      throw new TidemarkError('BUSY', `the node has reached its limit of parked fetches (${this.#fetches.size})`, { retryAfterMs: 1000 })
     }
     const fetch = new ParkedFetch(this, places, missingBytes, deadlineMs, complete)
     this.#fetches.add(fetch)
@@ -79,7 +78,7 @@ export class Purgatory {
     return fetch
   }
 
-  /** Forgets a fetch without completing it, because its caller gave up. Returns false when it was not parked any more. */
+  /** Removes a fetch without completing it, as when its request is cancelled. Returns false if it was no longer parked. */
   remove(fetch: ParkedFetch): boolean {
     if (!this.#fetches.delete(fetch)) return false
     for (const place of fetch.places) place.parked.delete(fetch)
@@ -87,7 +86,7 @@ export class Purgatory {
     return true
   }
 
-  /** Completes all parked fetches, because the node stops. */
+  /** Completes all parked fetches, for shutdown. */
   wakeAll(): void {
     for (const fetch of [...this.#fetches]) fetch.wake()
   }

@@ -1,30 +1,34 @@
-/**
- * Deletes old records of the partitions that this node leads, as the retention settings of their topics say. Looks at all partitions from
- * time to time.
- */
+/** Periodically applies the retention settings to the partitions that this node leads. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Counters } from '../limits/counters.ts'
 import type { Partition } from './partition.ts'
 import type { PartitionRegistry } from './partition-registry.ts'
-import type { RetentionGuard } from '../queues/retention-guard.ts'
+
+/** Lets queues limit retention and account for the jobs that it deletes. */
+export interface RetentionHook {
+  /** Called once before each pass over the partitions. */
+  beginPass(): void
+  /** Applies retention to the partition, and resolves with the number of deleted segments. */
+  applyRetention(partition: Partition): Promise<number>
+}
 
 export class RetentionLoop {
   readonly #partitions: PartitionRegistry
   readonly #runtime: Runtime
   readonly #counters: Counters
-  readonly #guard: () => RetentionGuard | undefined
+  readonly #guard: () => RetentionHook | undefined
   readonly #timer: Timer
   #pass: Promise<void> | undefined
   #isClosed = false
 
-  /** `guard`: undefined while the cluster has no queues. */
+  /** `guard` returns undefined while the cluster has no queues. */
   constructor(
     partitions: PartitionRegistry,
     counters: Counters,
     runtime: Runtime,
     periodMs: number,
-    guard: () => RetentionGuard | undefined,
+    guard: () => RetentionHook | undefined,
   ) {
     this.#guard = guard
     this.#partitions = partitions
@@ -37,7 +41,7 @@ export class RetentionLoop {
     })
   }
 
-  /** Resolves when the pass under way, if any, has stopped. */
+  /** Resolves when any running pass has stopped. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer.cancel()
@@ -52,11 +56,11 @@ export class RetentionLoop {
       // The log is closed, and about to be replaced.
       if (partition.isChanging || partition.isRetired) continue
       try {
-        // Followers take the log start from their leader. Otherwise the replicas would not agree on which records there are.
+        // Followers take their log start offset from the leader, so that all replicas retain the same records.
         if (partition.isLeader) {
           const deletedCount = await (guard?.applyRetention(partition) ?? applyWithoutQueues(partition))
           this.#counters.retentionDeletedSegmentCount += deletedCount
-        } else await partition.log.grewOlder()
+        } else await partition.log.expireAndRoll()
       } catch (error) {
         const { code, message } = TidemarkError.from(error)
         this.#runtime.log.error('retention.failed', { topic: partition.topic, partition: partition.partition, code, error: message })
@@ -65,7 +69,7 @@ export class RetentionLoop {
   }
 }
 
-/** Without a queue no job is finished. */
+/** Without a queue no job is finished, so a topic that retains unfinished jobs keeps all of its records. */
 function applyWithoutQueues({ log, highWatermark }: Partition): Promise<number> {
   return log.applyRetention(log.config.holdsUnfinished ? log.logStartOffset : highWatermark)
 }

@@ -1,33 +1,33 @@
 /**
- * Reads all logs on disk once within a period, a little at a time, so that damage is found while another replica still has the lost
- * records.
+ * The background scrubber. It verifies all logs on disk once per period, in small steps, so that corruption is found while another replica
+ * still has the records.
  *
- * A pass begins at a random partition. Otherwise a node that is restarted often would never read the last ones.
+ * The first pass starts at a random partition. Otherwise a node that restarts often would never reach the last ones.
  */
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { SCRUB_BEGIN, type ScrubPlace } from '../../log/scrub.ts'
+import { SCRUB_BEGIN, type ScrubCursor } from '../../log/scrub.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import type { Counters } from '../limits/counters.ts'
 import type { Partition } from './partition.ts'
 
-/** How much of one partition is read between two pauses. */
+/** The number of bytes read between two pauses. */
 const STEP_BYTES = 256 * 1024
 
-/** Bounds the pause when there is little data, which is then read more often than it has to be. */
+/** Caps the pause. A node with little data therefore scrubs it more than once per period. */
 const PAUSE_MAX_MS = 60_000
 
 export interface ScrubSettings {
-  /** The time in which everything is read once, unless `bytesPerSecondMax` makes it longer. 0: nothing is read. */
+  /** The target duration of one pass, which `bytesPerSecondMax` can extend. 0 disables scrubbing. */
   readonly periodMs: number
   readonly bytesPerSecondMax: number
 }
 
-/** The log that is being read, and the place in it. */
-interface Present {
+/** The log that is being scrubbed, and the position in it. */
+interface ScrubProgress {
   readonly partition: Partition
   readonly log: PartitionLog
-  place: ScrubPlace
+  place: ScrubCursor
 }
 
 export class ScrubLoop {
@@ -38,7 +38,7 @@ export class ScrubLoop {
   /** The partitions of this pass, in order. Those before `next` have been read. */
   #all: readonly Partition[] = []
   #next = 0
-  #present: Present | undefined
+  #cursor: ScrubProgress | undefined
   /** The size of all logs when the pass began. */
   #totalBytes = 0
   #timer: Timer | undefined
@@ -58,28 +58,28 @@ export class ScrubLoop {
     if (settings.periodMs > 0) this.#begin(runtime.random.float())
   }
 
-  /** Resolves when nothing is being read any more. */
+  /** Resolves when any running read has finished. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer?.cancel()
     await this.#step
   }
 
-  /** Begins a pass over all partitions. `from`, between 0 and 1, says where among them it begins. */
+  /** Starts a pass over all partitions. `from`, between 0 and 1, selects the first partition. */
   #begin(from: number): void {
     const all = this.#partitions()
     const first = Math.floor(from * all.length)
     this.#all = [...all.slice(first), ...all.slice(0, first)]
     this.#next = 0
     this.#totalBytes = all.reduce((sum, { log }) => sum + log.describe().sizeBytes, 0)
-    this.#after(Math.min(PAUSE_MAX_MS, this.#settings.periodMs))
+    this.#scheduleStep(Math.min(PAUSE_MAX_MS, this.#settings.periodMs))
   }
 
-  #after(pauseMs: number): void {
+  #scheduleStep(pauseMs: number): void {
     if (this.#isClosed) return
     this.#timer = this.#runtime.timers.after(pauseMs, () => {
-      const present = this.#take()
-      if (present !== undefined) this.#step = this.#read(present).then((bytes) => this.#after(this.#pauseMs(bytes)))
+      const cursor = this.#nextCursor()
+      if (cursor !== undefined) this.#step = this.#read(cursor).then((bytes) => this.#scheduleStep(this.#pauseMs(bytes)))
       else {
         this.#counters.scrubPassCount++
         this.#begin(0)
@@ -87,7 +87,7 @@ export class ScrubLoop {
     })
   }
 
-  /** Spreads the logs over the period, but reads no faster than the limit. */
+  /** Spreads the pass over the period, without exceeding the rate limit. */
   #pauseMs(bytes: number): number {
     const { periodMs, bytesPerSecondMax } = this.#settings
     const part = bytes / Math.max(1, this.#totalBytes)
@@ -95,33 +95,33 @@ export class ScrubLoop {
   }
 
   /** Reads the next part of a log. Returns how many bytes it read. */
-  async #read(present: Present): Promise<number> {
-    const { partition, log, place } = present
+  async #read(cursor: ScrubProgress): Promise<number> {
+    const { partition, log, place } = cursor
     try {
       const { bytes, next } = await log.scrub(place, STEP_BYTES)
       this.#counters.scrubbedBytes += bytes
-      if (next === undefined) this.#present = undefined
-      else present.place = next
+      if (next === undefined) this.#cursor = undefined
+      else cursor.place = next
       return bytes
     } catch (error) {
-      // The file may have just been deleted, so this is no error. Damage is reported by `log.scrub` itself.
+      // Not an error, because the file may just have been deleted. `log.scrub` reports corruption itself.
       this.#runtime.log.debug('scrub.skipped', { topic: partition.topic, partition: partition.partition, error: TidemarkError.from(error) })
-      this.#present = undefined
+      this.#cursor = undefined
       return 0
     }
   }
 
-  /** The log to go on with. Undefined: the pass has ended. */
-  #take(): Present | undefined {
-    const { partition, log } = this.#present ?? {}
-    if (partition !== undefined && partition.log === log && isReadable(partition)) return this.#present
-    this.#present = undefined
-    while (this.#present === undefined && this.#next < this.#all.length) {
+  /** Returns the position to continue from, or undefined at the end of the pass. */
+  #nextCursor(): ScrubProgress | undefined {
+    const { partition, log } = this.#cursor ?? {}
+    if (partition !== undefined && partition.log === log && isReadable(partition)) return this.#cursor
+    this.#cursor = undefined
+    while (this.#cursor === undefined && this.#next < this.#all.length) {
       const found = this.#all[this.#next++] as Partition
       if (isReadable(found) && found.log.logEndOffset > found.log.logStartOffset)
-        this.#present = { partition: found, log: found.log, place: SCRUB_BEGIN }
+        this.#cursor = { partition: found, log: found.log, place: SCRUB_BEGIN }
     }
-    return this.#present
+    return this.#cursor
   }
 }
 

@@ -1,4 +1,4 @@
-/** The rules that the options of `tidemark acl` stand for. */
+/** Converts the options of `tidemark acl` to ACL rules. */
 import type { Rule, RuleOperation, RuleResource } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nearestName } from '../../protocol/topic-config.ts'
@@ -17,7 +17,7 @@ export interface RuleFlags {
 
 type Kind = 'topic' | 'group' | 'transactional id' | 'cluster'
 
-/** What can be done with each kind of resource. */
+/** The operations that apply to each resource type. */
 const OPERATIONS: Readonly<Record<Kind, readonly RuleOperation[]>> = {
   topic: ['all', 'read', 'write', 'create', 'delete', 'alter', 'describe', 'describe-configs', 'alter-configs'],
   group: ['all', 'read', 'describe', 'delete'],
@@ -27,13 +27,13 @@ const OPERATIONS: Readonly<Record<Kind, readonly RuleOperation[]>> = {
 
 const ALL: readonly string[] = [...new Set(Object.values(OPERATIONS).flat())]
 
-/** Throws `USAGE`, and suggests the nearest name. */
+/** Parses an operation name. Throws `USAGE` with the closest valid name. */
 export function operationOf(text: string): RuleOperation {
   if (ALL.includes(text)) return text as RuleOperation
   const nearest = nearestName(text, ALL)
   throw new TidemarkError(
     'USAGE',
-    `there is no operation ${JSON.stringify(text)}; ${nearest === undefined ? `there is ${ALL.join(', ')}` : `did you mean ${nearest}?`}`,
+    `unknown operation ${JSON.stringify(text)}; ${nearest === undefined ? `expected one of ${ALL.join(', ')}` : `did you mean ${nearest}?`}`,
   )
 }
 
@@ -46,29 +46,31 @@ export function resourcesOf({ topic = [], group = [], transactionalId = [], clus
   ]
 }
 
-/** In the order of the help. */
+/** The selected operations, in the order in which `--help` lists the options. */
 export function operationsOf({ read, write, operation = [] }: RuleFlags): RuleOperation[] {
   return [...new Set([...(read ? ['read' as const] : []), ...(write ? ['write' as const] : []), ...operation.map(operationOf)])]
 }
 
 /**
- * Each operation with every resource with which it can be done. A group alone is one to read in. Throws `USAGE` when anything that was named
- * has no part in any rule.
+ * Creates one rule for each operation and each resource that it applies to. A group without any operation defaults to `read`. Throws
+ * `USAGE` if an operation or a resource ends up in no rule.
  */
 export function rulesOf(user: string, flags: RuleFlags): Rule[] {
   const resources = resourcesOf(flags)
   const operations = operationsOf(flags)
-  if (resources.length === 0) throw new TidemarkError('USAGE', 'say with what: --topic, --group, --transactional-id or --cluster')
-  const about = { user, ...(flags.host !== undefined && { host: flags.host }), denied: flags.deny ?? false }
+  if (resources.length === 0)
+    throw new TidemarkError('USAGE', 'no resource specified: pass --topic, --group, --transactional-id or --cluster')
+  const common = { user, ...(flags.host !== undefined && { host: flags.host }), denied: flags.deny ?? false }
   const rules = resources.flatMap((resource): Rule[] => {
     const kind = kindOf(resource)
-    const fitting = operations.filter((operation) => OPERATIONS[kind].includes(operation))
-    if (fitting.length === 0 && kind === 'group' && operations.length === 0) fitting.push('read')
-    if (fitting.length === 0) throw new TidemarkError('USAGE', `say what with ${nameOf(resource)}: ${OPERATIONS[kind].join(', ')}`)
-    return fitting.map((operation) => ({ ...resource, ...about, operation }))
+    const applicable = operations.filter((operation) => OPERATIONS[kind].includes(operation))
+    if (applicable.length === 0 && kind === 'group' && operations.length === 0) applicable.push('read')
+    if (applicable.length === 0)
+      throw new TidemarkError('USAGE', `specify an operation for ${nameOf(resource)}: ${OPERATIONS[kind].join(', ')}`)
+    return applicable.map((operation) => ({ ...resource, ...common, operation }))
   })
-  const idle = operations.find((operation) => !rules.some((rule) => rule.operation === operation))
-  if (idle !== undefined) throw new TidemarkError('USAGE', `${idle} cannot be done with any of what is named`)
+  const unused = operations.find((operation) => !rules.some((rule) => rule.operation === operation))
+  if (unused !== undefined) throw new TidemarkError('USAGE', `operation ${unused} does not apply to any of the specified resources`)
   return rules
 }
 
@@ -84,9 +86,9 @@ function kindOf(resource: RuleResource): Kind {
   return 'cluster' in resource ? 'cluster' : 'transactional id'
 }
 
-/** As in `app may read topic orders.*`. */
-export function sentenceOf(rule: Rule): string {
-  const who = rule.user !== '*' ? rule.user : rule.denied ? 'everybody' : 'every authenticated user'
-  const where = rule.host === undefined || rule.host === '*' ? '' : ` from ${rule.host}`
-  return `${who} ${rule.denied ? 'may not' : 'may'} ${rule.operation === 'all' ? 'do everything with' : rule.operation} ${nameOf(rule)}${where}`
+/** Formats a rule, for example `app may read topic orders.*`. */
+export function formatRule(rule: Rule): string {
+  const subject = rule.user !== '*' ? rule.user : rule.denied ? 'everybody' : 'every authenticated user'
+  const hostClause = rule.host === undefined || rule.host === '*' ? '' : ` from ${rule.host}`
+  return `${subject} ${rule.denied ? 'may not' : 'may'} ${rule.operation === 'all' ? 'do everything with' : rule.operation} ${nameOf(rule)}${hostClause}`
 }

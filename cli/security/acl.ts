@@ -1,32 +1,34 @@
-/** `tidemark acl …`: who may do what. */
+/** `tidemark acl …`: manages ACLs. */
 import type { Command } from 'commander'
 import type { Rule, RuleFilter, RuleResource } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { nameOf, operationOf, operationsOf, resourcesOf, type RuleFlags, rulesOf, sentenceOf } from './acl-rules.ts'
+import { nameOf, operationOf, operationsOf, resourcesOf, type RuleFlags, rulesOf, formatRule } from './acl-rules.ts'
 import { collect } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { EXIT } from '../terminal/exit-codes.ts'
 import { note, printOne, printRows, type Row } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
 
-/** Everybody, and who has not logged in. */
-const UNLISTED = ['*', 'ANONYMOUS']
+/** Principals that have no credentials by design: the wildcard and unauthenticated clients. */
+const SPECIAL_USERS = ['*', 'ANONYMOUS']
 
 export function addAcl(program: Command): void {
-  const acl = program.command('acl').description('rights: who may do what')
-  withRuleOptions(acl.command('grant <user>').description('let a user do something; `*`: every authenticated user')).action(
+  const acl = program.command('acl').description('manage ACLs')
+  withRuleOptions(acl.command('grant <user>').description('grant permissions to a user, or with `*` to every authenticated user')).action(
     (user: string, flags: RuleFlags, command: Command) => grant(user, flags, command.optsWithGlobals()),
   )
-  withRuleOptions(acl.command('revoke <user>').description('take that back; without options, all that the user may do')).action(
+  withRuleOptions(acl.command('revoke <user>').description('remove ACLs of a user; without options, all of its allow rules')).action(
     (user: string, flags: RuleFlags, command: Command) => revoke(user, flags, command.optsWithGlobals()),
   )
-  withResources(acl.command('list [user]').description('the rules, of a user or about a resource')).action(
+  withResources(acl.command('list [user]').description('list ACLs, optionally filtered by user or resource')).action(
     (user: string | undefined, flags: RuleFlags, command: Command) => list(user, flags, command.optsWithGlobals()),
   )
   withResources(
-    acl.command('check <user> <operation> [topic]').description('whether a user may do it, and which rule decides; ends with 4 when not'),
+    acl
+      .command('check <user> <operation> [topic]')
+      .description('check a permission and show the deciding ACL; exits with status 4 if denied'),
   )
-    .option('--host <address>', 'from this address')
+    .option('--host <address>', 'client IP address to check for')
     .action((user: string, operation: string, topic: string | undefined, flags: RuleFlags, command: Command) =>
       check(
         user,
@@ -40,68 +42,69 @@ export function addAcl(program: Command): void {
 function withRuleOptions(command: Command): Command {
   return withResources(
     command
-      .option('--read', 'read records, and commit offsets in groups')
-      .option('--write', 'write records')
-      .option('--operation <name>', 'another operation, such as create, delete, alter, describe or all; may be repeated', collect),
+      .option('--read', 'the read operation: consume records and commit group offsets')
+      .option('--write', 'the write operation: produce records')
+      .option('--operation <name>', 'another operation, such as create, delete, alter, describe or all (repeatable)', collect),
   )
-    .option('--host <address>', 'only from this address')
-    .option('--deny', 'a rule that forbids, whatever others allow')
+    .option('--host <address>', 'restrict the ACL to this client IP address')
+    .option('--deny', 'a deny rule, which takes precedence over allow rules')
 }
 
 function withResources(command: Command): Command {
   return command
-    .option('--topic <name>', 'a topic; a * at the end stands for any ending; may be repeated', collect)
-    .option('--group <name>', 'a group, in the same way', collect)
-    .option('--transactional-id <name>', 'a transactional id, in the same way', collect)
-    .option('--cluster', 'the cluster itself')
+    .option('--topic <name>', 'topic name, or a prefix followed by * (repeatable)', collect)
+    .option('--group <name>', 'group name, or a prefix followed by * (repeatable)', collect)
+    .option('--transactional-id <name>', 'transactional id, or a prefix followed by * (repeatable)', collect)
+    .option('--cluster', 'the cluster resource')
 }
 
 async function grant(user: string, flags: RuleFlags, options: GlobalOptions): Promise<void> {
   const rules = rulesOf(user, flags)
   await withClient(options, async ({ admin }) => {
     await admin.rules.add(rules)
-    for (const rule of rules) note(sentenceOf(rule))
+    for (const rule of rules) note(formatRule(rule))
     const name = user.replace(/^User:/, '')
     const known = (await admin.users.list()).find((one) => one.user === name)
-    if (!UNLISTED.includes(name) && known?.passwords.length === 0 && known.tokens.length === 0)
-      note(`there is neither a password nor a token for ${name}: is that how a certificate or an identity provider names it?`)
+    if (!SPECIAL_USERS.includes(name) && known?.passwords.length === 0 && known.tokens.length === 0)
+      note(`${name} has no password or token: check the name, unless the user authenticates with a client certificate or OIDC`)
   })
 }
 
-/** A rule that forbids goes only with `--deny`: without it the user could do more than before. */
+/** Deny rules are removed only with `--deny`, because removing one increases the user's permissions. */
 async function revoke(user: string, flags: RuleFlags, options: GlobalOptions): Promise<void> {
   const filters = filtersOf(user, flags)
   if (resourcesOf(flags).length + operationsOf(flags).length === 0)
-    await confirm(`Take back all that ${user} ${flags.deny ? 'may not do' : 'may do'}`, options)
+    await confirm(`Remove all ${flags.deny ? 'deny' : 'allow'} rules of ${user}`, options)
   await withClient(options, async ({ admin }) => {
     const removed = await admin.rules.remove(filters)
-    for (const rule of removed) note(`no longer: ${sentenceOf(rule)}`)
-    if (removed.length === 0) note('there was no such rule: `tidemark acl list` shows what there is')
+    for (const rule of removed) note(`removed: ${formatRule(rule)}`)
+    if (removed.length === 0) note('no matching ACL found; `tidemark acl list` shows all ACLs')
   })
 }
 
 function filtersOf(user: string, flags: RuleFlags): RuleFilter[] {
-  const about = { user, denied: flags.deny ?? false, ...(flags.host !== undefined && { host: flags.host }) }
+  const common = { user, denied: flags.deny ?? false, ...(flags.host !== undefined && { host: flags.host }) }
   const resources = resourcesOf(flags).map((resource) => ({ resource }))
   const operations = operationsOf(flags).map((operation) => ({ operation }))
   return (resources.length === 0 ? [{}] : resources).flatMap((resource) =>
-    (operations.length === 0 ? [{}] : operations).map((operation) => ({ ...about, ...resource, ...operation })),
+    (operations.length === 0 ? [{}] : operations).map((operation) => ({ ...common, ...resource, ...operation })),
   )
 }
 
 async function list(user: string | undefined, flags: RuleFlags, options: GlobalOptions): Promise<void> {
-  const about = user === undefined ? {} : { user }
-  const resource = onlyOne(flags)
+  const common = user === undefined ? {} : { user }
+  const resource = singleResource(flags)
   await withClient(options, async ({ admin }) => {
-    const rules = await admin.rules.list(resource === undefined ? about : { ...about, resource, matching: true })
+    const rules = await admin.rules.list(resource === undefined ? common : { ...common, resource, matching: true })
     await printRows(options.output === 'table' ? rules.map(rowOf) : rules.map((rule) => ({ ...rule })), options.output)
   })
 }
 
 async function check(user: string, operationText: string, flags: RuleFlags, options: GlobalOptions): Promise<void> {
   const operation = operationOf(operationText)
-  const resource = onlyOne(flags)
-  if (resource === undefined) throw new TidemarkError('USAGE', 'say with what: a topic, --group, --transactional-id or --cluster')
+  const resource = singleResource(flags)
+  if (resource === undefined)
+    throw new TidemarkError('USAGE', 'no resource specified: pass a topic, --group, --transactional-id or --cluster')
   await withClient(options, async ({ admin }) => {
     const {
       allowed,
@@ -112,16 +115,16 @@ async function check(user: string, operationText: string, flags: RuleFlags, opti
     if (options.output !== 'table')
       await printOne({ allowed, rule: rule ?? null, admin: isAdmin, ...(explanation && { explanation }) }, options.output)
     else {
-      const why = rule === undefined ? (isAdmin ? `${user} is among auth.admins` : 'no rule allows it') : sentenceOf(rule)
+      const why = rule === undefined ? (isAdmin ? `${user} is a superuser (auth.admins)` : 'no ACL allows it') : formatRule(rule)
       await printOne({ allowed, because: explanation === undefined ? why : `${why}: ${explanation}` }, 'table')
     }
     if (!allowed) process.exitCode = EXIT.refused
   })
 }
 
-function onlyOne(flags: RuleFlags): RuleResource | undefined {
+function singleResource(flags: RuleFlags): RuleResource | undefined {
   const resources = resourcesOf(flags)
-  if (resources.length > 1) throw new TidemarkError('USAGE', `one at a time: ${resources.map(nameOf).join(', ')}`)
+  if (resources.length > 1) throw new TidemarkError('USAGE', `specify only one resource, got ${resources.map(nameOf).join(', ')}`)
   return resources[0]
 }
 

@@ -1,27 +1,25 @@
 /**
- * Makes certificates for a start: an authority of one's own, and what it signs.
+ * Creates a private CA and issues certificates from it (X.509 v3, ECDSA P-256).
  *
- * Node.js reads certificates and signs, but does not write certificates. The fields that are needed are few, and are written here as DER
- * (RFC 5280), with keys of ECDSA P-256.
+ * Node.js generates the keys and signs, but cannot encode a certificate, so `@peculiar/asn1-x509` does that. Import this file lazily to keep
+ * those packages out of start-up. The higher-level `@peculiar/x509` would add a dozen more packages and a global Reflect polyfill.
  */
-import {
-  createHash,
-  createPrivateKey,
-  createPublicKey,
-  generateKeyPairSync,
-  type KeyObject,
-  randomBytes,
-  sign,
-  X509Certificate,
-} from 'node:crypto'
+import { createHash, createPrivateKey, generateKeyPairSync, type KeyObject, randomBytes, sign, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
+import { AsnConvert, OctetString } from '@peculiar/asn1-schema'
+import * as x509 from '@peculiar/asn1-x509'
+// A peer dependency of both packages. It is imported, and so listed in package.json, because not every package manager installs peers.
+import 'asn1js'
 
 const DAY_MS = 86_400_000
 
-/** Clocks differ a little: a certificate begins to count earlier than it is made. */
-const EARLIER_MS = 3_600_000
+/** Certificates are backdated by this much to tolerate clock skew. */
+const BACKDATE_MS = 3_600_000
 
-/** A certificate and its key, both PEM. */
+const COMMON_NAME_OID = '2.5.4.3'
+const ECDSA_WITH_SHA256 = new x509.AlgorithmIdentifier({ algorithm: '1.2.840.10045.4.3.2' })
+
+/** A certificate and its private key, both in PEM format. */
 export interface Issued {
   readonly cert: string
   readonly key: string
@@ -29,73 +27,75 @@ export interface Issued {
 
 export interface Wanted {
   readonly commonName: string
-  /** Names and addresses at which a node is dialled. Empty: for clients alone. */
+  /** Host names and IP addresses of the nodes. Without any, the certificate is valid for client authentication only. */
   readonly hosts?: readonly string[]
   readonly days: number
-  /** From when on it counts, in milliseconds since 1970. */
+  /** Time of issue, in milliseconds since the Unix epoch. */
   readonly nowMs: number
 }
 
-/** An authority that signs itself. */
-export function createAuthority(wanted: Wanted): Issued {
-  const { publicKey, privateKey } = newKeys()
-  const id = keyIdOf(publicKey)
-  const extensions = [
-    extension(BASIC_CONSTRAINTS, sequence(der(0x01, Buffer.from([0xff]))), true),
-    extension(KEY_USAGE, bits(0x06, 1), true),
-    extension(SUBJECT_KEY_ID, der(0x04, id)),
-  ]
-  return certificateOf(wanted, wanted.commonName, publicKey, extensions, privateKey, privateKey)
+interface Signer {
+  readonly commonName: string
+  readonly privateKey: KeyObject
 }
 
-/** A certificate signed by an authority that `createAuthority` made. Throws for another one. */
-export function issue(authority: Issued, wanted: Wanted): Issued {
-  const { publicKey, privateKey } = newKeys()
+/** Creates a self-signed CA. */
+export function createAuthority(options: Wanted): Issued {
+  const keys = generateKeys()
+  return signCertificate(options, keys, { commonName: options.commonName, privateKey: keys.privateKey }, [
+    extension(x509.id_ce_basicConstraints, new x509.BasicConstraints({ cA: true }), true),
+    extension(x509.id_ce_keyUsage, new x509.KeyUsage(x509.KeyUsageFlags.keyCertSign | x509.KeyUsageFlags.cRLSign), true),
+    extension(x509.id_ce_subjectKeyIdentifier, new x509.SubjectKeyIdentifier(keyIdOf(keys.publicKey))),
+  ])
+}
+
+/** Issues a certificate from a CA that `createAuthority` created. Throws for any other CA. */
+export function issue(authority: Issued, options: Wanted): Issued {
   const issuer = new X509Certificate(authority.cert)
-  const { hosts = [] } = wanted
-  const extensions = [
-    extension(BASIC_CONSTRAINTS, sequence(), true),
-    extension(KEY_USAGE, bits(0x80, 7), true),
-    // Nodes dial each other, and are clients then.
-    extension(EXTENDED_KEY_USAGE, sequence(CLIENT_AUTH, ...(hosts.length > 0 ? [SERVER_AUTH] : []))),
-    extension(AUTHORITY_KEY_ID, sequence(der(0x80, keyIdOf(issuer.publicKey)))),
-    ...(hosts.length > 0 ? [extension(ALTERNATIVE_NAMES, sequence(...hosts.map(generalName)))] : []),
-  ]
-  const issuerName = /^CN=(.*)$/.exec(issuer.subject)?.[1] ?? ''
-  const issued = certificateOf(wanted, issuerName, publicKey, extensions, privateKey, createPrivateKey(authority.key))
-  const made = new X509Certificate(issued.cert)
-  if (!made.checkIssued(issuer) || !made.verify(issuer.publicKey)) throw new Error('the authority is not one that this command has made')
+  const { hosts = [] } = options
+  const isServer = hosts.length > 0
+  const signer = { commonName: /^CN=(.*)$/.exec(issuer.subject)?.[1] ?? '', privateKey: createPrivateKey(authority.key) }
+  const keyIdentifier = new x509.KeyIdentifier(keyIdOf(issuer.publicKey))
+  const issued = signCertificate(options, generateKeys(), signer, [
+    extension(x509.id_ce_basicConstraints, new x509.BasicConstraints(), true),
+    extension(x509.id_ce_keyUsage, new x509.KeyUsage(x509.KeyUsageFlags.digitalSignature), true),
+    // Node certificates need `clientAuth` too, because nodes connect to each other.
+    extension(x509.id_ce_extKeyUsage, new x509.ExtendedKeyUsage([x509.id_kp_clientAuth, ...(isServer ? [x509.id_kp_serverAuth] : [])])),
+    extension(x509.id_ce_authorityKeyIdentifier, new x509.AuthorityKeyIdentifier({ keyIdentifier })),
+    ...(isServer ? [extension(x509.id_ce_subjectAltName, new x509.SubjectAlternativeName(hosts.map(generalName)))] : []),
+  ])
+  const certificate = new X509Certificate(issued.cert)
+  if (!certificate.checkIssued(issuer) || !certificate.verify(issuer.publicKey))
+    throw new Error('the CA was not created by `tidemark cert create`, or its key does not match its certificate')
   return issued
 }
 
-function certificateOf(
+function signCertificate(
   { commonName, days, nowMs }: Wanted,
-  issuerName: string,
-  publicKey: KeyObject,
-  extensions: readonly Buffer[],
-  privateKey: KeyObject,
-  signingKey: KeyObject,
+  { publicKey, privateKey }: ReturnType<typeof generateKeys>,
+  signer: Signer,
+  extensions: x509.Extension[],
 ): Issued {
-  const serial = randomBytes(16)
-  // Positive, and without a zero in front.
+  const serial = new Uint8Array(randomBytes(16))
+  // The serial number must be positive, and DER forbids a leading zero byte.
   serial[0] = ((serial[0] ?? 0) & 0x3f) | 0x40
-  const content = sequence(
-    der(0xa0, der(0x02, Buffer.from([2]))), // version 3
-    der(0x02, serial),
-    ECDSA_WITH_SHA256,
-    nameOf(issuerName),
-    sequence(timeOf(nowMs - EARLIER_MS), timeOf(nowMs + days * DAY_MS)),
-    nameOf(commonName),
-    publicKey.export({ type: 'spki', format: 'der' }),
-    der(0xa3, sequence(...extensions)),
-  )
-  const certificate = sequence(content, ECDSA_WITH_SHA256, bits(sign('sha256', content, signingKey)))
-  return { cert: pemOf(certificate), key: privateKey.export({ type: 'pkcs8', format: 'pem' }).toString() }
+  const tbsCertificate = new x509.TBSCertificate({
+    version: x509.Version.v3,
+    serialNumber: serial.buffer,
+    signature: ECDSA_WITH_SHA256,
+    issuer: nameOf(signer.commonName),
+    validity: new x509.Validity({ notBefore: new Date(nowMs - BACKDATE_MS), notAfter: new Date(nowMs + days * DAY_MS) }),
+    subject: nameOf(commonName),
+    subjectPublicKeyInfo: AsnConvert.parse(publicKey.export({ type: 'spki', format: 'der' }), x509.SubjectPublicKeyInfo),
+    extensions: new x509.Extensions(extensions),
+  })
+  const signatureValue = new Uint8Array(sign('sha256', encode(tbsCertificate), signer.privateKey)).buffer
+  const certificate = new x509.Certificate({ tbsCertificate, signatureAlgorithm: ECDSA_WITH_SHA256, signatureValue })
+  return { cert: new X509Certificate(encode(certificate)).toString(), key: privateKey.export({ type: 'pkcs8', format: 'pem' }).toString() }
 }
 
-function newKeys(): { readonly publicKey: KeyObject; readonly privateKey: KeyObject } {
-  const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' })
-  return { publicKey: createPublicKey(privateKey), privateKey }
+function generateKeys(): { readonly publicKey: KeyObject; readonly privateKey: KeyObject } {
+  return generateKeyPairSync('ec', { namedCurve: 'P-256' })
 }
 
 function keyIdOf(publicKey: KeyObject): Buffer {
@@ -105,67 +105,21 @@ function keyIdOf(publicKey: KeyObject): Buffer {
     .subarray(0, 20)
 }
 
-function pemOf(certificate: Buffer): string {
-  const lines = certificate.toString('base64').match(/.{1,64}/g) ?? []
-  return `-----BEGIN CERTIFICATE-----\n${lines.join('\n')}\n-----END CERTIFICATE-----\n`
+function encode(value: object): Buffer {
+  return Buffer.from(AsnConvert.serialize(value))
 }
 
-// DER: every value is a tag, the length of its content, and the content.
-
-function der(tag: number, ...parts: readonly Uint8Array[]): Buffer {
-  const content = Buffer.concat(parts)
-  const { length } = content
-  const size = length < 0x80 ? [length] : length < 0x100 ? [0x81, length] : [0x82, length >> 8, length & 0xff]
-  return Buffer.concat([Buffer.from([tag, ...size]), content])
+function extension(extnID: string, value: object, critical = false): x509.Extension {
+  return new x509.Extension({ extnID, critical, extnValue: new OctetString(encode(value)) })
 }
 
-function sequence(...parts: readonly Uint8Array[]): Buffer {
-  return der(0x30, ...parts)
+function nameOf(commonName: string): x509.Name {
+  const attribute = new x509.AttributeTypeAndValue({ type: COMMON_NAME_OID, value: new x509.AttributeValue({ utf8String: commonName }) })
+  return new x509.Name([new x509.RelativeDistinguishedName([attribute])])
 }
 
-/** A string of bits, the last `unused` of which do not count. */
-function bits(content: Buffer | number, unused = 0): Buffer {
-  return der(0x03, Buffer.from([unused]), typeof content === 'number' ? Buffer.from([content]) : content)
+function generalName(host: string): x509.GeneralName {
+  if (isIP(host) === 0) return new x509.GeneralName({ dNSName: host })
+  // The library misreads an IPv6 address with a dotted part, such as `::ffff:10.0.0.1`. The URL parser rewrites it in hexadecimal.
+  return new x509.GeneralName({ iPAddress: isIP(host) === 4 ? host : new URL(`http://[${host}]`).hostname.slice(1, -1) })
 }
-
-function identifier(hex: string): Buffer {
-  return der(0x06, Buffer.from(hex, 'hex'))
-}
-
-function extension(id: Buffer, value: Buffer, isCritical = false): Buffer {
-  return sequence(id, ...(isCritical ? [der(0x01, Buffer.from([0xff]))] : []), der(0x04, value))
-}
-
-function nameOf(commonName: string): Buffer {
-  return sequence(der(0x31, sequence(COMMON_NAME, der(0x0c, Buffer.from(commonName)))))
-}
-
-/** Years from 2050 on are written with four digits, and have a tag of their own. */
-function timeOf(ms: number): Buffer {
-  const text = `${new Date(ms).toISOString().slice(0, 19).replaceAll(/\D/g, '')}Z`
-  return text < '2050' ? der(0x17, Buffer.from(text.slice(2))) : der(0x18, Buffer.from(text))
-}
-
-function generalName(host: string): Buffer {
-  return isIP(host) === 0 ? der(0x82, Buffer.from(host)) : der(0x87, addressBytes(host))
-}
-
-function addressBytes(address: string): Buffer {
-  if (isIP(address) === 4) return Buffer.from(address.split('.').map(Number))
-  // Written by the rules for URLs there are no dots in it.
-  const groups = new URL(`http://[${address}]`).hostname.slice(1, -1).split('::')
-  const [head = [], tail = []] = groups.map((part) => part.split(':').filter((group) => group !== ''))
-  const all = [...head, ...Array.from({ length: 8 - head.length - tail.length }, () => '0'), ...tail]
-  return Buffer.from(all.map((group) => group.padStart(4, '0')).join(''), 'hex')
-}
-
-const ECDSA_WITH_SHA256 = sequence(identifier('2a8648ce3d040302'))
-const COMMON_NAME = identifier('550403')
-const BASIC_CONSTRAINTS = identifier('551d13')
-const KEY_USAGE = identifier('551d0f')
-const EXTENDED_KEY_USAGE = identifier('551d25')
-const ALTERNATIVE_NAMES = identifier('551d11')
-const SUBJECT_KEY_ID = identifier('551d0e')
-const AUTHORITY_KEY_ID = identifier('551d23')
-const SERVER_AUTH = identifier('2b06010505070301')
-const CLIENT_AUTH = identifier('2b06010505070302')

@@ -1,4 +1,4 @@
-/** `tidemark quota …`: how many bytes users and clients may write and read in a second. */
+/** `tidemark quota …`: manages produce and consume byte-rate quotas. */
 import type { Command } from 'commander'
 import type { QuotaSubject } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -7,11 +7,11 @@ import { sizeOf } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
 
-/** How a table shows whoever has no quota of its own. */
+/** Marks a default quota in table output. */
 const EACH = '*'
 
 interface SubjectFlags {
-  /** Not `user`, which is whoever logs in. */
+  /** Not named `user`, because the global `--user` option is the user that authenticates. */
   readonly forUser?: string
   readonly client?: string
   readonly eachUser?: boolean
@@ -24,26 +24,26 @@ interface LimitFlags {
 }
 
 export function addQuota(program: Command): void {
-  const quota = program.command('quota').description('limit how much users and clients write and read in a second')
+  const quota = program.command('quota').description('manage produce and consume quotas of users and clients')
   quota
     .command('list')
-    .description('all quotas')
+    .description('list all quotas')
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
-  withSubject(quota.command('set').description('set the limits of a quota; each node counts for itself'))
-    .option('--produce <size>', 'bytes to write in a second, such as 10MiB; none: no limit')
-    .option('--consume <size>', 'bytes to read in a second; none: no limit')
+  withSubject(quota.command('set').description('create or update a quota; each node enforces it separately'))
+    .option('--produce <size>', 'produce limit in bytes per second, such as 10MiB; "none" removes the limit')
+    .option('--consume <size>', 'consume limit in bytes per second; "none" removes the limit')
     .action((flags: SubjectFlags & LimitFlags, command: Command) => set(flags, command.optsWithGlobals()))
-  withSubject(quota.command('delete').description('take a quota away')).action((flags: SubjectFlags, command: Command) =>
+  withSubject(quota.command('delete').description('delete a quota')).action((flags: SubjectFlags, command: Command) =>
     remove(flags, command.optsWithGlobals()),
   )
 }
 
 function withSubject(command: Command): Command {
   return command
-    .option('--for-user <name>', 'of this user')
-    .option('--each-user', 'of each user that has no quota of its own')
-    .option('--client <id>', 'of clients that call themselves so')
-    .option('--each-client', 'of each client id that has no quota of its own')
+    .option('--for-user <name>', 'the quota of this user')
+    .option('--each-user', 'the default quota for users without their own')
+    .option('--client <id>', 'the quota of this client id')
+    .option('--each-client', 'the default quota for client ids without their own')
 }
 
 function list(options: GlobalOptions): Promise<void> {
@@ -77,28 +77,28 @@ function set(flags: SubjectFlags & LimitFlags, options: GlobalOptions): Promise<
   }
   const limits = { produce: limitOf('produce'), consume: limitOf('consume') }
   if (limits.produce === undefined && limits.consume === undefined)
-    throw new TidemarkError('USAGE', 'what shall be limited? Give --produce, --consume or both')
+    throw new TidemarkError('USAGE', 'no limit specified: pass --produce, --consume or both')
   const subject = subjectOf(flags)
   return withClient(options, async ({ admin }) => {
     await admin.quotas.set(subject, limits)
-    const said = Object.entries(limits).flatMap(([name, bytes]) =>
-      bytes === undefined ? [] : [`${name} ${bytes === null ? 'without a limit' : rate(bytes)}`],
+    const changes = Object.entries(limits).flatMap(([name, bytes]) =>
+      bytes === undefined ? [] : [`${name} ${bytes === null ? 'unlimited' : rate(bytes)}`],
     )
-    note(`${sentenceOf(subject)}: ${said.join(', ')}`)
+    note(`${formatSubject(subject)}: ${changes.join(', ')}`)
   })
 }
 
 async function remove(flags: SubjectFlags, options: GlobalOptions): Promise<void> {
   const subject = subjectOf(flags)
   await withClient(options, async ({ admin }) => {
-    const isThere = (await admin.quotas.list()).some(({ user, clientId }) => user === subject.user && clientId === subject.clientId)
+    const existed = (await admin.quotas.list()).some(({ user, clientId }) => user === subject.user && clientId === subject.clientId)
     await admin.quotas.delete(subject)
-    note(isThere ? `no quota any more: ${sentenceOf(subject)}` : 'there was no such quota: `tidemark quota list` shows what there is')
+    note(existed ? `quota deleted: ${formatSubject(subject)}` : 'no such quota; `tidemark quota list` shows all quotas')
   })
 }
 
-/** As in `user reports, each client`. */
-function sentenceOf({ user, clientId }: QuotaSubject): string {
+/** Formats the subject of a quota, for example `user reports, each client`. */
+function formatSubject({ user, clientId }: QuotaSubject): string {
   const nameOf = (kind: string, name: string | undefined): string[] =>
     name === undefined ? [] : [name === '' ? `each ${kind}` : `${kind} ${name}`]
   return [...nameOf('user', user), ...nameOf('client', clientId)].join(', ')
@@ -106,10 +106,11 @@ function sentenceOf({ user, clientId }: QuotaSubject): string {
 
 function subjectOf({ forUser: user, client, eachUser, eachClient }: SubjectFlags): QuotaSubject {
   if ((user !== undefined && eachUser) || (client !== undefined && eachClient))
-    throw new TidemarkError('USAGE', 'a quota is for one name, or for each that has none of its own')
-  if (user === '' || client === '') throw new TidemarkError('USAGE', 'an empty name is none: give --each-user or --each-client')
+    throw new TidemarkError('USAGE', '--for-user cannot be combined with --each-user, nor --client with --each-client')
+  if (user === '' || client === '')
+    throw new TidemarkError('USAGE', 'the name must not be empty; for a default quota, pass --each-user or --each-client')
   const subject = { user: eachUser ? '' : user, clientId: eachClient ? '' : client }
   if (subject.user === undefined && subject.clientId === undefined)
-    throw new TidemarkError('USAGE', 'whose quota? Give --for-user, --each-user, --client or --each-client')
+    throw new TidemarkError('USAGE', 'no user or client specified: pass --for-user, --each-user, --client or --each-client')
   return subject
 }

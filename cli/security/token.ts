@@ -1,4 +1,4 @@
-/** `tidemark token …`: secrets with which programs log in. */
+/** `tidemark token …`: manages API tokens. */
 import type { Command } from 'commander'
 import { durationOf } from '../terminal/arguments.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
@@ -10,20 +10,20 @@ interface CreateFlags {
 }
 
 export function addToken(program: Command): void {
-  const token = program.command('token').description('tokens with which programs log in')
+  const token = program.command('token').description('manage API tokens')
   token
     .command('create <user>')
-    .description('make a token for a user, and print it this one time')
-    .option('--name <name>', 'what it is for; default: the time')
-    .option('--expires <duration>', 'how long it counts, such as 90d; default: for ever')
+    .description('create a token for a user; the secret is printed only once')
+    .option('--name <name>', 'name of the token (default: the creation time)')
+    .option('--expires <duration>', 'lifetime, such as 90d (default: no expiry)')
     .action((user: string, flags: CreateFlags, command: Command) => create(user, flags, command.optsWithGlobals()))
   token
     .command('list [user]')
-    .description('tokens by name; the secrets are not kept')
+    .description('list tokens; their secrets are not stored and cannot be shown')
     .action((user: string | undefined, _flags: object, command: Command) => list(user, command.optsWithGlobals()))
   token
     .command('delete <user> <name>')
-    .description('delete a token; who has logged in with it is out')
+    .description('revoke a token; clients that use it lose access')
     .action((user: string, name: string, _flags: object, command: Command) => remove(user, name, command.optsWithGlobals()))
 }
 
@@ -33,13 +33,15 @@ function create(user: string, { name = new Date().toISOString(), expires }: Crea
     const token = await admin.users.createToken(user, name, expiresMs === undefined ? {} : { expires: expiresMs })
     if (options.output === 'table') await write(`${token}\n`)
     else await printOne({ user, name, token, expiresMs }, options.output)
-    note(`token ${name} of ${user}${expiresMs === undefined ? '' : `, until ${timeOf(expiresMs)}`}; nobody can print it again`)
+    note(
+      `created token ${name} for ${user}${expiresMs === undefined ? '' : `, valid until ${timeOf(expiresMs)}`}; it cannot be shown again`,
+    )
   })
 }
 
-function list(wanted: string | undefined, options: GlobalOptions): Promise<void> {
+function list(userFilter: string | undefined, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const users = (await admin.users.list()).filter(({ user }) => wanted === undefined || user === wanted)
+    const users = (await admin.users.list()).filter(({ user }) => userFilter === undefined || user === userFilter)
     const isTable = options.output === 'table'
     await printRows(
       users.flatMap(({ user, tokens }) =>

@@ -1,10 +1,10 @@
-/** `tidemark user …`: who may log in. */
+/** `tidemark user …`: manages users and their passwords. */
 import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type GlobalOptions, withClient } from '../connection/connect.ts'
 import { note, printRows } from '../terminal/output.ts'
 import { confirm } from '../terminal/prompt.ts'
-import { askSecret, readSecretFile, readSecretStdin } from '../terminal/secret-input.ts'
+import { promptSecret, readSecretFile, readSecretStdin } from '../terminal/secret-input.ts'
 
 interface PasswordFlags {
   readonly passwordStdin?: boolean
@@ -12,34 +12,37 @@ interface PasswordFlags {
 }
 
 export function addUser(program: Command): void {
-  // Before `context` looks who logs in, as it does for every command.
+  // Must run before the hook of `context`, which resolves the credentials of every command.
   program.hook('preAction', (_program, command) => takeNewPassword(program, command))
-  const user = program.command('user').description('users who log in with a password')
+  const user = program.command('user').description('manage users and passwords')
   const withPassword = (command: Command): Command =>
     command
-      .option('--password-stdin', 'take the new password from standard input')
-      .option('--new-password-file <file>', 'take it from a file, as --password-file does without --user; without any it is asked for')
-  withPassword(user.command('create <name>').description('let a user log in, who may do nothing until `tidemark acl grant`')).action(
-    (name: string, flags: PasswordFlags, command: Command) => create(name, flags, command.optsWithGlobals()),
-  )
-  withPassword(user.command('passwd <name>').description('change a password; who has logged in with the old one is out')).action(
+      .option('--password-stdin', 'read the new password from standard input')
+      .option(
+        '--new-password-file <file>',
+        'read the new password from a file (as does --password-file without --user); default: prompt for it',
+      )
+  withPassword(
+    user.command('create <name>').description('create a user with a password; grant it permissions with `tidemark acl grant`'),
+  ).action((name: string, flags: PasswordFlags, command: Command) => create(name, flags, command.optsWithGlobals()))
+  withPassword(user.command('passwd <name>').description('change a password and end the sessions that use the old one')).action(
     (name: string, flags: PasswordFlags, command: Command) => change(name, flags, command.optsWithGlobals()),
   )
   user
     .command('list')
-    .description('all users, with the number of their tokens and rules')
+    .description('list users with their number of tokens and ACLs')
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
   user
     .command('delete <names...>')
-    .description('delete users with their passwords, tokens and rules')
+    .description('delete users with their passwords, tokens, ACLs and quotas')
     .action((names: readonly string[], _flags: object, command: Command) => remove(names, command.optsWithGlobals()))
 }
 
-/** `--password-file` is there for all commands, to log in with. Typed without a user it would be of no use for that, so it means the new one. */
+/** The global `--password-file` option cannot authenticate without `--user`, so in that case it is taken as the new password. */
 function takeNewPassword(program: Command, command: Command): void {
-  const isTyped = (name: string): boolean => program.getOptionValueSource(name) === 'cli'
+  const isOnCommandLine = (name: string): boolean => program.getOptionValueSource(name) === 'cli'
   const takesPassword = command.options.some(({ long }) => long === '--new-password-file')
-  if (!takesPassword || !isTyped('passwordFile') || isTyped('user')) return
+  if (!takesPassword || !isOnCommandLine('passwordFile') || isOnCommandLine('user')) return
   if (command.getOptionValue('newPasswordFile') !== undefined) return
   command.setOptionValueWithSource('newPasswordFile', program.getOptionValue('passwordFile'), 'cli')
   program.setOptionValueWithSource('passwordFile', undefined, 'default')
@@ -50,9 +53,12 @@ async function create(name: string, flags: PasswordFlags, options: GlobalOptions
   await withClient(options, async ({ admin }) => {
     const known = (await admin.users.list()).find(({ user }) => user === name)
     if (known !== undefined && known.passwords.length > 0)
-      throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', `${name} has a password already: \`tidemark user passwd ${name}\` changes it`)
+      throw new TidemarkError(
+        'UNACCEPTABLE_CREDENTIAL',
+        `user ${name} already has a password; change it with \`tidemark user passwd ${name}\``,
+      )
     await admin.users.setPassword(name, password)
-    note(`${name} can log in`)
+    note(`user ${name} created`)
   })
 }
 
@@ -60,21 +66,22 @@ async function change(name: string, flags: PasswordFlags, options: GlobalOptions
   const password = await newPassword(name, flags)
   await withClient(options, async ({ admin }) => {
     if (!(await admin.users.list()).some(({ user }) => user === name))
-      throw new TidemarkError('UNKNOWN_USER', `there is no user ${JSON.stringify(name)}`)
+      throw new TidemarkError('UNKNOWN_USER', `user ${JSON.stringify(name)} does not exist`)
     await admin.users.setPassword(name, password)
-    note(`${name} has a new password`)
+    note(`password of ${name} changed`)
   })
 }
 
 async function newPassword(name: string, { passwordStdin, newPasswordFile }: PasswordFlags): Promise<string> {
-  if (passwordStdin && newPasswordFile !== undefined) throw new TidemarkError('USAGE', 'either --password-stdin or --new-password-file')
+  if (passwordStdin && newPasswordFile !== undefined)
+    throw new TidemarkError('USAGE', '--password-stdin and --new-password-file cannot be combined')
   if (passwordStdin) return readSecretStdin('--password-stdin')
   if (newPasswordFile !== undefined) return readSecretFile('--new-password-file', newPasswordFile)
   if (process.env.TIDEMARK_NEW_PASSWORD) return process.env.TIDEMARK_NEW_PASSWORD
-  const missing = `there is no new password for ${name}: say --password-stdin or --new-password-file, or set TIDEMARK_NEW_PASSWORD`
-  const password = await askSecret(`new password of ${name}: `, missing)
+  const missing = `no new password specified for ${name}: pass --password-stdin or --new-password-file, or set TIDEMARK_NEW_PASSWORD`
+  const password = await promptSecret(`new password for ${name}: `, missing)
   if (password === '') throw new TidemarkError('USAGE', 'the password is empty')
-  if ((await askSecret('the same again: ', missing)) !== password) throw new TidemarkError('USAGE', 'those were two different passwords')
+  if ((await promptSecret('repeat the password: ', missing)) !== password) throw new TidemarkError('USAGE', 'the passwords do not match')
   return password
 }
 
@@ -96,7 +103,7 @@ function list(options: GlobalOptions): Promise<void> {
 }
 
 async function remove(names: readonly string[], options: GlobalOptions): Promise<void> {
-  await confirm(`Delete ${names.join(', ')} with all tokens and rules`, options)
+  await confirm(`Delete ${names.join(', ')} with all tokens and ACLs`, options)
   await withClient(options, async ({ admin }) => {
     for (const name of names) {
       await admin.users.delete(name)

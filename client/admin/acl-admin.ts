@@ -1,4 +1,4 @@
-/** Administration of rights: the rules that say who may do what. */
+/** ACL administration. The API calls an ACL a rule. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AccessRule, RuleFilter as WireFilter } from '../../protocol/gen/tidemark/v1/access.ts'
 import { Attempts, change } from './changes.ts'
@@ -9,7 +9,7 @@ export interface RuleCall {
   readonly signal?: AbortSignal
 }
 
-/** What can be allowed. `read`, `write`, `delete` and `alter` include `describe`. */
+/** An operation that an ACL allows or denies. Allowing `read`, `write`, `delete` or `alter` implies `describe`. */
 export type RuleOperation =
   | 'all'
   | 'read'
@@ -23,7 +23,7 @@ export type RuleOperation =
   | 'alter-configs'
   | 'idempotent-write'
 
-/** What a rule is about. There is one cluster. */
+/** The resource that an ACL applies to. */
 export type RuleResource =
   | { readonly topic: string }
   | { readonly group: string }
@@ -31,42 +31,42 @@ export type RuleResource =
   | { readonly cluster: true }
 
 /**
- * Allows something to a user, or denies it. In names a `*` at the end stands for whatever follows: `orders.*` means all that begin with
- * `orders.`. Who is denied something may not do it, whatever other rules allow.
+ * An ACL: allows or denies a user an operation on a resource. A resource name that ends in `*` is a prefix, so `orders.*` matches every
+ * name that starts with `orders.`. A deny rule takes precedence over all allow rules.
  */
 export type Rule = RuleResource & {
-  /** `*`: everybody. */
+  /** The user name. `*` matches every authenticated user and, in a deny rule, unauthenticated clients too. */
   readonly user: string
   readonly operation: RuleOperation
-  /** Only from this address. Default: from any. */
+  /** The client IP address that the rule applies to. Default: any address. */
   readonly host?: string
-  /** Default: false, the rule allows. */
+  /** True for a deny rule. Default: false. */
   readonly denied?: boolean
 }
 
-/** Finds rules that have all that is named. */
+/** Selects the ACLs that match every field that is set. */
 export interface RuleFilter {
   readonly user?: string
   readonly operation?: RuleOperation
   readonly host?: string
   readonly denied?: boolean
-  /** As the rule has it, star included. */
+  /** The resource exactly as written in the rule, including a trailing `*`. */
   readonly resource?: RuleResource
-  /** Finds all rules that count for `resource`, those with a star as well. */
+  /** Selects every rule that applies to `resource`, including prefix and wildcard rules. */
   readonly matching?: boolean
 }
 
 export interface Verdict {
   readonly allowed: boolean
-  /** The rule that decides. Undefined: none fits, so it is not allowed; or `admin` is true. */
+  /** The deciding rule. Undefined if no rule matches, which denies access, or if `admin` is true. */
   readonly rule: Rule | undefined
-  /** The settings of the node name the user among those who may do everything. */
+  /** True if the user is a superuser (`auth.admins`) on the node that responded. */
   readonly admin: boolean
   /** Why access is denied, where `rule` alone does not show it: for example, the rule is inherited by a dead-letter topic. */
   readonly explanation?: string
 }
 
-/** Administration of rights: `tidemark.admin.rules`. */
+/** ACL administration: `tidemark.admin.rules`. */
 export class RuleAdmin {
   readonly #client: ClusterClient
 
@@ -74,20 +74,20 @@ export class RuleAdmin {
     this.#client = client
   }
 
-  /** Lists rules, sorted by user and resource. */
+  /** Lists ACLs, sorted by user and resource. */
   async list(filter: RuleFilter = {}, options: RuleCall = {}): Promise<Rule[]> {
     const { rules } = await this.#client.call('listRules', { filter: wireFilter(filter) }, options)
     return rules.map(ruleOf)
   }
 
-  /** Adds rules. One that exists already is no error. */
+  /** Adds ACLs. Adding an existing ACL is not an error. */
   async add(rules: readonly Rule[], options: RuleCall = {}): Promise<void> {
     const attempts = new Attempts(options)
     const { results } = await change(this.#client, attempts, () => this.#client.call('addRules', { rules: rules.map(wireRule) }, attempts))
     attempts.throwIf(results.find(({ error }) => error !== undefined)?.error)
   }
 
-  /** Removes all rules that any of the filters finds, and returns them. */
+  /** Removes the ACLs that match any of the filters, and returns them. */
   async remove(filters: readonly RuleFilter[], options: RuleCall = {}): Promise<Rule[]> {
     const attempts = new Attempts(options)
     const request = { filters: filters.map(wireFilter) }
@@ -97,7 +97,7 @@ export class RuleAdmin {
     return [...new Map(removed.map((rule) => [JSON.stringify(rule), rule])).values()]
   }
 
-  /** Says whether a user may do something, and which rule decides. */
+  /** Checks whether a user is authorized for an operation on a resource, and returns the deciding rule. */
   async check(
     user: string,
     operation: RuleOperation,
@@ -105,7 +105,7 @@ export class RuleAdmin {
     options: RuleCall & { readonly host?: string } = {},
   ): Promise<Verdict> {
     const { resourceType, resourceName } = wireName(resource)
-    const question = {
+    const request = {
       principal: principalOf(user),
       host: options.host ?? '',
       operation,
@@ -114,12 +114,12 @@ export class RuleAdmin {
       added: [],
       removed: [],
     }
-    const { allowed, rule, admin, explanation } = await this.#client.call('checkAccess', question, options)
+    const { allowed, rule, admin, explanation } = await this.#client.call('checkAccess', request, options)
     return { allowed, rule: rule && ruleOf(rule), admin, ...(explanation !== undefined && { explanation }) }
   }
 }
 
-/** The name of the only cluster in rules, which is Kafka's. */
+/** Kafka's name for the cluster resource. */
 const CLUSTER_NAME = 'kafka-cluster'
 
 const RESOURCE_FIELDS = { topic: true, group: true, transactionalId: true, cluster: true }
@@ -130,22 +130,22 @@ function wireName(resource: RuleResource): Pick<AccessRule, 'resourceType' | 're
   if ('group' in resource) return { resourceType: 'group', resourceName: resource.group }
   if ('transactionalId' in resource) return { resourceType: 'transactional-id', resourceName: resource.transactionalId }
   if ('cluster' in resource) return { resourceType: 'cluster', resourceName: CLUSTER_NAME }
-  throw new TidemarkError('USAGE', 'a rule is about a topic, a group, a transactionalId or the cluster')
+  throw new TidemarkError('USAGE', 'a rule must specify topic, group, transactionalId or cluster')
 }
 
-/** Whoever comes from Kafka's tools writes `User:app` for `app`. */
+/** Accepts both `app` and Kafka's form `User:app`. */
 function principalOf(user: string): string {
   return `User:${user.replace(/^User:/, '')}`
 }
 
-/** `orders.*` is the beginning `orders.`, and `*` alone is every name. */
+/** Converts `orders.*` to the prefix `orders.`. A lone `*` remains the wildcard name. */
 function patternOf(resource: RuleResource): Pick<AccessRule, 'resourceType' | 'resourceName' | 'prefixed'> {
   const { resourceType, resourceName } = wireName(resource)
   const prefixed = resourceName.length > 1 && resourceName.endsWith('*')
   return { resourceType, resourceName: prefixed ? resourceName.slice(0, -1) : resourceName, prefixed }
 }
 
-/** Throws `USAGE` for a topic that there cannot be: the rule would never count. */
+/** Throws `USAGE` for an invalid topic name, because such a rule could never match. */
 function wireRule(rule: Rule): AccessRule {
   // A misspelt `denied` would turn a deny into an allow.
   checkKnown<object>(rule, RULE_FIELDS, 'a rule')
@@ -153,25 +153,25 @@ function wireRule(rule: Rule): AccessRule {
   const pattern = patternOf(rule)
   if (pattern.resourceType === 'topic' && !/^(\*|[\w.-]+)$/.test(pattern.resourceName)) {
     const name = JSON.stringify('topic' in rule ? rule.topic : '')
-    throw new TidemarkError('USAGE', `no topic is called ${name}: a name has letters, digits, . _ and -, and a * only at its end`)
+    throw new TidemarkError('USAGE', `invalid topic name ${name}: use letters, digits, . _ and -, and * only at the end`)
   }
   return { principal: principalOf(user), host, operation, denied, ...pattern }
 }
 
-/** As the contract numbers them. */
+/** The values of `RulePattern` in the gRPC API. */
 const PATTERN = { any: 0, exact: 1, prefixed: 2, matching: 3 } as const
 
-/** A `Rule` passes for a filter. Ignoring its resource would select, and remove, the user's rules for all other resources too. */
+/** A `Rule` type-checks as a filter. Ignoring its resource would select, and remove, the user's rules for all other resources too. */
 function wireFilter(filter: RuleFilter): WireFilter {
   checkKnown<object>(filter, { ...RULE_FIELDS, resource: true, matching: true }, 'a rule filter')
   const { user, operation, host, denied, matching = false } = filter
   const isRule = Object.keys(RESOURCE_FIELDS).some((name) => name in filter)
   const resource = filter.resource ?? (isRule ? (filter as RuleResource) : undefined)
-  const about = { principal: user === undefined ? undefined : principalOf(user), operation, host, denied }
-  if (resource === undefined) return { ...about, resourceType: undefined, resourceName: undefined, pattern: PATTERN.any }
-  if (matching) return { ...about, ...wireName(resource), pattern: PATTERN.matching }
+  const common = { principal: user === undefined ? undefined : principalOf(user), operation, host, denied }
+  if (resource === undefined) return { ...common, resourceType: undefined, resourceName: undefined, pattern: PATTERN.any }
+  if (matching) return { ...common, ...wireName(resource), pattern: PATTERN.matching }
   const { prefixed, ...named } = patternOf(resource)
-  return { ...about, ...named, pattern: prefixed ? PATTERN.prefixed : PATTERN.exact }
+  return { ...common, ...named, pattern: prefixed ? PATTERN.prefixed : PATTERN.exact }
 }
 
 function ruleOf({ principal, host, operation, resourceType, resourceName, prefixed, denied }: AccessRule): Rule {

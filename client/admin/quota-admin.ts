@@ -1,24 +1,24 @@
-/** Administration of quotas: how many bytes users and clients may write and read in a second. */
+/** Administration of produce and consume byte-rate quotas. */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { parseSize, type Size } from '../../protocol/units.ts'
 import type { AdminCall } from './admin.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 
-/** Whom a quota is for: a user, a client by its `clientId`, or both together. An empty name means each that has no quota of its own. */
+/** The user, the client id, or the combination of both that a quota applies to. An empty name selects the default quota. */
 export interface QuotaSubject {
   readonly user?: string | undefined
   readonly clientId?: string | undefined
 }
 
-/** What a quota allows in a second, on each node. `null` takes a limit away; one that is not named stays as it is. */
+/** Limits in bytes per second, enforced by each node separately. `null` removes a limit, and an omitted limit stays unchanged. */
 export interface QuotaLimits {
   readonly produce?: Size | null | undefined
   readonly consume?: Size | null | undefined
 }
 
-/** A quota that is set. */
+/** A configured quota. */
 export interface QuotaDescription extends QuotaSubject {
-  /** Bytes a second. Undefined: as many as come. */
+  /** Bytes per second. Undefined means unlimited. */
   readonly produceBytes: number | undefined
   readonly consumeBytes: number | undefined
 }
@@ -41,7 +41,7 @@ export class QuotaAdmin {
     })
   }
 
-  /** Sets the limits of a quota, and creates it if there is none. */
+  /** Sets the limits of a quota, creating the quota if necessary. */
   set(subject: QuotaSubject, limits: QuotaLimits, options: AdminCall = {}): Promise<void> {
     const given = (['produce', 'consume'] as const).flatMap((name) => {
       const value = limits[name]
@@ -52,7 +52,7 @@ export class QuotaAdmin {
     return this.#alter(subject, Object.fromEntries(set), reset, options)
   }
 
-  /** Takes a quota away. It is no error when there is none. */
+  /** Deletes a quota. Deleting a quota that does not exist is not an error. */
   delete(subject: QuotaSubject, options: AdminCall = {}): Promise<void> {
     return this.#alter(subject, {}, Object.values(KEYS), options)
   }

@@ -11,9 +11,9 @@ export interface UserCall {
 /** A token of a user, without its secret. */
 export interface TokenInfo {
   readonly name: string
-  /** Milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   readonly createdMs: number
-  /** Milliseconds since 1970. Undefined: never. */
+  /** Milliseconds since the Unix epoch. Undefined if the token does not expire. */
   readonly expiresMs: number | undefined
 }
 
@@ -23,7 +23,7 @@ export interface UserInfo {
   /** The mechanisms for which the user has a password, such as `SCRAM-SHA-256`. */
   readonly passwords: readonly string[]
   readonly tokens: readonly TokenInfo[]
-  /** How many rules name the user. */
+  /** The number of ACLs for the user. */
   readonly ruleCount: number
 }
 
@@ -35,7 +35,7 @@ export class UserAdmin {
     this.#client = client
   }
 
-  /** Lists everybody who has a password, a token or a rule, sorted by name. */
+  /** Lists all users that have a password, a token or an ACL, sorted by name. */
   async list(options: UserCall = {}): Promise<UserInfo[]> {
     const { users } = await this.#client.call('describeUsers', { users: [] }, options)
     return users.map(({ user, passwords, tokens, ruleCount }) => ({
@@ -47,8 +47,8 @@ export class UserAdmin {
   }
 
   /**
-   * Sets the password of a user, who need not exist before. It is salted here, for both mechanisms that Kafka's clients know: no node ever
-   * sees it. Whoever has logged in with the old one is out.
+   * Sets the password of a user, creating the user if necessary. The client derives the SCRAM-SHA-256 and SCRAM-SHA-512 credentials, so
+   * this call does not send the password. Sessions that use the old password end.
    */
   async setPassword(user: string, password: string, options: UserCall = {}): Promise<void> {
     if (password === '') throw new TidemarkError('UNACCEPTABLE_CREDENTIAL', 'the password is empty')
@@ -59,21 +59,21 @@ export class UserAdmin {
     attempts.throwIf(users[0]?.error)
   }
 
-  /** Removes a user with its passwords, tokens and rules. Throws `UNKNOWN_USER`. */
+  /** Deletes a user with its passwords, tokens, ACLs and quotas. Throws `UNKNOWN_USER`. */
   async delete(user: string, options: UserCall = {}): Promise<void> {
     const attempts = new Attempts(options)
     const { users } = await change(this.#client, attempts, () => this.#client.call('removeUsers', { users: [user] }, attempts))
     if (!attempts.mayExplain(users[0]?.error, 'UNKNOWN_USER')) attempts.throwIf(users[0]?.error)
   }
 
-  /** Makes a token, with which a program logs in as the user. Nobody can ask for it again. `expires`: default never. */
+  /** Creates a token that authenticates as the user. The token cannot be retrieved again. Without `expires`, it does not expire. */
   async createToken(user: string, name: string, options: UserCall & { readonly expires?: Time } = {}): Promise<string> {
     const expiresMs = options.expires === undefined ? 0 : parseTime(options.expires, this.#client.runtime.clock.now())
     const attempts = new Attempts(options)
     return (await change(this.#client, attempts, () => this.#client.call('createToken', { user, name, expiresMs }, attempts))).token
   }
 
-  /** Removes a token. Whoever has logged in with it is out. Throws `UNKNOWN_USER` when the user has none of that name. */
+  /** Revokes a token. Clients that use it lose access. Throws `UNKNOWN_USER` if the user has no token with that name. */
   async deleteToken(user: string, name: string, options: UserCall = {}): Promise<void> {
     const attempts = new Attempts(options)
     try {

@@ -1,4 +1,4 @@
-/** A transport whose calls and streams show who calls. Loaded only by clients that log in. */
+/** A transport wrapper that adds credentials to every call and stream. Loaded only if the client has the `auth` option. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
@@ -8,18 +8,18 @@ import { isToken } from './token-callback.ts'
 import type { CallOptions, Connection, MessageStream, StreamEvents, Transport, UnaryCalls } from '../transport/transport.ts'
 import type { AuthOptions } from '../types.ts'
 
-/** How long a stream that was refused waits for another token. */
-const LOG_IN_MAX_MS = 10_000
+/** How long a stream that failed authentication waits for a new token. */
+const REAUTHENTICATION_TIMEOUT_MS = 10_000
 
-/** Throws `USAGE` for `auth` that nobody could log in with. */
+/** Throws `USAGE` if `auth` is malformed. */
 export function logIn(transport: Transport, auth: AuthOptions, runtime: RetryRuntime): Transport {
   checkAuth(auth)
   const session = new Session(runtime, auth)
-  const connections = new WeakMap<Connection, LoggedInConnection>()
+  const connections = new WeakMap<Connection, AuthenticatedConnection>()
   return {
     connection(address) {
       const inner = transport.connection(address)
-      const known = connections.get(inner) ?? new LoggedInConnection(inner, session, runtime)
+      const known = connections.get(inner) ?? new AuthenticatedConnection(inner, session, runtime)
       connections.set(inner, known)
       return known
     },
@@ -30,21 +30,21 @@ export function logIn(transport: Transport, auth: AuthOptions, runtime: RetryRun
   }
 }
 
-const BY_PASSWORD: KnownOptions<{ user: string; password: string }> = { user: true, password: true }
-const BY_TOKEN: KnownOptions<{ token: string }> = { token: true }
+const PASSWORD_OPTIONS: KnownOptions<{ user: string; password: string }> = { user: true, password: true }
+const TOKEN_OPTIONS: KnownOptions<{ token: string }> = { token: true }
 
 function checkAuth(auth: AuthOptions): void {
-  const wrong = (problem: string): TidemarkError => new TidemarkError('USAGE', problem)
-  if (typeof auth !== 'object' || auth === null) throw wrong('auth is { user, password } or { token }')
+  const usageError = (problem: string): TidemarkError => new TidemarkError('USAGE', problem)
+  if (typeof auth !== 'object' || auth === null) throw usageError('auth must be { user, password } or { token }')
   if ('token' in auth) {
-    checkKnown(auth, BY_TOKEN, 'auth with a token')
+    checkKnown(auth, TOKEN_OPTIONS, 'auth with a token')
     if (typeof auth.token !== 'function' && !isToken(auth.token))
-      throw wrong('auth.token is no token: it has no spaces, line ends or letters beyond ASCII')
+      throw usageError('auth.token must be a function, or a non-empty ASCII string without spaces or line breaks')
     return
   }
-  checkKnown(auth, BY_PASSWORD, 'auth')
-  if (typeof auth.user !== 'string' || auth.user === '') throw wrong('auth.user is missing')
-  if (typeof auth.password !== 'string' || auth.password === '') throw wrong('auth.password is missing')
+  checkKnown(auth, PASSWORD_OPTIONS, 'auth')
+  if (typeof auth.user !== 'string' || auth.user === '') throw usageError('auth.user is missing')
+  if (typeof auth.password !== 'string' || auth.password === '') throw usageError('auth.password is missing')
 }
 
 interface StreamResponse {
@@ -56,7 +56,7 @@ function authenticationErrorIn(response: StreamResponse): ErrorDetail | undefine
   return (response.partitions ?? [response]).find(({ error }) => error?.code === 'UNAUTHENTICATED')?.error
 }
 
-class LoggedInConnection implements Connection {
+class AuthenticatedConnection implements Connection {
   readonly #inner: Connection
   readonly #session: Session
   readonly #runtime: RetryRuntime
@@ -70,16 +70,16 @@ class LoggedInConnection implements Connection {
   async call<Name extends keyof UnaryCalls>(name: Name, request: UnaryCalls[Name][0], options: CallOptions): Promise<UnaryCalls[Name][1]> {
     const { clock } = this.#runtime
     const deadlineMs = clock.monotonic() + options.timeoutMs
-    const leftMs = (): number => Math.max(1, deadlineMs - clock.monotonic())
-    await this.#session.ready(this.#inner, leftMs())
+    const remainingMs = (): number => Math.max(1, deadlineMs - clock.monotonic())
+    await this.#session.ready(this.#inner, remainingMs())
     const { authorization } = this.#session
     try {
-      return await this.#inner.call(name, request, { ...options, timeoutMs: leftMs(), authorization })
+      return await this.#inner.call(name, request, { ...options, timeoutMs: remainingMs(), authorization })
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (error.code !== 'UNAUTHENTICATED') throw error
-      await this.#session.refused(authorization, error, this.#inner, leftMs())
-      return this.#inner.call(name, request, { ...options, timeoutMs: leftMs(), authorization: this.#session.authorization })
+      await this.#session.handleRejection(authorization, error, this.#inner, remainingMs())
+      return this.#inner.call(name, request, { ...options, timeoutMs: remainingMs(), authorization: this.#session.authorization })
     }
   }
 
@@ -96,65 +96,67 @@ class LoggedInConnection implements Connection {
   }
 
   /**
-   * A stream ends with the token that it was opened with. So that nobody notices, another one takes its place after a renewal, in a moment
-   * in which no answer is awaited.
+   * A node closes a stream when the token that opened it expires. To hide this from the caller, the stream is reopened after a token
+   * renewal, at a moment when no response is outstanding.
    */
   #open<Out, In extends StreamResponse>(
     events: StreamEvents<In>,
     open: (events: StreamEvents<In>, authorization: string | undefined) => MessageStream<Out>,
   ): MessageStream<Out> {
     const session = this.#session
-    let shown = session.authorization
-    let awaitedCount = 0
-    let isOver = false
+    let presented = session.authorization
+    let outstandingCount = 0
+    let isEnded = false
     const closed = async (error: TidemarkError): Promise<void> => {
-      if (isOver) return
-      isOver = true
-      const why = error.code === 'UNAUTHENTICATED' ? await this.#afterRefusal(shown, error) : error
-      if (!isClosed) events.closed(why)
+      if (isEnded) return
+      isEnded = true
+      const reason = error.code === 'UNAUTHENTICATED' ? await this.#reauthenticate(presented, error) : error
+      if (!isClosed) events.closed(reason)
     }
     const own: StreamEvents<In> = {
       message: (message) => {
-        if (isOver) return
-        awaitedCount--
+        if (isEnded) return
+        outstandingCount--
         const expired = session.canRenew ? authenticationErrorIn(message) : undefined
         if (expired === undefined) {
           events.message(message)
           return
         }
-        // The token expired before the node got to close the stream.
+        // The token expired before the node closed the stream.
         stream.close()
         void closed(new TidemarkError('UNAUTHENTICATED', expired.message))
       },
       closed: (error) => void closed(error),
     }
     let isClosed = false
-    let stream = open(own, shown)
+    let stream = open(own, presented)
     return {
       send: (message) => {
-        if (isOver) return
+        if (isEnded) return
         session.renewWhenDue(this.#inner)
-        if (awaitedCount === 0 && shown !== session.authorization) {
+        if (outstandingCount === 0 && presented !== session.authorization) {
           stream.close()
-          shown = session.authorization
-          stream = open(own, shown)
+          presented = session.authorization
+          stream = open(own, presented)
         }
-        awaitedCount++
+        outstandingCount++
         stream.send(message)
       },
       close: () => {
-        isOver = true
+        isEnded = true
         isClosed = true
         stream.close()
       },
     }
   }
 
-  /** With another token the next stream will be let in. */
-  async #afterRefusal(shown: string | undefined, error: TidemarkError): Promise<TidemarkError> {
+  /** Renews the token. If that succeeds, returns a retriable error so that the caller opens a new stream. */
+  async #reauthenticate(presented: string | undefined, error: TidemarkError): Promise<TidemarkError> {
     try {
-      await this.#session.refused(shown, error, this.#inner, LOG_IN_MAX_MS)
-      return new TidemarkError('UNAVAILABLE', 'the stream ended with the log-in, which was renewed', { cause: error })
+      await this.#session.handleRejection(presented, error, this.#inner, REAUTHENTICATION_TIMEOUT_MS)
+      return new TidemarkError('UNAVAILABLE', 'the stream was closed because its token is no longer valid; the token has been renewed', {
+        cause: error,
+      })
     } catch (caught) {
       return TidemarkError.from(caught)
     }

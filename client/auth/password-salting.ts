@@ -1,9 +1,12 @@
-/** Makes of a password what a cluster keeps of it. */
+/** Derives salted SCRAM passwords on the client, so that the plaintext is not sent to the cluster. */
 import type { SaltedPassword } from '../../protocol/gen/tidemark/v1/access.ts'
 import { ITERATIONS_MIN, SALT_BYTES, saltPassword, SCRAM_MECHANISMS } from '../../protocol/scram.ts'
 import type { Random } from '../../runtime/runtime.ts'
 
-/** For every mechanism. With as many iterations as nodes claim for users who do not exist: more would tell who does. */
+/**
+ * Salts the password for every mechanism. The iteration count equals the one that nodes report for unknown users, because a different count
+ * would reveal that the user exists.
+ */
 export function saltForAll(user: string, password: string, random: Random): Promise<SaltedPassword[]> {
   return Promise.all(
     SCRAM_MECHANISMS.map(async (mechanism) => {

@@ -1,4 +1,8 @@
-/** The client's part of SCRAM: it proves that it knows a password without sending it, and finds out whether the node knows the user. */
+/**
+ * The client side of SCRAM (RFC 5802): proves knowledge of the password without sending it, and verifies the node's signature.
+ *
+ * Not a library: `node:crypto` does the cryptography, and the rest is two messages whose key derivation is shared with the server side.
+ */
 import { timingSafeEqual } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AuthenticateRequest, AuthenticateResponse } from '../../protocol/gen/tidemark/v1/access.ts'
@@ -7,18 +11,18 @@ import type { Random } from '../../runtime/runtime.ts'
 
 const NONCE_BYTES = 18
 
-export interface PasswordLogIn {
+export interface PasswordCredentials {
   readonly user: string
   readonly password: string
 }
 
-/** Sends one step to the node with which the log-in has begun. */
+/** Sends one step of the exchange. All steps must go to the same node. */
 export type SendStep = (request: AuthenticateRequest) => Promise<AuthenticateResponse>
 
-/** The token in the answer is empty where nobody needs to log in. Rejects with `UNAUTHENTICATED`. */
-export async function logInByScram(
+/** The response has an empty token if the node does not authenticate clients. Rejects with `UNAUTHENTICATED`. */
+export async function authenticateWithScram(
   mechanism: ScramMechanism,
-  { user, password }: PasswordLogIn,
+  { user, password }: PasswordCredentials,
   random: Random,
   send: SendStep,
 ): Promise<AuthenticateResponse> {
@@ -26,22 +30,25 @@ export async function logInByScram(
   const bare = `n=${user.replaceAll('=', '=3D').replaceAll(',', '=2C')},r=${nonce}`
   const first = await send({ step: { $case: 'scramStart', value: { mechanism, message: `n,,${bare}` } } })
   if (first.message === '') return first
-  const [, wholeNonce = '', salt = '', count = ''] = /^r=([^,]+),s=([^,]+),i=(\d{1,9})$/.exec(first.message) ?? []
+  const [, combinedNonce = '', salt = '', count = ''] = /^r=([^,]+),s=([^,]+),i=(\d{1,9})$/.exec(first.message) ?? []
   const iterations = Number(count)
-  // A false node could keep a client busy with more of them, and guess the password sooner after fewer.
-  if (!wholeNonce.startsWith(nonce) || wholeNonce === nonce || iterations < ITERATIONS_MIN || iterations > ITERATIONS_MAX)
-    throw new TidemarkError('UNAUTHENTICATED', 'the node does not log users in as RFC 5802 has it')
+  // A malicious node could waste the client's CPU with a high iteration count, or make the password easier to guess with a low one.
+  if (!combinedNonce.startsWith(nonce) || combinedNonce === nonce || iterations < ITERATIONS_MIN || iterations > ITERATIONS_MAX)
+    throw new TidemarkError('UNAUTHENTICATED', 'SCRAM authentication failed: the node sent an invalid nonce or iteration count (RFC 5802)')
   const salted = await saltPassword(mechanism, password, Buffer.from(salt, 'base64'), iterations)
   const { clientKey, serverKey } = keysOf(mechanism, salted)
-  const said = `c=${Buffer.from('n,,').toString('base64')},r=${wholeNonce}`
-  const whole = `${bare},${first.message},${said}`
-  const signature = hmac(mechanism, hash(mechanism, clientKey), whole)
+  const finalWithoutProof = `c=${Buffer.from('n,,').toString('base64')},r=${combinedNonce}`
+  const authMessage = `${bare},${first.message},${finalWithoutProof}`
+  const signature = hmac(mechanism, hash(mechanism, clientKey), authMessage)
   const proof = Buffer.from(clientKey.map((byte, at) => byte ^ (signature[at] ?? 0))).toString('base64')
-  const value = { exchangeId: first.exchangeId, message: `${said},p=${proof}` }
+  const value = { exchangeId: first.exchangeId, message: `${finalWithoutProof},p=${proof}` }
   const last = await send({ step: { $case: 'scramProof', value } })
-  const expected = Buffer.from(`v=${hmac(mechanism, serverKey, whole).toString('base64')}`)
+  const expected = Buffer.from(`v=${hmac(mechanism, serverKey, authMessage).toString('base64')}`)
   const given = Buffer.from(last.message)
   if (given.length !== expected.length || !timingSafeEqual(given, expected) || last.token === '')
-    throw new TidemarkError('UNAUTHENTICATED', 'the node does not know the password either: it may be a false one')
+    throw new TidemarkError(
+      'UNAUTHENTICATED',
+      'SCRAM authentication failed: the node did not prove that it has the credential, and may be an impostor',
+    )
   return last
 }

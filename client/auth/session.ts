@@ -1,37 +1,37 @@
 /**
- * What a client shows of itself with every call: a token that the user gave, or one that it gets for a password or from a callback
- * and renews in time.
+ * Holds the bearer token that a client sends with every call. The token is either fixed, or obtained with a password or from a callback and
+ * renewed before it expires.
  *
- * Every node of the cluster knows the token, whichever has given it out.
+ * A token is valid on every node of the cluster, regardless of which node issued it.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCRAM_MECHANISMS, type ScramMechanism } from '../../protocol/scram.ts'
 import type { AuthenticateResponse } from '../../protocol/gen/tidemark/v1/access.ts'
 import type { RetryRuntime } from '../../protocol/retry.ts'
-import { logInByScram, type PasswordLogIn } from './scram.ts'
+import { authenticateWithScram, type PasswordCredentials } from './scram.ts'
 import { awaitToken, fetchToken } from './token-callback.ts'
 import type { Connection } from '../transport/transport.ts'
 import type { AuthOptions, TokenCallback } from '../types.ts'
 
-/** After a renewal that failed, while the old token still counts. */
-const RENEW_AGAIN_MS = 10_000
+/** Delay before a failed renewal is retried. The old token is still valid meanwhile. */
+const RENEW_RETRY_MS = 10_000
 
-/** How long one step of a log-in may take. */
-const STEP_MAX_MS = 10_000
+/** Timeout of one step of the SCRAM exchange. */
+const STEP_TIMEOUT_MS = 10_000
 
 export class Session {
   readonly #runtime: RetryRuntime
   /** The source of new tokens. Undefined for a fixed token. */
-  readonly #login: PasswordLogIn | TokenCallback | undefined
+  readonly #login: PasswordCredentials | TokenCallback | undefined
   readonly #closed = new AbortController()
   #authorization: string | undefined
-  /** Monotonic. */
+  /** When to renew the token, on the monotonic clock. */
   #renewMs = Number.POSITIVE_INFINITY
-  #underWay: Promise<void> | undefined
-  /** The one for which the user has a password. */
+  #inFlight: Promise<void> | undefined
+  /** The mechanisms to try. After a successful exchange, only the one that worked. */
   #mechanisms: readonly ScramMechanism[] = SCRAM_MECHANISMS
-  /** Nodes that do not ask who calls. */
-  readonly #open = new WeakSet<Connection>()
+  /** Connections to nodes that do not authenticate clients. */
+  readonly #withoutAuthentication = new WeakSet<Connection>()
 
   constructor(runtime: RetryRuntime, auth: AuthOptions) {
     this.#runtime = runtime
@@ -40,7 +40,7 @@ export class Session {
     else this.#authorization = `Bearer ${auth.token}`
   }
 
-  /** What to show now. Undefined: nothing, as far as is known. */
+  /** The current value of the `authorization` header. Undefined until a token has been obtained. */
   get authorization(): string | undefined {
     return this.#authorization
   }
@@ -49,42 +49,43 @@ export class Session {
     return this.#login !== undefined
   }
 
-  /** Logs in when that is needed at this node. Rejects with `UNAUTHENTICATED`. */
+  /** Authenticates if there is no token yet and the node may require one. Rejects with `UNAUTHENTICATED`. */
   async ready(connection: Connection, timeoutMs: number): Promise<void> {
-    while (this.#authorization === undefined && !this.#open.has(connection)) await this.#logIn(connection, timeoutMs)
+    while (this.#authorization === undefined && !this.#withoutAuthentication.has(connection))
+      await this.#authenticate(connection, timeoutMs)
     this.renewWhenDue(connection)
   }
 
-  /** Gets a new token while the present one still counts. Costs nothing as long as it is young. */
+  /** Starts a renewal in the background if one is due. Cheap enough to call on every request. */
   renewWhenDue(connection: Connection): void {
     const nowMs = this.#runtime.clock.monotonic()
     if (nowMs < this.#renewMs) return
-    this.#renewMs = nowMs + RENEW_AGAIN_MS
-    this.#logIn(connection, STEP_MAX_MS).catch(() => {})
+    this.#renewMs = nowMs + RENEW_RETRY_MS
+    this.#authenticate(connection, STEP_TIMEOUT_MS).catch(() => {})
   }
 
-  /** A node does not take what was shown. Resolves when there is something else to show, and rejects with `refusal` when there is not. */
-  async refused(shown: string | undefined, refusal: TidemarkError, connection: Connection, timeoutMs: number): Promise<void> {
-    if (this.#authorization !== shown) return
-    if (this.#login === undefined) throw refusal
-    this.#open.delete(connection)
-    await this.#logIn(connection, timeoutMs)
-    if (this.#authorization === shown) throw refusal
+  /** Handles a node's rejection of the `presented` token. Resolves once a different token is available, or rejects with `rejection`. */
+  async handleRejection(presented: string | undefined, rejection: TidemarkError, connection: Connection, timeoutMs: number): Promise<void> {
+    if (this.#authorization !== presented) return
+    if (this.#login === undefined) throw rejection
+    this.#withoutAuthentication.delete(connection)
+    await this.#authenticate(connection, timeoutMs)
+    if (this.#authorization === presented) throw rejection
   }
 
   close(): void {
     this.#closed.abort()
   }
 
-  /** Everybody who needs a token at the same time waits for the same log-in. */
-  #logIn(connection: Connection, timeoutMs: number): Promise<void> {
+  /** Concurrent callers share one authentication attempt. */
+  #authenticate(connection: Connection, timeoutMs: number): Promise<void> {
     const login = this.#login
-    const stepMs = Math.min(timeoutMs, STEP_MAX_MS)
-    this.#underWay ??= (typeof login === 'function' ? this.#fetchToken(login) : this.#exchange(connection, stepMs)).finally(() => {
-      this.#underWay = undefined
+    const stepMs = Math.min(timeoutMs, STEP_TIMEOUT_MS)
+    this.#inFlight ??= (typeof login === 'function' ? this.#fetchToken(login) : this.#exchange(connection, stepMs)).finally(() => {
+      this.#inFlight = undefined
     })
     // A slow callback outlasts the request that started it, so that the retry finds its token.
-    return typeof login === 'function' ? awaitToken(this.#underWay, this.#runtime.timers, timeoutMs) : this.#underWay
+    return typeof login === 'function' ? awaitToken(this.#inFlight, this.#runtime.timers, timeoutMs) : this.#inFlight
   }
 
   async #fetchToken(callback: TokenCallback): Promise<void> {
@@ -94,33 +95,35 @@ export class Session {
   }
 
   async #exchange(connection: Connection, timeoutMs: number): Promise<void> {
-    const login = this.#login as PasswordLogIn
+    const login = this.#login as PasswordCredentials
     const options = { timeoutMs, signal: this.#closed.signal }
-    let refusal: unknown
+    let rejection: unknown
     for (const mechanism of this.#mechanisms) {
       try {
-        const answer = await logInByScram(mechanism, login, this.#runtime.random, (step) => connection.call('authenticate', step, options))
-        this.#learn(connection, answer)
-        if (answer.token !== '') this.#mechanisms = [mechanism]
+        const response = await authenticateWithScram(mechanism, login, this.#runtime.random, (step) =>
+          connection.call('authenticate', step, options),
+        )
+        this.#storeToken(connection, response)
+        if (response.token !== '') this.#mechanisms = [mechanism]
         return
       } catch (caught) {
         const error = TidemarkError.from(caught)
-        // A node of a version that knows no users.
+        // The node runs an older version that has no authentication.
         if (error.code === 'UNSUPPORTED') {
-          this.#open.add(connection)
+          this.#withoutAuthentication.add(connection)
           return
         }
         if (error.code !== 'UNAUTHENTICATED') throw error
-        refusal ??= error
+        rejection ??= error
       }
     }
     this.#mechanisms = SCRAM_MECHANISMS
-    throw refusal
+    throw rejection
   }
 
-  #learn(connection: Connection, { token, lastsMs }: AuthenticateResponse): void {
+  #storeToken(connection: Connection, { token, lastsMs }: AuthenticateResponse): void {
     if (token === '') {
-      this.#open.add(connection)
+      this.#withoutAuthentication.add(connection)
       return
     }
     this.#authorization = `Bearer ${token}`

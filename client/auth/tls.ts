@@ -1,4 +1,4 @@
-/** Turns the option `tls` into what secures connections. */
+/** Validates the client's `tls` option and creates the TLS context from it. */
 import * as grpc from '@grpc/grpc-js'
 import { splitAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -9,7 +9,7 @@ import type { TlsOptions } from '../types.ts'
 
 const KNOWN: KnownOptions<TlsOptions> = { ca: true, cert: true, key: true, serverName: true }
 
-/** Throws `USAGE` for what is no PEM, and for a key of another certificate. */
+/** Throws `USAGE` if an option is not PEM, or if the key does not match the certificate. */
 export function tlsClientOf(tls: true | TlsOptions): TlsClient {
   const options = tls === true ? {} : tls
   checkKnown(options, KNOWN, 'TLS')
@@ -18,23 +18,23 @@ export function tlsClientOf(tls: true | TlsOptions): TlsClient {
     if (problem !== undefined) throw new TidemarkError('USAGE', `tls.${name} ${problem}`)
   }
   if ((options.cert === undefined) !== (options.key === undefined))
-    throw new TidemarkError('USAGE', 'tls.cert and tls.key belong together: one of them is missing')
+    throw new TidemarkError('USAGE', 'tls.cert and tls.key must be set together')
   try {
     return new TlsClient(options)
   } catch (error) {
     const { message } = error as Error
-    const why = /key values mismatch/.test(message)
-      ? 'tls.key is not the key of the certificate in tls.cert'
-      : `tls cannot be used: ${message}`
-    throw new TidemarkError('USAGE', why, { cause: error })
+    const reason = /key values mismatch/.test(message)
+      ? 'tls.key does not match the certificate in tls.cert'
+      : `invalid tls option: ${message}`
+    throw new TidemarkError('USAGE', reason, { cause: error })
   }
 }
 
-/** Undefined: `text` has what `name` stands for, as far as its first line tells. */
+/** Checks only the PEM labels. Returns undefined if `text` has a block of the expected type. */
 function pemProblem(name: 'ca' | 'cert' | 'key', text: string | Buffer): string | undefined {
-  if (!text.includes('-----BEGIN ')) return 'is no PEM: it is the text of the file, not its path'
-  const what = name === 'key' ? 'PRIVATE KEY' : 'CERTIFICATE'
-  return text.includes(`${what}-----`) ? undefined : `has no ${what.toLowerCase()}: it is another file`
+  if (!text.includes('-----BEGIN ')) return 'is not in PEM format: pass the contents of the file, not its path'
+  const label = name === 'key' ? 'PRIVATE KEY' : 'CERTIFICATE'
+  return text.includes(`${label}-----`) ? undefined : `contains no ${label.toLowerCase()}: check that it is the right file`
 }
 
 export function securityOf(client: TlsClient): Security {

@@ -21,7 +21,7 @@ export function isToken(token: unknown): token is string {
   return typeof token === 'string' && /^[!-~]+$/.test(token)
 }
 
-/** Rejects with a retriable `UNAVAILABLE` if the callback throws or times out, and with `USAGE` if it returns something else than a token. */
+/** Rejects with a retriable `UNAVAILABLE` if the callback throws or times out, and with `USAGE` if its result is not a token. */
 export async function fetchToken(callback: TokenCallback, { clock, timers }: RetryRuntime, signal: AbortSignal): Promise<FetchedToken> {
   const call = async (): Promise<unknown> => {
     try {

@@ -15,16 +15,16 @@ it('quotas are set, listed and deleted; a limit that is not named stays', async 
     { user: 'ann', clientId: '', produceBytes: 10 * 1024 ** 2 },
   ])
   const deleted = () => cli(['quota', 'delete', '--for-user', 'ann', '--each-client'])
-  expect(await deleted()).toMatchObject({ code: 0, stderr: 'no quota any more: user ann, each client\n' })
+  expect(await deleted()).toMatchObject({ code: 0, stderr: 'quota deleted: user ann, each client\n' })
   expect(await json('quota', 'list')).toHaveLength(1)
-  expect(await deleted()).toMatchObject({ code: 0, stderr: expect.stringContaining('there was no such quota') })
+  expect(await deleted()).toMatchObject({ code: 0, stderr: expect.stringContaining('no such quota') })
 })
 
 it.each([
-  [['set', '--produce', '1MiB'], 'whose quota?'],
-  [['set', '--client', 'app'], 'what shall be limited?'],
-  [['delete', '--client', 'app', '--each-client'], 'for one name, or for each'],
-  [['set', '--for-user', '', '--produce', '1MiB'], 'an empty name is none'],
+  [['set', '--produce', '1MiB'], 'no user or client specified'],
+  [['set', '--client', 'app'], 'no limit specified'],
+  [['delete', '--client', 'app', '--each-client'], 'nor --client with --each-client'],
+  [['set', '--for-user', '', '--produce', '1MiB'], 'the name must not be empty'],
 ])('quota %j says what is missing', async (args, problem) => {
   const { code, stderr } = await cli(['quota', ...args])
   expect({ code, stderr }).toEqual({ code: 2, stderr: expect.stringContaining(problem) })

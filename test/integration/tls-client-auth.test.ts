@@ -57,8 +57,8 @@ async function expectRepeatedly(client: ResumingClient, expected: RegExp, author
 const OK = /^HTTP\/1.1 200 /
 const UNAUTHENTICATED = /^HTTP\/1.1 401 /
 const FORBIDDEN = /^HTTP\/1.1 403 /
-const NO_CERTIFICATE = /^HTTP\/1.1 400 .*UNAUTHENTICATED: the node wants to see a certificate/s
-const UNTRUSTED = /^HTTP\/1.1 400 .*UNAUTHENTICATED: the node does not believe this certificate/s
+const NO_CERTIFICATE = /^HTTP\/1.1 400 .*UNAUTHENTICATED: the node requires a client certificate/s
+const UNTRUSTED = /^HTTP\/1.1 400 .*UNAUTHENTICATED: the node does not trust the client certificate/s
 
 describe.each(VERSIONS)('a client that offers its previous %s session', (version) => {
   it('needs a trusted certificate on every connection with client_auth=need', async () => {

@@ -128,9 +128,9 @@ describe('a client', () => {
   })
 
   it.each([
-    [{ ca: './ca.pem' }, /tls\.ca is no PEM/],
-    [{ cert: own().cert }, /belong together/],
-    [{ cert: own().cert, key: own().key }, /is not the key of the certificate/],
+    [{ ca: './ca.pem' }, /tls\.ca is not in PEM format/],
+    [{ cert: own().cert }, /must be set together/],
+    [{ cert: own().cert, key: own().key }, /does not match the certificate/],
     [{ ca: own().key }, /has no certificate/],
   ])('refuses options that cannot work', async (options, message) => {
     await expect(connect(1, { tls: options })).rejects.toMatchObject({ code: 'USAGE', message: expect.stringMatching(message) })
@@ -145,8 +145,8 @@ describe('the files of a certificate', () => {
   it.each([
     ['/certs/node.pem', undefined, 'tls.cert: /certs/node.pem cannot be read: there is no such file'],
     ['/certs/node.pem', 'nothing', 'tls.cert: /certs/node.pem has no certificate as PEM'],
-    ['/certs/node.pem', certificate({ nowMs: 0, days: 1 }).cert, 'tls.key: /certs/node.key is not the key of'],
-    ['/certs/node.key', certificate().key, 'tls.key: /certs/node.key is not the key of the certificate in /certs/node.pem'],
+    ['/certs/node.pem', certificate({ nowMs: 0, days: 1 }).cert, 'tls.key: /certs/node.key does not match the certificate'],
+    ['/certs/node.key', certificate().key, 'tls.key: /certs/node.key does not match the certificate in /certs/node.pem'],
     ['/certs/ca.pem', '', 'tls.ca: /certs/ca.pem has no certificate as PEM'],
   ])('end the start if they are wrong: %s', async (path, content, message) => {
     const [node] = (await clusterOf(1)) as [TestNode]
@@ -158,7 +158,7 @@ describe('the files of a certificate', () => {
 
   it('end the start if the certificate has expired', async () => {
     await expect(oneNode({}, certificate({ nowMs: 0, days: 1 }))).rejects.toMatchObject({
-      message: 'tls.cert: /certs/node.pem has expired on 1970-01-02T00:00:00.000Z',
+      message: 'tls.cert: /certs/node.pem expired on 1970-01-02T00:00:00.000Z',
     })
   })
 
@@ -168,7 +168,7 @@ describe('the files of a certificate', () => {
     await writeFile(node.files, '/certs/node.pem', fresh.cert)
     const health = await until(
       () => page(node, '/healthz'),
-      ({ text }) => text.includes('is not the key of'),
+      ({ text }) => text.includes('does not match the certificate'),
     )
     expect(JSON.parse(health.text)).toMatchObject({ status: 'healthy', warnings: [{ code: 'CERTIFICATE' }] })
     await writeFile(node.files, '/certs/node.key', fresh.key)

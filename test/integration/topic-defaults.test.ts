@@ -129,7 +129,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await leader.stop()
     await expect.poll(async () => (await admin.describeTopic('strict')).partitions[0]?.isr).toHaveLength(2)
     const sent = cluster.tm.producer({ deliveryTimeout: '1s' }).send('strict', { value: 'refused' })
-    await expect(sent).rejects.toThrow('2 replicas in sync and needs 3')
+    await expect(sent).rejects.toThrow('2 in-sync replicas and needs 3')
     await admin.alterClusterConfigs({ reset: ['min.insync.replicas'] })
     expect(await cluster.tm.producer().send('strict', { value: 'accepted' })).toMatchObject({ offset: 0n })
   })

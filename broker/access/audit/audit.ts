@@ -1,51 +1,50 @@
 /**
- * Who did what to which resource, allowed or not, and from where: a line in the log of the node, and a record of the topic `__audit`.
+ * The audit log: logins, denials and administrative changes. Each event is written to the node's log and to the topic `__audit`.
  *
- * What somebody asks for happens whether or not its record can be written: a full disk must not lock out the administrator who mends it. The
- * line stands in the log in any case. Records wait in memory, up to a bound; beyond it they are dropped and counted. After a lost answer a
- * record may stand in the topic twice.
+ * A request proceeds even if its audit record cannot be written, so that a full disk does not lock out the administrator who has to fix it.
+ * Records are buffered in memory up to a limit, beyond which they are dropped and counted. The event is in the node's log either way. A
+ * retry after a lost response can duplicate a record in the topic.
  *
- * Secrets never come here: whoever notes something names it, and does not quote it.
+ * Callers must not pass secrets. Refer to a password or a token by name only.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
 import { type Access, ANONYMOUS, hostOf } from '../access.ts'
-import type { Decided } from '../access-control.ts'
+import type { AuthorizationEvent } from '../access-control.ts'
 
-/** Records that wait to be written, a few hundred bytes each. */
+/** Maximum number of buffered records. Each takes a few hundred bytes. */
 export const WAITING_MAX = 10_000
 
-/** Records written at once. */
-const WRITTEN_AT_ONCE = 500
+const BATCH_RECORDS_MAX = 500
 
-/** Between two attempts while the topic cannot be written. */
-const AGAIN_MS = 1000
+/** Backoff after a failed write to the topic. */
+const RETRY_MS = 1000
 
 const TEXT_LENGTH_MAX = 1000
 
 export interface AuditEvent {
-  /** As in `User:billing`. */
+  /** For example `User:billing`. */
   readonly principal: string
-  /** The address that it came from. */
+  /** The client's IP address. */
   readonly host: string
-  /** `log-in`, what was changed (`create`, `alter`, `delete` …), or the operation that a right is missing for. */
+  /** `log-in`, the kind of change (`create`, `alter`, `delete` …), or the operation that was denied. */
   readonly action: string
   /** `topic`, `group`, `schedule`, `push`, `user`, `token`, `rule`, `quota`, `node`, `cluster` … */
   readonly type: string
   readonly name: string
   readonly isAllowed: boolean
-  /** More for people. */
+  /** Additional human-readable information. */
   readonly details?: string | undefined
 }
 
-/** A record as it is written. */
+/** A serialized event, ready to be produced. */
 export interface AuditRecord {
   readonly key: string
   readonly value: string
   readonly atMs: number
 }
 
-/** Whoever asks for something: a part of `RequestContext`. */
+/** The part of `RequestContext` that identifies the caller. */
 export interface AuditedCaller {
   readonly access: Pick<Access, 'principal'>
   readonly peer: string
@@ -57,11 +56,11 @@ export type WriteAudit = (records: readonly AuditRecord[]) => Promise<void>
 export class Audit {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers' | 'log'>
   readonly #nodeId: number
-  /** Undefined: there is only the log. */
+  /** Undefined if events go only to the node's log. */
   readonly #write: WriteAudit | undefined
-  #waiting: AuditRecord[] = []
+  #buffered: AuditRecord[] = []
   #writing: Promise<void> | undefined
-  #pause: { readonly timer: Timer; readonly end: () => void } | undefined
+  #backoff: { readonly timer: Timer; readonly end: () => void } | undefined
   #droppedCount = 0
   #isOpen = false
   #isClosing = false
@@ -72,38 +71,43 @@ export class Audit {
     this.#write = write
   }
 
-  /** Records that are in the log only. */
+  /** The number of events that were logged but not written to the topic. */
   get droppedCount(): number {
     return this.#droppedCount
   }
 
-  /** The node serves: what is noted can be written from now on. */
+  /** Starts writing to the topic. Call it once the node is serving requests. */
   open(): void {
     this.#isOpen = true
-    this.#writeOn()
+    this.#startWriting()
   }
 
-  /** Somebody lacks a right. `isEnforced`: false where that is only told. */
-  decided({ isEnforced, isAllowed, operation, ...decision }: Decided): void {
+  /** Records a denial. If `isEnforced` is false, the request proceeded anyway. */
+  decided({ isEnforced, isAllowed, operation, ...decision }: AuthorizationEvent): void {
     this.#runtime.log.warn(isEnforced ? 'access.refused' : 'access.would-be-refused', { operation, ...decision })
-    this.#keep({ ...decision, action: operation, isAllowed: isAllowed || !isEnforced, details: isEnforced ? undefined : 'lacks the right' })
+    this.#enqueue({
+      ...decision,
+      action: operation,
+      isAllowed: isAllowed || !isEnforced,
+      details: isEnforced ? undefined : 'lacks the right',
+    })
   }
 
   loggedIn(user: string, host: string): void {
     const principal = `User:${user}`
     this.#runtime.log.info('access.logged-in', { principal, host })
-    this.#keep({ principal, host, action: 'log-in', type: 'cluster', name: '', isAllowed: true })
+    this.#enqueue({ principal, host, action: 'log-in', type: 'cluster', name: '', isAllowed: true })
   }
 
-  /** `user`: undefined where it is not sure that what was given is a name. */
+  /** `user` is undefined unless the claimed name is an existing user, because it could be a misplaced password. */
   logInRefused(user: string | undefined, host: string, reason: string): void {
     const principal = user === undefined ? ANONYMOUS : `User:${user}`
-    const details = short(reason)
+    const details = truncate(reason)
     this.#runtime.log.warn('access.log-in-refused', { principal, host, reason: details })
-    this.#keep({ principal, host, action: 'log-in', type: 'cluster', name: '', isAllowed: false, details })
+    this.#enqueue({ principal, host, action: 'log-in', type: 'cluster', name: '', isAllowed: false, details })
   }
 
-  /** Somebody has changed something. */
+  /** Records an administrative change. */
   changed(
     { access, peer }: AuditedCaller,
     { action, type, name, details }: Pick<AuditEvent, 'action' | 'type' | 'name' | 'details'>,
@@ -113,30 +117,30 @@ export class Audit {
       host: hostOf(peer),
       action,
       type,
-      name: short(name),
-      details: details ? short(details) : undefined,
+      name: truncate(name),
+      details: details ? truncate(details) : undefined,
     }
     this.#runtime.log.info('access.changed', event)
-    this.#keep({ ...event, isAllowed: true })
+    this.#enqueue({ ...event, isAllowed: true })
   }
 
-  /** Writes what waits, for at most `graceMs`. What is noted afterwards is in the log only. */
+  /** Flushes buffered records for at most `graceMs`. Later events go only to the node's log. */
   async close(graceMs: number): Promise<void> {
     this.#isClosing = true
-    this.#pause?.end()
+    this.#backoff?.end()
     if (this.#writing !== undefined) {
-      const isOver = Promise.withResolvers<void>()
-      const timer = this.#runtime.timers.after(graceMs, isOver.resolve)
-      await Promise.race([this.#writing, isOver.promise])
+      const timeout = Promise.withResolvers<void>()
+      const timer = this.#runtime.timers.after(graceMs, timeout.resolve)
+      await Promise.race([this.#writing, timeout.promise])
       timer.cancel()
     }
     this.#isOpen = false
-    this.#drop(this.#waiting.splice(0).length)
+    this.#drop(this.#buffered.splice(0).length)
   }
 
-  #keep({ principal, host, action, type, name, isAllowed, details }: AuditEvent): void {
+  #enqueue({ principal, host, action, type, name, isAllowed, details }: AuditEvent): void {
     if (this.#write === undefined) return
-    if (this.#waiting.length >= WAITING_MAX || (this.#isClosing && !this.#isOpen)) {
+    if (this.#buffered.length >= WAITING_MAX || (this.#isClosing && !this.#isOpen)) {
       this.#drop(1)
       return
     }
@@ -145,59 +149,63 @@ export class Audit {
     const event = {
       time,
       node: this.#nodeId,
-      principal: short(principal),
+      principal: truncate(principal),
       host,
       action,
       type,
-      name: short(name),
+      name: truncate(name),
       allowed: isAllowed,
       details,
     }
-    this.#waiting.push({ key: event.principal, value: JSON.stringify(event), atMs })
-    this.#writeOn()
+    this.#buffered.push({ key: event.principal, value: JSON.stringify(event), atMs })
+    this.#startWriting()
   }
 
-  #writeOn(): void {
-    if (!this.#isOpen || this.#writing !== undefined || this.#waiting.length === 0) return
+  #startWriting(): void {
+    if (!this.#isOpen || this.#writing !== undefined || this.#buffered.length === 0) return
     this.#writing = this.#writeAll().finally(() => {
       this.#writing = undefined
     })
   }
 
   async #writeAll(): Promise<void> {
-    let isTold = false
-    while (this.#isOpen && this.#waiting.length > 0) {
-      const records = this.#waiting.slice(0, WRITTEN_AT_ONCE)
+    let hasWarned = false
+    while (this.#isOpen && this.#buffered.length > 0) {
+      const records = this.#buffered.slice(0, BATCH_RECORDS_MAX)
       try {
         await this.#write?.(records)
-        this.#waiting.splice(0, records.length)
+        this.#buffered.splice(0, records.length)
       } catch (error) {
-        if (!isTold) this.#runtime.log.warn('audit.not-written', { waitingCount: this.#waiting.length, error: TidemarkError.from(error) })
-        isTold = true
+        if (!hasWarned)
+          this.#runtime.log.warn('audit.not-written', { waitingCount: this.#buffered.length, error: TidemarkError.from(error) })
+        hasWarned = true
         if (this.#isClosing) return
-        await this.#rest()
+        await this.#backOff()
       }
     }
   }
 
-  #rest(): Promise<void> {
+  #backOff(): Promise<void> {
     return new Promise((resolve) => {
       const end = (): void => {
-        this.#pause?.timer.cancel()
-        this.#pause = undefined
+        this.#backoff?.timer.cancel()
+        this.#backoff = undefined
         resolve()
       }
-      this.#pause = { timer: this.#runtime.timers.after(AGAIN_MS, end), end }
+      this.#backoff = { timer: this.#runtime.timers.after(RETRY_MS, end), end }
     })
   }
 
   #drop(count: number): void {
     if (count > 0 && (this.#droppedCount === 0 || this.#isClosing))
-      this.#runtime.log.error('audit.dropped', { reason: 'the topic __audit cannot be written: these are in the log only', count })
+      this.#runtime.log.error('audit.dropped', {
+        reason: 'cannot write to the topic __audit; these events are only in the node log',
+        count,
+      })
     this.#droppedCount += count
   }
 }
 
-function short(text: string): string {
+function truncate(text: string): string {
   return text.length > TEXT_LENGTH_MAX ? `${text.slice(0, TEXT_LENGTH_MAX)}…` : text
 }

@@ -5,22 +5,20 @@ import type { Audit, AuditedCaller, AuditEvent } from './audit.ts'
 export type Change = Pick<AuditEvent, 'action' | 'type' | 'name' | 'details'>
 
 export interface ChangeDescriber<Request, Result> {
-  /** The change that a request asks for. Undefined: none, as in a dry run. */
+  /** The change that a request would make. Undefined if there is none, as in a dry run. */
   requested(request: Request): Change | undefined
-  /** What the result shows was changed; undefined: nothing. Without this method, a result means that the requested change was made. */
+  /**
+   * The change that was made according to the result, or undefined if none was. By default, a result means that the requested change was
+   * made.
+   */
   applied?(requested: Change, result: Result): Change | undefined
 }
 
 /** The node that receives the request from the client records it, so a forwarded request is not recorded a second time. */
-export function audited<
-  Context extends AuditedCaller & { readonly isForwarded: boolean },
-  Host extends { readonly audit: Audit | undefined },
-  Request,
-  Result,
->(
+export function audited<Context extends AuditedCaller & { readonly isForwarded: boolean }, Host, Request, Result>(
   operation: (context: Context, broker: Host, request: Request) => Promise<Result>,
   describer: ChangeDescriber<NoInfer<Request>, NoInfer<Result>>,
-): (context: Context, broker: Host, request: Request) => Promise<Result> {
+): (context: Context, broker: Host & { readonly audit: Audit | undefined }, request: Request) => Promise<Result> {
   return async (context, broker, request) => {
     const { audit } = broker
     const requested = context.isForwarded ? undefined : describer.requested(request)

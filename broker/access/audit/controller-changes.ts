@@ -1,4 +1,6 @@
-/** What the requests to the active controller change, for the audit: the one way by which topics, settings, users, rights and nodes change. */
+/**
+ * Derives audit events from controller requests. All changes to topics, settings, users, ACLs and nodes go through the active controller.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import type { ActiveController, AskOptions } from '../../../controller/active-controller.ts'
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
@@ -14,7 +16,7 @@ import { afterFailure, type Change } from './audited.ts'
 
 type ChangesOf<Call extends ControllerCall> = (request: RequestOf<Call>) => readonly (Change | undefined)[]
 
-/** One entry per entry of the answer, in the order of the request; undefined: it is no change. */
+/** For each call, one element per entry of the response, in request order. An undefined element is not audited. */
 const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
   createTopics: ({ topics, validateOnly }) =>
     validateOnly ? [] : topics.map(({ name, configs }) => ({ action: 'create', type: 'topic', name, details: settings(configs) })),
@@ -52,11 +54,11 @@ const CHANGES: { readonly [Call in ControllerCall]?: ChangesOf<Call> } = {
     ...removedUsers.map((name) => ({ action: 'delete', type: 'user', name })),
     ...records.map(changeOfAccess),
   ],
-  alterPush: (request) => [changeOfPush(request)],
+  alterPush: (request) => [changeOfWebhook(request)],
   electLeaders: ({ type }) => [{ action: 'elect-leaders', type: 'cluster', name: '', details: type }],
 }
 
-/** For the calls whose response, not their request, says what was changed. */
+/** For the calls whose changes are known only from the response. */
 const APPLIED: { readonly [Call in ControllerCall]?: (request: RequestOf<Call>, response: ResponseOf<Call>) => readonly Change[] } = {
   electLeaders: ({ type }, { partitions }) => {
     const elected = partitions.filter(({ error }) => error === undefined)
@@ -67,8 +69,8 @@ const APPLIED: { readonly [Call in ControllerCall]?: (request: RequestOf<Call>, 
   },
 }
 
-/** The settings of a push subscription that an update can change. Only their names are recorded, because values can be secret. */
-const PUSH_SETTINGS = [
+/** The webhook settings that an update can change. Only their names are recorded, because values can be secret. */
+const WEBHOOK_SETTINGS = [
   'url',
   'filter',
   'headers',
@@ -80,22 +82,22 @@ const PUSH_SETTINGS = [
   'owner',
 ] as const satisfies readonly (keyof StoredSubscription)[]
 
-/** A controller that tells the audit what was changed by whom. What another node passes on, that node has told. */
+/** Wraps a controller client so that changes are audited with their caller. Forwarded requests are audited by the forwarding node. */
 export function auditedController(controller: Pick<ActiveController, 'ask'>, audit: Audit): Pick<ActiveController, 'ask'> {
   return {
     async ask<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options?: AskOptions): Promise<ResponseOf<Call>> {
       const changes = isCaller(options) && !options.isForwarded ? (CHANGES[call]?.(request) ?? []) : []
       if (changes.length === 0) return controller.ask(call, request, options)
-      const note = (change: Change | undefined): void => {
+      const record = (change: Change | undefined): void => {
         if (change !== undefined) audit.changed(options as AuditedCaller, change)
       }
       try {
-        const answer = await controller.ask(call, request, options)
-        const errors = errorsOf(answer)
-        for (const change of APPLIED[call]?.(request, answer) ?? changes.filter((_, at) => errors[at] === undefined)) note(change)
-        return answer
+        const response = await controller.ask(call, request, options)
+        const errors = errorsOf(response)
+        for (const change of APPLIED[call]?.(request, response) ?? changes.filter((_, at) => errors[at] === undefined)) record(change)
+        return response
       } catch (error) {
-        for (const change of changes) note(change && afterFailure(change, error))
+        for (const change of changes) record(change && afterFailure(change, error))
         throw error
       }
     },
@@ -106,10 +108,10 @@ function isCaller(options: AskOptions | undefined): options is AskOptions & Audi
   return options !== undefined && 'access' in options && 'peer' in options
 }
 
-/** Why single entries were not changed. */
-function errorsOf(answer: ResponseOf<ControllerCall>): readonly (TidemarkError | undefined)[] {
-  const [entries] = Object.values(answer).filter((value) => Array.isArray(value)) as { readonly error?: TidemarkError }[][]
-  return entries?.map(({ error }) => error) ?? ('error' in answer ? [answer.error] : [])
+/** Extracts the per-entry errors of a response. */
+function errorsOf(response: ResponseOf<ControllerCall>): readonly (TidemarkError | undefined)[] {
+  const [entries] = Object.values(response).filter((value) => Array.isArray(value)) as { readonly error?: TidemarkError }[][]
+  return entries?.map(({ error }) => error) ?? ('error' in response ? [response.error] : [])
 }
 
 /** No topic, group or cluster setting is secret. Any other key can be, such as Kafka's `ssl.key.password`, so its value is left out. */
@@ -122,17 +124,17 @@ function settings(configs: Readonly<Record<string, string>>): string {
 }
 
 /** Records only the origin of the URL: many services put a secret into the path or the query string. */
-function changeOfPush({ name, before, after }: AlterPushRequest): Change | undefined {
+function changeOfWebhook({ name, before, after }: AlterPushRequest): Change | undefined {
   if (after === undefined) return { action: 'delete', type: 'push', name }
   const route = `${after.topic} to ${URL.parse(after.url)?.origin ?? 'an invalid URL'}`
   if (before === undefined) return { action: 'create', type: 'push', name, details: route }
   // This is the last step of a resume, which is recorded as a whole.
   if (before.resumedMs !== after.resumedMs) return undefined
-  const changed = PUSH_SETTINGS.filter((key) => !isDeepStrictEqual(before[key], after[key]))
+  const changed = WEBHOOK_SETTINGS.filter((key) => !isDeepStrictEqual(before[key], after[key]))
   return { action: 'alter', type: 'push', name, details: `${route}; changed: ${changed.join(', ') || 'nothing'}` }
 }
 
-/** Names what was changed. Of a password or a token nothing is told but its name. */
+/** Describes a change of a credential, ACL or quota. Secrets are omitted. */
 function changeOfAccess({ entry, removed }: AccessRecord): Change | undefined {
   const action = removed ? 'delete' : 'alter'
   switch (entry?.$case) {

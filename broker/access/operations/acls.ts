@@ -1,24 +1,26 @@
-/** Rules of who may do what: to list, to add, to remove, and to ask what they come to. */
+/** The operations that list, create, delete and evaluate ACLs. */
 import { accessKey, type Acl } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { ACL_OPERATIONS, type AclOperation, CLUSTER_NAME, RESOURCE_TYPES, type ResourceType } from '../access.ts'
 import { AclIndex, type Verdict } from '../acl-index.ts'
-import type { Broker } from '../../broker.ts'
-import { checkCount } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../request-context.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+
+export type AclsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'controller' | 'view'>
 
 export const ACLS_PER_REQUEST_MAX = 10_000
 
 const TEXT_LENGTH_MAX = 1024
 
-/** Rules that have all that is named. Undefined: any. */
+/** Selects the ACLs that match every field that is set. */
 export interface AclFilter {
   readonly principal?: string | undefined
   readonly host?: string | undefined
   readonly operation?: string | undefined
   readonly resourceType?: string | undefined
   readonly resourceName?: string | undefined
-  /** `matching`: whatever counts for the resource of that name, by a prefix or for all as well. */
+  /** `matching` selects every ACL that applies to the named resource, including prefixed and wildcard ACLs. */
   readonly pattern?: 'exact' | 'prefixed' | 'matching' | undefined
   readonly denied?: boolean | undefined
 }
@@ -38,25 +40,25 @@ export interface AccessQuestion {
   readonly operation: AclOperation
   readonly resourceType: ResourceType
   readonly resourceName: string
-  /** Rules that count as if they were there. */
+  /** ACLs to evaluate as if they existed. */
   readonly added: readonly Acl[]
-  /** Rules that count as if they were gone. */
+  /** ACLs to evaluate as if they had been deleted. */
   readonly removed: readonly Acl[]
 }
 
-export async function describeAcls(context: RequestContext, broker: Broker, filter: AclFilter): Promise<Acl[]> {
+export async function describeAcls(context: RequestContext, broker: AclsDeps, filter: AclFilter): Promise<Acl[]> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
-  await broker.catchUp.present()
+  await broker.catchUp.sync()
   return matching(allAcls(broker), filter).sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1))
 }
 
-/** One result per rule, in order. A rule that exists already is no error. */
-export async function createAcls(context: RequestContext, broker: Broker, acls: readonly Acl[]): Promise<AclResult[]> {
+/** Returns one result per ACL, in order. Creating an existing ACL is not an error. */
+export async function createAcls(context: RequestContext, broker: AclsDeps, acls: readonly Acl[]): Promise<AclResult[]> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   checkCount('rules', acls.length, ACLS_PER_REQUEST_MAX)
-  const results = acls.map((acl) => ({ acl, error: problemOf(acl) }))
+  const results = acls.map((acl) => ({ acl, error: validationError(acl) }))
   const records = results.flatMap(({ acl, error }) =>
     error === undefined ? [{ entry: { $case: 'acl' as const, value: acl }, removed: false }] : [],
   )
@@ -64,12 +66,12 @@ export async function createAcls(context: RequestContext, broker: Broker, acls: 
   return results.map(({ error }) => ({ error }))
 }
 
-/** Removes what each filter finds. One result per filter, in order. */
-export async function removeAcls(context: RequestContext, broker: Broker, filters: readonly AclFilter[]): Promise<RemovedAcls[]> {
+/** Deletes the ACLs that match each filter. Returns one result per filter, in order. */
+export async function removeAcls(context: RequestContext, broker: AclsDeps, filters: readonly AclFilter[]): Promise<RemovedAcls[]> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   checkCount('filters', filters.length, ACLS_PER_REQUEST_MAX)
-  await broker.catchUp.present()
+  await broker.catchUp.sync()
   const all = allAcls(broker)
   const results = filters.map((filter) => ({ error: undefined, removed: matching(all, filter) }))
   const records = [...new Set(results.flatMap(({ removed }) => removed))].map((value) => ({
@@ -80,21 +82,21 @@ export async function removeAcls(context: RequestContext, broker: Broker, filter
   return results
 }
 
-/** Whether a principal may do something, and which rule says so. Counts where rights are not enforced yet, too. */
+/** Evaluates a permission and returns the deciding ACL, whether or not ACLs are enforced. */
 export async function checkAccess(
   context: RequestContext,
-  broker: Broker,
-  { added, removed, ...question }: AccessQuestion,
+  broker: AclsDeps,
+  { added, removed, ...request }: AccessQuestion,
 ): Promise<Verdict & { readonly isAdmin: boolean }> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
   checkCount('rules', added.length + removed.length, ACLS_PER_REQUEST_MAX)
   for (const acl of added) {
-    const problem = problemOf(acl)
+    const problem = validationError(acl)
     if (problem !== undefined) throw problem
   }
-  await broker.catchUp.present()
-  const isAdmin = broker.config.auth.admins.some((admin) => question.principal === `User:${admin}`)
+  await broker.catchUp.sync()
+  const isAdmin = broker.config.auth.admins.some((admin) => request.principal === `User:${admin}`)
   if (isAdmin) return { isAllowed: true, rule: undefined, isAdmin }
   const index = new AclIndex()
   const rules = new Map(broker.view.image.access)
@@ -102,15 +104,15 @@ export async function checkAccess(
   for (const entry of entriesOf(removed)) rules.delete(accessKey(entry))
   for (const entry of entriesOf(added)) rules.set(accessKey(entry), entry)
   for (const [key, after] of rules) index.apply({ key, before: undefined, after })
-  return { ...index.decide({ ...question, type: question.resourceType, name: question.resourceName }), isAdmin }
+  return { ...index.decide({ ...request, type: request.resourceType, name: request.resourceName }), isAdmin }
 }
 
-function allAcls(broker: Broker): Acl[] {
+function allAcls(broker: AclsDeps): Acl[] {
   return [...broker.view.image.access.values()].flatMap(({ $case, value }) => ($case === 'acl' ? [value] : []))
 }
 
-function matching(acls: readonly Acl[], { pattern, resourceName, ...wanted }: AclFilter): Acl[] {
-  const same = Object.entries(wanted).filter(([, value]) => value !== undefined)
+function matching(acls: readonly Acl[], { pattern, resourceName, ...fields }: AclFilter): Acl[] {
+  const same = Object.entries(fields).filter(([, value]) => value !== undefined)
   return acls.filter((acl) => same.every(([key, value]) => acl[key as keyof Acl] === value) && namesResource(acl, resourceName, pattern))
 }
 
@@ -125,18 +127,21 @@ function sortKey({ principal, resourceType, resourceName, operation }: Acl): str
   return JSON.stringify([principal, resourceType, resourceName, operation])
 }
 
-function problemOf(acl: Acl): TidemarkError | undefined {
+function validationError(acl: Acl): TidemarkError | undefined {
   const { principal, host, operation, resourceType, resourceName, prefixed } = acl
-  const wrong = (problem: string): TidemarkError => new TidemarkError('INVALID_REQUEST', problem)
-  if (!/^User:./u.test(principal)) return wrong(`a principal is written as User:name, not ${JSON.stringify(principal.slice(0, 80))}`)
+  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_REQUEST', problem)
+  if (!/^User:./u.test(principal))
+    return invalid(`the principal must have the form User:name, got ${JSON.stringify(principal.slice(0, 80))}`)
   if (!(ACL_OPERATIONS as readonly string[]).includes(operation))
-    return wrong(`there is no operation ${JSON.stringify(operation.slice(0, 80))}`)
+    return invalid(`unknown operation ${JSON.stringify(operation.slice(0, 80))}`)
   if (!(RESOURCE_TYPES as readonly string[]).includes(resourceType))
-    return wrong(`there is no resource of the type ${JSON.stringify(resourceType.slice(0, 80))}`)
-  if (resourceName === '') return wrong('a rule names a resource, or * for all')
-  if (prefixed && resourceName === '*') return wrong('* stands for every name, and is no beginning of one')
-  if (resourceType === 'cluster' && resourceName !== CLUSTER_NAME) return wrong(`the only cluster is called ${CLUSTER_NAME}`)
-  if (host === '') return wrong('a rule names an address, or * for any')
+    return invalid(`unknown resource type ${JSON.stringify(resourceType.slice(0, 80))}`)
+  if (resourceName === '') return invalid('the resource name of an ACL must not be empty; use * for all resources')
+  if (prefixed && resourceName === '*') return invalid('the wildcard * cannot be used as a prefix')
+  if (resourceType === 'cluster' && resourceName !== CLUSTER_NAME) return invalid(`the cluster resource must be named ${CLUSTER_NAME}`)
+  if (host === '') return invalid('the host of an ACL must not be empty; use * for any address')
   const tooLong = [principal, host, resourceName].find((text) => text.length > TEXT_LENGTH_MAX || /\p{Cc}/u.test(text))
-  return tooLong === undefined ? undefined : wrong('a rule has a text that is too long, or has characters that no name has')
+  return tooLong === undefined
+    ? undefined
+    : invalid(`the principal, host and resource name of an ACL must have at most ${TEXT_LENGTH_MAX} characters and no control characters`)
 }

@@ -1,16 +1,16 @@
-/** Logs a caller in, who gets a token for all further calls to any node. */
+/** The `Authenticate` operation: exchanges a password for a session token that is valid on every node. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isScramMechanism } from '../../../protocol/scram.ts'
 import type { Login } from '../access-control.ts'
-import type { BegunLogIn, BegunLogIns } from '../begun-log-ins.ts'
+import type { PendingExchange, BegunLogIns } from '../begun-log-ins.ts'
 import { hostOf } from '../access.ts'
 import type { Guard } from '../guard.ts'
 import { SESSION_MS } from '../logins.ts'
 import { wrongPassword } from '../scram-exchange.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../request-context.ts'
+import type { AccessServices } from '../services.ts'
 
-/** Of whatever a stranger sends here. */
+/** Limit on each string in the request, which comes from an unauthenticated client. */
 const TEXT_LENGTH_MAX = 4096
 
 export type LogInStep =
@@ -19,72 +19,81 @@ export type LogInStep =
   | { readonly kind: 'password'; readonly user: string; readonly password: string }
 
 export interface LogInAnswer {
-  /** After the first step of SCRAM. */
+  /** Set after the first step of SCRAM. */
   readonly exchangeId?: Buffer
-  /** What the node says in SCRAM. */
+  /** The SCRAM server-first or server-final message. */
   readonly message?: string
-  /** After the last step. */
+  /** Set after the last step. */
   readonly session?: { readonly token: string; readonly expiresMs: number; readonly lastsMs: number }
 }
 
 /**
- * Answers with nothing where `auth.mode` is off: a client that would log in is welcome there, and such a node need not have any users.
+ * Returns an empty result if `auth.mode` is `off`, so that a client with credentials can also use a node that has no users.
  *
- * Rejects with `UNAUTHENTICATED`, and with `BUSY` after too many wrong log-ins from the same address.
+ * Rejects with `UNAUTHENTICATED`, or with `BUSY` after too many failed attempts from the same address.
  */
-export async function authenticate(context: RequestContext, broker: Broker, begun: BegunLogIns, step: LogInStep): Promise<LogInAnswer> {
+export async function authenticate(
+  context: RequestContext,
+  broker: Pick<AccessServices, 'checkServing' | 'guard'>,
+  exchanges: BegunLogIns,
+  step: LogInStep,
+): Promise<LogInAnswer> {
   broker.checkServing()
   const { guard } = broker
   if (guard === undefined) return {}
   const host = hostOf(context.peer)
   guard.logins.checkPatience(host)
-  const logIn = step.kind === 'scram-proof' ? begun.take(host, step.exchangeId) : undefined
+  const pending = step.kind === 'scram-proof' ? exchanges.take(host, step.exchangeId) : undefined
   try {
-    return await take(guard, context, begun, step, logIn)
+    return await runStep(guard, context, exchanges, step, pending)
   } catch (error) {
     if (TidemarkError.is(error) && error.code === 'UNAUTHENTICATED')
-      guard.logins.failed(host, error, step.kind === 'password' ? step.user : logIn?.exchange.user)
+      guard.logins.failed(host, error, step.kind === 'password' ? step.user : pending?.exchange.user)
     throw error
   }
 }
 
-async function take(
+async function runStep(
   guard: Guard,
   { peer }: RequestContext,
-  begun: BegunLogIns,
+  exchanges: BegunLogIns,
   step: LogInStep,
-  logIn: BegunLogIn | undefined,
+  pending: PendingExchange | undefined,
 ): Promise<LogInAnswer> {
   const host = hostOf(peer)
   const texts = step.kind === 'password' ? [step.user, step.password] : [step.message]
   if (texts.some((text) => text.length > TEXT_LENGTH_MAX))
-    throw new TidemarkError('UNAUTHENTICATED', `a log-in has texts of at most ${TEXT_LENGTH_MAX} characters`, { outcome: 'failed' })
+    throw new TidemarkError('UNAUTHENTICATED', `a user name, password or SCRAM message must have at most ${TEXT_LENGTH_MAX} characters`, {
+      outcome: 'failed',
+    })
   switch (step.kind) {
     case 'scram-start': {
       const { mechanism, message } = step
       if (!isScramMechanism(mechanism))
-        throw new TidemarkError('UNSUPPORTED', 'users log in by SCRAM-SHA-256 or SCRAM-SHA-512', { outcome: 'failed' })
+        throw new TidemarkError('UNSUPPORTED', 'unsupported mechanism: use SCRAM-SHA-256 or SCRAM-SHA-512', { outcome: 'failed' })
       const exchange = guard.logins.scram(mechanism)
-      const answer = exchange.begin(message)
-      return { exchangeId: begun.add(host, { exchange, mechanism }), message: answer }
+      const serverFirst = exchange.begin(message)
+      return { exchangeId: exchanges.add(host, { exchange, mechanism }), message: serverFirst }
     }
     case 'scram-proof': {
-      if (logIn === undefined)
-        throw new TidemarkError('UNAUTHENTICATED', 'the log-in has not begun at this node, or took too long', { outcome: 'failed' })
-      const { exchange, mechanism } = logIn
+      if (pending === undefined)
+        throw new TidemarkError('UNAUTHENTICATED', 'the SCRAM exchange has timed out, or was not started on this node', {
+          outcome: 'failed',
+        })
+      const { exchange, mechanism } = pending
       const message = exchange.finish(step.message)
       return { message, ...sessionOf(guard, guard.logins.loginOf(exchange, mechanism)) }
     }
     case 'password':
       if (!guard.isPrivate(peer))
-        throw new TidemarkError('TLS_REQUIRED', 'a password crosses the network only with TLS', { outcome: 'failed' })
+        throw new TidemarkError('TLS_REQUIRED', 'a plaintext password requires TLS: connect with TLS, or use SCRAM', { outcome: 'failed' })
       return sessionOf(guard, await guard.logins.checkPassword(step.user, step.password))
   }
 }
 
 function sessionOf(guard: Guard, login: Login): LogInAnswer {
   const session = guard.logins.sessionOf(login)
-  // The password was taken away in this moment.
+  // The password was removed during the exchange.
   if (session === undefined) throw wrongPassword()
   return { session: { ...session, lastsMs: SESSION_MS } }
 }

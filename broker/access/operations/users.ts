@@ -1,25 +1,26 @@
-/** Users: their passwords and tokens. What is kept of either is too little to log in with. */
+/** The operations on users, passwords and tokens. The cluster stores only digests, which are not sufficient to authenticate. */
 import type { AccessEntry, AccessRecord, AccessToken, ScramCredential } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isScramMechanism, ITERATIONS_MAX, ITERATIONS_MIN, type ScramMechanism } from '../../../protocol/scram.ts'
 import { CLUSTER_NAME } from '../access.ts'
 import { digestOfToken, TOKEN_PREFIX } from '../logins.ts'
 import { secretsOf } from '../scram-exchange.ts'
-import type { Broker } from '../../broker.ts'
-import { checkCount } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../request-context.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+
+export type UsersDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'runtime' | 'time' | 'view'>
 
 export const USERS_PER_REQUEST_MAX = 1000
 
-/** Longer names are none of people or programs. */
 const NAME_LENGTH_MAX = 256
 const SALT_BYTES_MAX = 256
 const TOKEN_BYTES = 32
 
-/** A password as a client hands it over: salted, so that the node never sees it. */
+/** A password that the client has salted, so that the node does not receive the plaintext. */
 export interface PasswordChange {
   readonly user: string
-  /** A name that this version does not know is refused. */
+  /** Not yet validated: an unknown mechanism is rejected with `UNSUPPORTED`. */
   readonly mechanism: string
   readonly iterations: number
   readonly salt: Buffer
@@ -41,20 +42,20 @@ export interface UserDescription {
   readonly error: TidemarkError | undefined
   readonly passwords: readonly { readonly mechanism: ScramMechanism; readonly iterations: number }[]
   readonly tokens: readonly Pick<AccessToken, 'name' | 'createdMs' | 'expiresMs'>[]
-  /** How many rules name the user. */
+  /** The number of ACLs for the user. */
   readonly ruleCount: number
 }
 
-/** Sets and removes passwords. One result per user, in the order in which they are first named; a user with an error keeps what it had. */
+/** Sets and removes passwords. Returns one result per user, in order of first appearance. A user with an error is left unchanged. */
 export async function alterPasswords(
   context: RequestContext,
-  broker: Broker,
+  broker: UsersDeps,
   { set, removed }: { readonly set: readonly PasswordChange[]; readonly removed: readonly PasswordRemoval[] },
 ): Promise<UserResult[]> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   checkCount('passwords', set.length + removed.length, USERS_PER_REQUEST_MAX)
-  await broker.catchUp.present()
+  await broker.catchUp.sync()
   const changes = [
     ...removed.map((one) => ({ ...one, isRemoved: true as const })),
     ...set.map((one) => ({ ...one, isRemoved: false as const })),
@@ -66,7 +67,7 @@ export async function alterPasswords(
     users.set(user, entry)
     try {
       if (entry.mechanisms.has(mechanism))
-        throw new TidemarkError('INVALID_REQUEST', `${mechanism} of ${user} stands more than once in the request`)
+        throw new TidemarkError('INVALID_REQUEST', `the ${mechanism} password of ${user} appears more than once in the request`)
       entry.mechanisms.add(mechanism)
       entry.records.push(change.isRemoved ? removalOf(broker, change) : passwordRecord(change))
     } catch (error) {
@@ -78,12 +79,12 @@ export async function alterPasswords(
   return [...users].map(([user, { error }]) => ({ user, error }))
 }
 
-/** Removes users with their passwords, tokens, rules and quotas. Of `users` in order. */
-export async function removeUsers(context: RequestContext, broker: Broker, users: readonly string[]): Promise<UserResult[]> {
+/** Deletes users with their passwords, tokens, ACLs and quotas. Returns one result per user, in order. */
+export async function removeUsers(context: RequestContext, broker: UsersDeps, users: readonly string[]): Promise<UserResult[]> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
   checkCount('users', users.length, USERS_PER_REQUEST_MAX)
-  await broker.catchUp.present()
+  await broker.catchUp.sync()
   const known = describeAll(broker)
   const results = users.map((user) => ({ user, error: known.has(user) ? undefined : unknownUser(user) }))
   const removedUsers = results.filter(({ error }) => error === undefined).map(({ user }) => user)
@@ -91,24 +92,24 @@ export async function removeUsers(context: RequestContext, broker: Broker, users
   return results
 }
 
-/** In order, or all by name. A user exists as long as it has a password, a token or a rule. */
+/** Describes `users` in order or, if undefined, all users sorted by name. A user exists as long as it has a password, a token or an ACL. */
 export async function describeUsers(
   context: RequestContext,
-  broker: Broker,
+  broker: UsersDeps,
   users: readonly string[] | undefined,
 ): Promise<UserDescription[]> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
-  await broker.catchUp.present()
+  await broker.catchUp.sync()
   const known = describeAll(broker)
   if (users === undefined) return [...known.values()].sort((a, b) => (a.user < b.user ? -1 : 1))
   return users.map((user) => known.get(user) ?? { user, error: unknownUser(user), passwords: [], tokens: [], ruleCount: 0 })
 }
 
-/** Makes a token for a user. It is in the answer, and nowhere else. `expiresMs`: 0 for never. */
+/** Creates a token and returns it. Only its digest is stored. An `expiresMs` of 0 means no expiry. */
 export async function createToken(
   context: RequestContext,
-  broker: Broker,
+  broker: UsersDeps,
   { user, name, expiresMs }: { readonly user: string; readonly name: string; readonly expiresMs: number },
 ): Promise<string> {
   broker.checkServing()
@@ -117,11 +118,11 @@ export async function createToken(
   checkName('token', name)
   const nowMs = broker.time.atMost()
   if (expiresMs > 0 && expiresMs <= nowMs)
-    throw unacceptable(`a token that expires on ${new Date(expiresMs).toISOString()} is of no use any more`)
-  await broker.catchUp.present()
+    throw unacceptable(`the expiry time ${new Date(expiresMs).toISOString()} of the token is in the past`)
+  await broker.catchUp.sync()
   const entries = [...broker.view.image.access.values()]
   const isTaken = entries.some(({ $case, value }) => $case === 'token' && value.user === user && value.name === name)
-  if (isTaken) throw unacceptable(`${user} has a token ${JSON.stringify(name)} already: delete it first, or choose another name`)
+  if (isTaken) throw unacceptable(`${user} already has a token named ${JSON.stringify(name)}: delete it first, or choose another name`)
   const token = `${TOKEN_PREFIX}${Buffer.from(broker.runtime.random.bytes(TOKEN_BYTES)).toString('base64url')}`
   const value = { user, name, digest: digestOfToken(token), createdMs: nowMs, expiresMs }
   await broker.controller.ask('alterAccess', { records: [{ entry: { $case: 'token', value }, removed: false }], removedUsers: [] }, context)
@@ -131,12 +132,12 @@ export async function createToken(
 /** Rejects with `UNKNOWN_USER` when the user has no such token. */
 export async function removeToken(
   context: RequestContext,
-  broker: Broker,
+  broker: UsersDeps,
   { user, name }: { readonly user: string; readonly name: string },
 ): Promise<void> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
-  await broker.catchUp.present()
+  await broker.catchUp.sync()
   const entry = [...broker.view.image.access.values()].find(
     ({ $case, value }) => $case === 'token' && value.user === user && value.name === name,
   )
@@ -144,30 +145,30 @@ export async function removeToken(
   await broker.controller.ask('alterAccess', { records: [{ entry, removed: true }], removedUsers: [] }, context)
 }
 
-function describeAll(broker: Broker): Map<string, UserDescription> {
+function describeAll(broker: UsersDeps): Map<string, UserDescription> {
   const users = new Map<
     string,
     { user: string; error: undefined; passwords: UserDescription['passwords'][number][]; tokens: AccessToken[]; ruleCount: number }
   >()
-  const of = (user: string) => {
+  const entryOf = (user: string) => {
     const found = users.get(user) ?? { user, error: undefined, passwords: [], tokens: [], ruleCount: 0 }
     users.set(user, found)
     return found
   }
-  for (const entry of broker.view.image.access.values()) addTo(of, entry)
+  for (const entry of broker.view.image.access.values()) addTo(entryOf, entry)
   return users
 }
 
 function addTo(
-  of: (user: string) => { passwords: { mechanism: ScramMechanism; iterations: number }[]; tokens: AccessToken[]; ruleCount: number },
+  entryOf: (user: string) => { passwords: { mechanism: ScramMechanism; iterations: number }[]; tokens: AccessToken[]; ruleCount: number },
   { $case, value }: AccessEntry,
 ): void {
-  if ($case === 'scram') of(value.user).passwords.push({ mechanism: value.mechanism as ScramMechanism, iterations: value.iterations })
-  else if ($case === 'token') of(value.user).tokens.push(value)
-  else if ($case === 'acl' && value.principal !== 'User:*') of(value.principal.replace(/^User:/, '')).ruleCount++
+  if ($case === 'scram') entryOf(value.user).passwords.push({ mechanism: value.mechanism as ScramMechanism, iterations: value.iterations })
+  else if ($case === 'token') entryOf(value.user).tokens.push(value)
+  else if ($case === 'acl' && value.principal !== 'User:*') entryOf(value.principal.replace(/^User:/, '')).ruleCount++
 }
 
-function removalOf(broker: Broker, { user, mechanism }: PasswordRemoval): AccessRecord {
+function removalOf(broker: UsersDeps, { user, mechanism }: PasswordRemoval): AccessRecord {
   if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
   const entry = [...broker.view.image.access.values()].find(
     ({ $case, value }) => $case === 'scram' && value.user === user && value.mechanism === mechanism,
@@ -180,37 +181,37 @@ function passwordRecord({ user, mechanism, iterations, salt, saltedPassword }: P
   checkName('user', user)
   if (!isScramMechanism(mechanism)) throw unknownMechanism(mechanism)
   if (iterations < ITERATIONS_MIN || iterations > ITERATIONS_MAX)
-    throw unacceptable(`${iterations} iterations, allowed are ${ITERATIONS_MIN} to ${ITERATIONS_MAX}`)
-  const wanted = mechanism === 'SCRAM-SHA-256' ? 32 : 64
-  if (saltedPassword.length !== wanted)
-    throw unacceptable(`a salted password of ${saltedPassword.length} bytes, ${mechanism} makes ${wanted}`)
+    throw unacceptable(`the iteration count must be between ${ITERATIONS_MIN} and ${ITERATIONS_MAX}, got ${iterations}`)
+  const expectedBytes = mechanism === 'SCRAM-SHA-256' ? 32 : 64
+  if (saltedPassword.length !== expectedBytes)
+    throw unacceptable(`a salted password for ${mechanism} must have ${expectedBytes} bytes, got ${saltedPassword.length}`)
   if (salt.length === 0 || salt.length > SALT_BYTES_MAX)
-    throw unacceptable(`a salt of ${salt.length} bytes, allowed are 1 to ${SALT_BYTES_MAX}`)
+    throw unacceptable(`the salt must have 1 to ${SALT_BYTES_MAX} bytes, got ${salt.length}`)
   const value: ScramCredential = { user, mechanism, ...secretsOf(mechanism, saltedPassword, salt, iterations) }
   return { entry: { $case: 'scram', value }, removed: false }
 }
 
 /** Throws `UNACCEPTABLE_CREDENTIAL`. */
-function checkName(what: string, name: string): void {
+function checkName(kind: string, name: string): void {
   const problem =
     name === ''
       ? 'is empty'
       : name.length > NAME_LENGTH_MAX
         ? `has ${name.length} characters, at most ${NAME_LENGTH_MAX} are allowed`
         : name === '*'
-          ? 'means everybody'
+          ? 'must not be the wildcard *'
           : /\p{Cc}/u.test(name) || !name.isWellFormed()
-            ? 'has characters that no name has'
+            ? 'contains control characters or invalid Unicode'
             : undefined
-  if (problem !== undefined) throw unacceptable(`the name of the ${what} ${problem}`)
+  if (problem !== undefined) throw unacceptable(`the name of the ${kind} ${problem}`)
 }
 
 function unknownUser(user: string): TidemarkError {
-  return new TidemarkError('UNKNOWN_USER', `there is no user ${JSON.stringify(user.slice(0, NAME_LENGTH_MAX))}`)
+  return new TidemarkError('UNKNOWN_USER', `user ${JSON.stringify(user.slice(0, NAME_LENGTH_MAX))} does not exist`)
 }
 
 function unknownMechanism(name: string): TidemarkError {
-  return new TidemarkError('UNSUPPORTED', `there are SCRAM-SHA-256 and SCRAM-SHA-512, and not ${JSON.stringify(name.slice(0, 80))}`)
+  return new TidemarkError('UNSUPPORTED', `unsupported mechanism ${JSON.stringify(name.slice(0, 80))}: use SCRAM-SHA-256 or SCRAM-SHA-512`)
 }
 
 function unacceptable(problem: string): TidemarkError {

@@ -1,48 +1,48 @@
 /**
- * The leader's side of replication: followers pull, and say with each fetch how far they are.
+ * The leader's side of replication: serves follower fetches and records the progress that they report.
  *
- * A long poll. It is answered at once when the leader has records that a follower lacks, when something is wrong, or when the follower's
- * log is not a prefix of the leader's; else when something is written. A request with `maxBytes` 0 only reports progress, and is answered
- * at once. Records that a throttle holds back count as absent until the throttle lets them through.
+ * A fetch is a long poll. It completes immediately if there are records to send, an error, or a log divergence. Otherwise it is parked
+ * until records are written. A request with `maxBytes` 0 only reports progress and completes immediately. Throttled records are treated as
+ * unavailable until the throttle releases them.
  */
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
-import type { Broker } from '../../broker.ts'
 import type { Partition } from '../partition.ts'
-import { agreedOf, divergenceOf, noteProgress } from '../replication/leader-rules.ts'
-import { ThrottledAnswer } from '../replication/throttled-answer.ts'
+import { matchingProgress, divergenceOf, noteProgress } from '../replication/leader-rules.ts'
+import { ThrottledResponse } from '../replication/throttled-answer.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { PartitionServices } from '../services.ts'
 
-/** How many bytes of records one answer may have. */
-const ANSWER_BYTES_MAX = 8 * 1024 * 1024
+/** Maximum bytes of records per response. */
+const RESPONSE_BYTES_MAX = 8 * 1024 * 1024
 const WAIT_MAX_MS = 10_000
-/** How many partitions one request may name. */
+/** Maximum number of partitions per request. */
 const PARTITIONS_MAX = 20_000
 
-/** Where a follower is in one partition, and what it wants of it. */
+/** The follower's position and fetch limits for one partition. */
 export interface ReplicaFetchPartition {
   readonly topicId: string
   readonly partition: number
   readonly leaderEpoch: number
-  /** The log end of the follower. */
+  /** The follower's log end offset. */
   readonly fetchOffset: number
-  /** The leader epoch of the last record it has, plus one. 0: it has none. */
+  /** The leader epoch of the follower's last record plus one, or 0 if its log is empty. */
   readonly lastFetchedEpochPlusOne: number
-  /** Up to where the follower has its log on disk. */
+  /** The follower has fsynced all records below this offset. */
   readonly flushedOffset: number
   readonly logStartOffset: number
-  /** 0: only the limit of the whole answer counts. */
+  /** If 0, only the limit of the whole response applies. */
   readonly maxBytes: number
-  /** The follower got damaged records from this offset before. */
+  /** True if the previous fetch at this offset returned corrupt records. */
   readonly suspect: boolean
-  /** The follower throttles this replica: the limit for all such partitions of the answer together. */
+  /** Set if the follower throttles this replica: the byte limit for all throttled partitions of the response together. */
   readonly throttledMaxBytes?: number | undefined
 }
 
 export interface ReplicaFetchRequest {
   readonly clusterId: string
-  /** The follower, and the run of its process. */
+  /** The follower's node id and node epoch. */
   readonly nodeId: number
   readonly nodeEpoch: number
   readonly maxWaitMs: number
@@ -57,34 +57,35 @@ export interface ReplicaFetchResult {
   readonly highWatermark: number
   readonly logStartOffset: number
   /**
-   * The leader's last epoch that is not above the follower's, and where it ends. Undefined: the follower's log is a prefix of the leader's.
+   * The leader's largest epoch up to the follower's last epoch, and its end offset. Undefined if the follower's log is a prefix of the
+   * leader's.
    */
   readonly diverging: { readonly epoch: number; readonly endOffset: number } | undefined
   readonly batches: readonly Buffer[]
   /** Below this offset compaction may have removed records. */
   readonly sparseBelow: number
-  /** Every replica has everything below this offset on disk. */
+  /** Every replica has fsynced all records below this offset. */
   readonly replicatedBelow: number
-  /** When records that were already old were last appended to the segment of these batches. Retention keeps them from that time on. */
+  /** When records with already old timestamps were last appended to the segment of these batches. Retention is measured from that time. */
   readonly lateAppendMs?: number | undefined
 }
 
 export interface ReplicaFetchAnswer {
-  /** Why the whole request is refused. */
+  /** Set if the whole request is rejected. */
   readonly error: TidemarkError | undefined
-  /** If the request was parked, only partitions with something new. */
+  /** A response that is sent before the wait expires contains only the partitions that changed. */
   readonly partitions: readonly ReplicaFetchResult[]
 }
 
-/** The part of a node that answers its followers. */
-export type ReplicaSource = Pick<Broker, 'view' | 'partitions' | 'runtime' | 'checkServing' | 'damage'>
+/** The node services that replica fetches depend on. */
+export type ReplicaSource = Pick<PartitionServices, 'view' | 'partitions' | 'runtime' | 'checkServing' | 'damage'>
 
-/** Calls `done` once, perhaps before it returns; never after `cancel`. */
+/** Calls `done` once, possibly synchronously, and never after `cancel`. */
 export function replicaFetch(
   _context: RequestContext,
   broker: ReplicaSource,
   request: ReplicaFetchRequest,
-  done: (answer: ReplicaFetchAnswer) => void,
+  done: (response: ReplicaFetchAnswer) => void,
 ): { cancel(): void } {
   const operation = new ReplicaFetch(broker, request, done)
   operation.start()
@@ -94,32 +95,32 @@ export function replicaFetch(
 class ReplicaFetch {
   readonly #broker: ReplicaSource
   readonly #request: ReplicaFetchRequest
-  readonly #done: (answer: ReplicaFetchAnswer) => void
+  readonly #done: (response: ReplicaFetchAnswer) => void
   readonly #maxBytes: number
-  readonly #wake = (): void => this.#look()
-  /** Partitions of the request for which the progress of the follower could not be noted. They get no records either. */
+  readonly #wake = (): void => this.#tryComplete()
+  /** The partitions whose progress report was rejected. They get no records either. */
   readonly #refused = new Map<ReplicaFetchPartition, TidemarkError>()
-  #places: Partition[] = []
+  #parkedOn: Partition[] = []
   #timer: Timer | undefined
   #throttleTimer: Timer | undefined
   #isReading = false
-  /** True when something was written while the logs were read. */
+  /** True if records were written while the logs were being read. */
   #isStale = false
   #isDue = false
-  #isOver = false
+  #isDone = false
 
-  constructor(broker: ReplicaSource, request: ReplicaFetchRequest, done: (answer: ReplicaFetchAnswer) => void) {
+  constructor(broker: ReplicaSource, request: ReplicaFetchRequest, done: (response: ReplicaFetchAnswer) => void) {
     this.#broker = broker
     this.#request = request
     this.#done = done
-    this.#maxBytes = Math.min(request.maxBytes, ANSWER_BYTES_MAX)
+    this.#maxBytes = Math.min(request.maxBytes, RESPONSE_BYTES_MAX)
   }
 
   start(): void {
     try {
       this.#check()
     } catch (error) {
-      this.#answer({ error: TidemarkError.from(error), partitions: [] })
+      this.#respond({ error: TidemarkError.from(error), partitions: [] })
       return
     }
     for (const entry of this.#request.partitions) {
@@ -127,13 +128,13 @@ class ReplicaFetch {
       if (failure !== undefined) this.#refused.set(entry, failure)
     }
     if (this.#maxBytes === 0 || this.#request.maxWaitMs === 0) this.#isDue = true
-    this.#look()
-    if (this.#isOver || this.#isReading) return
+    this.#tryComplete()
+    if (this.#isDone || this.#isReading) return
     this.#park()
   }
 
   cancel(): void {
-    this.#isOver = true
+    this.#isDone = true
     this.#unpark()
   }
 
@@ -142,29 +143,36 @@ class ReplicaFetch {
     const { image } = this.#broker.view
     this.#broker.checkServing()
     if (clusterId !== image.clusterId)
-      throw new TidemarkError('INCONSISTENT_CLUSTER_ID', `node ${nodeId} is of cluster ${clusterId}, this is ${image.clusterId}`)
-    // An older epoch belongs to an earlier run of the node, or to a node that has left the cluster. A newer one this node has yet to hear
-    // of.
+      throw new TidemarkError(
+        'INCONSISTENT_CLUSTER_ID',
+        `node ${nodeId} belongs to cluster ${clusterId}, but this node belongs to cluster ${image.clusterId}`,
+      )
+    // An older epoch comes from before a restart, or from a node that has left the cluster. A newer epoch is accepted, because this node's
+    // metadata may be behind.
     const known = image.nodes.get(nodeId)?.nodeEpoch ?? 0
     if (nodeEpoch < known)
-      throw new TidemarkError('FENCED_NODE_EPOCH', `node ${nodeId} is in its run ${known}, this is a fetch of ${nodeEpoch}`)
+      throw new TidemarkError(
+        'FENCED_NODE_EPOCH',
+        `the fetch has node epoch ${nodeEpoch}, but the current epoch of node ${nodeId} is ${known}`,
+      )
     if (partitions.length > PARTITIONS_MAX)
       throw new TidemarkError('LIMIT_EXCEEDED', `${partitions.length} partitions in one fetch, at most ${PARTITIONS_MAX} are allowed`)
   }
 
-  /** Notes how far the follower says it is. Returns an error if that cannot be true. */
+  /** Records the follower's reported progress. Returns an error if the report is invalid. */
   #noteProgress(entry: ReplicaFetchPartition): TidemarkError | undefined {
     try {
       const partition = this.#partitionOf(entry)
       const { nodeId, nodeEpoch } = this.#request
-      // The controller may count on less of a run that this node does not know yet: the registration says whether the disk is the same.
+      // Report missing records only for a node epoch that is in this node's metadata. A newer registration shows whether the disk was
+      // replaced, so the controller may already have stopped relying on the replica.
       const isKnown = nodeEpoch === this.#broker.view.image.nodes.get(nodeId)?.nodeEpoch
-      if (isKnown && partition.lacksCommitted(agreedOf(partition, entry, this.#request)))
+      if (isKnown && partition.lacksCommitted(matchingProgress(partition, entry, this.#request)))
         this.#broker.damage()?.lacksRecords(partition, nodeId)
       noteProgress(partition, entry, this.#request)
       const lack = partition.lacksBeginning({ nodeId, logStartOffset: entry.logStartOffset })
-      if (lack?.isCountedOn === false) return beginsTooLate(partition, nodeId, entry.logStartOffset)
-      // From the next leader epoch on nobody counts on this replica, and it is told to begin anew.
+      if (lack?.isCountedOn === false) return logStartTooHigh(partition, nodeId, entry.logStartOffset)
+      // This removes the replica from the ISR and ELR. In the next leader epoch it gets the error above and resets its log.
       if (lack !== undefined && isKnown) this.#broker.damage()?.lacksRecords(partition, nodeId)
       return undefined
     } catch (error) {
@@ -178,20 +186,22 @@ class ReplicaFetch {
     return partition
   }
 
-  /** Reads the logs, and answers if there is something to say. */
-  #look(): void {
+  /** Reads the logs, and responds if there is anything to return or the wait has expired. */
+  #tryComplete(): void {
     this.#isStale = true
-    if (this.#isOver || this.#isReading) return
+    if (this.#isDone || this.#isReading) return
     this.#isReading = true
     this.#isStale = false
-    const throttled = new ThrottledAnswer(this.#broker.partitions.throttles.leader, this.#request.nodeId)
+    const throttled = new ThrottledResponse(this.#broker.partitions.throttles.leader, this.#request.nodeId)
     void this.#read(throttled).then((results) => {
       this.#isReading = false
-      if (this.#isOver) return
+      if (this.#isDone) return
       this.#wakeAfterThrottle(throttled.waitMs)
-      const isNews = results.some(({ error, diverging, batches }) => error !== undefined || diverging !== undefined || batches.length > 0)
-      if (isNews || this.#isDue) this.#answer({ error: undefined, partitions: this.#isDue ? results : this.#withChanges(results) })
-      else if (this.#isStale) this.#look()
+      const hasUpdates = results.some(
+        ({ error, diverging, batches }) => error !== undefined || diverging !== undefined || batches.length > 0,
+      )
+      if (hasUpdates || this.#isDue) this.#respond({ error: undefined, partitions: this.#isDue ? results : this.#withChanges(results) })
+      else if (this.#isStale) this.#tryComplete()
       else this.#park()
     })
   }
@@ -201,7 +211,7 @@ class ReplicaFetch {
     this.#throttleTimer = waitMs < WAIT_MAX_MS ? this.#broker.runtime.timers.after(waitMs, this.#wake) : undefined
   }
 
-  async #read(throttled: ThrottledAnswer): Promise<ReplicaFetchResult[]> {
+  async #read(throttled: ThrottledResponse): Promise<ReplicaFetchResult[]> {
     const results: ReplicaFetchResult[] = []
     let budgetBytes = this.#maxBytes
     for (const entry of this.#request.partitions) {
@@ -212,7 +222,7 @@ class ReplicaFetch {
     return results
   }
 
-  async #readOne(entry: ReplicaFetchPartition, budgetBytes: number, throttled: ThrottledAnswer): Promise<ReplicaFetchResult> {
+  async #readOne(entry: ReplicaFetchPartition, budgetBytes: number, throttled: ThrottledResponse): Promise<ReplicaFetchResult> {
     const { topicId, partition: number } = entry
     const result = {
       topicId,
@@ -238,7 +248,7 @@ class ReplicaFetch {
       if (diverging !== undefined) return { ...known, diverging }
       log.checkOffset(entry.fetchOffset)
       const wantedBytes = Math.min(budgetBytes, entry.maxBytes || budgetBytes)
-      // Records are sent as soon as they are written: followers make them durable at the same time as this node.
+      // Records are sent as soon as they are written, so that the followers fsync them in parallel with the leader.
       if (wantedBytes <= 0 || entry.fetchOffset >= log.writtenOffset) return known
       const limit = throttled.limitFor(partition, entry.throttledMaxBytes)
       const maxBytes = Math.min(wantedBytes, limit?.bytes ?? wantedBytes)
@@ -246,7 +256,7 @@ class ReplicaFetch {
       const { fetchOffset, suspect } = entry
       const cached = suspect ? undefined : log.readCached(fetchOffset, maxBytes, log.writtenOffset)
       const batches = cached ?? (await log.read(fetchOffset, maxBytes, log.writtenOffset, suspect))
-      // Another node may have begun to lead meanwhile, and what was read may have been cut off.
+      // Leadership may have moved during the read, and the records may have been truncated.
       partition.checkLeadership(entry.leaderEpoch)
       limit?.charge(totalBytes(batches))
       return { ...known, batches, sparseBelow: log.compactor.sparseBelow, lateAppendMs: log.lateAppendMsAt(fetchOffset) }
@@ -255,10 +265,12 @@ class ReplicaFetch {
     }
   }
 
-  /** A new log start is no reason to end the wait, but it has to be included: while other partitions are busy, no fetch ever times out. */
+  /**
+   * A new log start offset does not end the wait, but must be included, because a fetch never times out while other partitions are busy.
+   */
   #withChanges(results: readonly ReplicaFetchResult[]): ReplicaFetchResult[] {
-    const asked = this.#request.partitions
-    return results.filter((result, at) => saysSomething(result) || result.logStartOffset > (asked[at]?.logStartOffset ?? 0))
+    const requested = this.#request.partitions
+    return results.filter((result, at) => hasUpdate(result) || result.logStartOffset > (requested[at]?.logStartOffset ?? 0))
   }
 
   #park(): void {
@@ -266,38 +278,38 @@ class ReplicaFetch {
     const { timers } = this.#broker.runtime
     this.#timer = timers.after(Math.min(this.#request.maxWaitMs, WAIT_MAX_MS), () => {
       this.#isDue = true
-      this.#look()
+      this.#tryComplete()
     })
     for (const entry of this.#request.partitions) {
       const partition = this.#broker.partitions.peekById(entry.topicId, entry.partition)
       if (partition === undefined) continue
       partition.parkedReplicas.add(this.#wake)
-      this.#places.push(partition)
+      this.#parkedOn.push(partition)
     }
-    // Something may have been written since the last look.
-    this.#look()
+    // Records may have been written since the last read.
+    this.#tryComplete()
   }
 
   #unpark(): void {
     this.#timer?.cancel()
     this.#throttleTimer?.cancel()
-    for (const partition of this.#places) partition.parkedReplicas.delete(this.#wake)
-    this.#places = []
+    for (const partition of this.#parkedOn) partition.parkedReplicas.delete(this.#wake)
+    this.#parkedOn = []
   }
 
-  #answer(answer: ReplicaFetchAnswer): void {
-    this.#isOver = true
+  #respond(response: ReplicaFetchAnswer): void {
+    this.#isDone = true
     this.#unpark()
-    this.#done(answer)
+    this.#done(response)
   }
 }
 
-/** On this error the follower begins anew at the log start offset that comes with it. */
-function beginsTooLate({ name, log }: Partition, nodeId: number, logStartOffset: number): TidemarkError {
-  const detail = `node ${nodeId} has ${name} from offset ${logStartOffset} on, and lacks records from ${log.logStartOffset} on that are kept`
+/** On this error the follower resets its log to the log start offset in the response. */
+function logStartTooHigh({ name, log }: Partition, nodeId: number, logStartOffset: number): TidemarkError {
+  const detail = `the replica of ${name} on node ${nodeId} starts at offset ${logStartOffset}, but records from offset ${log.logStartOffset} must be retained`
   return new TidemarkError('OFFSET_OUT_OF_RANGE', detail)
 }
 
-function saysSomething({ error, diverging, batches }: ReplicaFetchResult): boolean {
+function hasUpdate({ error, diverging, batches }: ReplicaFetchResult): boolean {
   return error !== undefined || diverging !== undefined || batches.length > 0
 }

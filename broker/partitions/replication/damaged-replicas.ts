@@ -1,13 +1,13 @@
 /**
- * Replicas on this node whose records are not as they were written. Each is given up as soon as another living node has everything. The
- * controller is asked to stop counting on the replica and to have another one lead; then its log is set aside and fetched anew. The
- * controller is asked even when nobody seems to count on the replica: it may just have been let into the ISR (`mayBeRefetched`).
+ * Recovers corrupt replicas on this node. The node sends `DistrustReplicas`, and if another live replica has all committed records, the
+ * controller removes the corrupt one from the ISR and ELR and moves leadership away from it. Its log is then quarantined and refetched. The
+ * request is sent even if the replica appears to be outside the ISR, because it may just have been added (see `mayBeRefetched`).
  *
  * ```
- * found ──ask──> nobody counts on it, another leads, in a new epoch ──> set aside, fetched anew
- *           └──> nobody else has everything: kept, its sound records are served; asked again later
+ * corrupt ──request──> outside ISR and ELR, another leader, new leader epoch ──> quarantined and refetched
+ *                └───> no other complete replica: kept, intact records are served, request retried later
  * ```
- * A leader asks in the same way about a follower that is counted on and turns out to lack committed records.
+ * A leader sends the same request for a follower that the controller considers complete but that lacks committed records.
  */
 import type { ActiveController } from '../../../controller/active-controller.ts'
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
@@ -22,10 +22,10 @@ import { OneAtATime } from './one-at-a-time.ts'
 
 const RETRY_MS = 100
 
-/** A replica that was kept is asked about again after this: by then another node may have everything. */
+/** The retry interval for a replica that was kept. Another replica may have caught up by then. */
 const KEPT_RETRY_MS = 10_000
 
-/** Replicas in one request. */
+/** Maximum number of replicas per request. */
 const REPLICAS_MAX = 1000
 
 export interface ReplicaName {
@@ -38,12 +38,12 @@ export interface DamagedReplica extends ReplicaName {
   readonly error: TidemarkError
 }
 
-interface Known extends DamagedReplica {
-  /** The damaged log; undefined: it could not be opened. */
+interface TrackedReplica extends DamagedReplica {
+  /** The corrupt log, or undefined if it could not be opened. */
   readonly log: PartitionLog | undefined
-  /** As in `mayBeRefetched`. */
-  toldEpoch: number
-  state: 'given-up' | 'kept' | 'refetched'
+  /** See `mayBeRefetched`. */
+  reportedEpoch: number
+  state: 'relinquished' | 'kept' | 'refetched'
 }
 
 export interface DamagedReplicasParts {
@@ -51,155 +51,163 @@ export interface DamagedReplicasParts {
   readonly view: MetadataView
   readonly runtime: Pick<Runtime, 'timers' | 'random' | 'log'>
   readonly node: () => NodeRun
-  /** Sets the log aside, and fetches a new one from the leader. From this call on nothing is read from the old one. */
+  /** Quarantines the log and refetches it from the leader. Reads from the old log stop immediately. */
   readonly refetch: (replica: ReplicaName) => Promise<void>
 }
 
 export class DamagedReplicas {
-  /** How many replicas were found damaged. */
+  /** The total number of corrupt replicas detected. */
   foundCount = 0
   readonly #parts: DamagedReplicasParts
-  readonly #known = new Map<string, Known>()
-  readonly #wanted = new Map<string, DistrustedReplica>()
-  /** Replicas on other nodes that were found to lack records, with the leader epoch in which that was found. */
+  readonly #tracked = new Map<string, TrackedReplica>()
+  readonly #pending = new Map<string, DistrustedReplica>()
+  /** Followers that were found to lack records, with the leader epoch of that finding. */
   readonly #incomplete = new Map<string, number>()
-  readonly #turns: OneAtATime
+  readonly #sender: OneAtATime
   #keptRetry: Timer | undefined
 
   constructor(parts: DamagedReplicasParts) {
     this.#parts = parts
-    this.#turns = new OneAtATime(parts.runtime.timers, () => this.#ask())
+    this.#sender = new OneAtATime(parts.runtime.timers, () => this.#send())
   }
 
-  /** Replicas that are damaged now. */
+  /** The replicas that are currently corrupt. */
   list(): readonly DamagedReplica[] {
-    return [...this.#known.values()]
+    return [...this.#tracked.values()]
   }
 
-  /** Another replica is about to lead: whoever cannot read here can read there. */
-  isGivenUp({ topic, partition }: Pick<ReplicaName, 'topic' | 'partition'>): boolean {
-    return [...this.#known.values()].some((one) => one.topic === topic && one.partition === partition && one.state === 'given-up')
+  /** True if leadership is about to move away from this corrupt replica, so that a client should retry on the next leader. */
+  isRelinquished({ topic, partition }: Pick<ReplicaName, 'topic' | 'partition'>): boolean {
+    return [...this.#tracked.values()].some((one) => one.topic === topic && one.partition === partition && one.state === 'relinquished')
   }
 
-  /** `log`: undefined when it could not be opened. */
+  /** Reports a corrupt replica. `log` is undefined if it could not be opened. */
   found(replica: ReplicaName, log: PartitionLog | undefined, error: TidemarkError): void {
-    const before = this.#known.get(keyOf(replica))
-    if (this.#turns.isClosed || (before !== undefined && before.log === log)) return
+    const before = this.#tracked.get(keyOf(replica))
+    if (this.#sender.isClosed || (before !== undefined && before.log === log)) return
     const { topic, topicId, partition } = replica
     this.foundCount++
     this.#parts.runtime.log.error('replica.damaged', { topic, partition, error: error.message })
-    const known: Known = { topic, topicId, partition, log, error, toldEpoch: Number.POSITIVE_INFINITY, state: 'given-up' }
-    this.#known.set(keyOf(replica), known)
-    this.#act(known)
+    const tracked: TrackedReplica = {
+      topic,
+      topicId,
+      partition,
+      log,
+      error,
+      reportedEpoch: Number.POSITIVE_INFINITY,
+      state: 'relinquished',
+    }
+    this.#tracked.set(keyOf(replica), tracked)
+    this.#reconcile(tracked)
   }
 
-  /** This node leads the partition, and a replica that is counted on lacks committed records. */
+  /** Called on the leader when a follower that the controller considers complete lacks committed records. */
   lacksRecords({ topic, topicId, partition, leaderEpoch, highWatermark }: Partition, replicaId: number): void {
     const replica = { topicId, partition, replicaId, leaderEpoch }
-    // The decision begins another leader epoch.
-    if (this.#incomplete.get(wantedKeyOf(replica)) === leaderEpoch) return
-    this.#incomplete.set(wantedKeyOf(replica), leaderEpoch)
+    // Report once per leader epoch. The controller's decision starts a new one.
+    if (this.#incomplete.get(pendingKeyOf(replica)) === leaderEpoch) return
+    this.#incomplete.set(pendingKeyOf(replica), leaderEpoch)
     this.#parts.runtime.log.error('replica.incomplete', { topic, partition, replicaId, highWatermark })
-    this.#want(replica)
+    this.#enqueue(replica)
   }
 
-  /** The partition was opened, or its metadata changed. Called before its leader is told anything in a new epoch. */
-  reviewed(partition: Partition): void {
-    const known = this.#known.get(keyOf(partition))
-    if (known === undefined) return
-    // The damaged log has been replaced, or is about to be.
-    if (known.log !== partition.log || partition.isChanging) this.#known.delete(keyOf(partition))
-    else this.#act(known)
+  /** Called when a partition has been opened or its metadata has changed, before the first fetch in a new leader epoch. */
+  partitionUpdated(partition: Partition): void {
+    const tracked = this.#tracked.get(keyOf(partition))
+    if (tracked === undefined) return
+    // The corrupt log has been replaced, or is about to be.
+    if (tracked.log !== partition.log || partition.isChanging) this.#tracked.delete(keyOf(partition))
+    else this.#reconcile(tracked)
   }
 
-  /** The partition is gone from this node. */
+  /** Called when the partition has been removed from this node. */
   forget(partition: ReplicaName): void {
-    this.#known.delete(keyOf(partition))
+    this.#tracked.delete(keyOf(partition))
   }
 
   close(): void {
-    this.#turns.close()
+    this.#sender.close()
     this.#keptRetry?.cancel()
   }
 
-  #act(known: Known): void {
-    const { topic, topicId, partition } = known
+  #reconcile(tracked: TrackedReplica): void {
+    const { topic, topicId, partition } = tracked
     const metadata = this.#parts.view.image.topics.get(topic)
     const state = metadata?.topicId === topicId ? metadata.partitions[partition] : undefined
-    if (state === undefined || known.state === 'refetched') return
+    if (state === undefined || tracked.state === 'refetched') return
     const { nodeId } = this.#parts.node()
     const { leaderEpoch } = state
-    const mayBegin = known.log !== undefined && mayBeRefetched(state, nodeId, known.toldEpoch)
-    known.toldEpoch = leaderEpoch
+    const canRefetch = tracked.log !== undefined && mayBeRefetched(state, nodeId, tracked.reportedEpoch)
+    tracked.reportedEpoch = leaderEpoch
     const replica = { topicId, partition, replicaId: nodeId, leaderEpoch }
-    if (!mayBegin) {
-      this.#want(replica)
+    if (!canRefetch) {
+      this.#enqueue(replica)
       return
     }
-    // The records that are fetched from here on are sound.
-    this.#wanted.delete(wantedKeyOf(replica))
-    void this.#refetch(known)
+    // Cancel any pending request, because the refetched records will be intact.
+    this.#pending.delete(pendingKeyOf(replica))
+    void this.#refetch(tracked)
   }
 
-  async #refetch(known: Known): Promise<void> {
-    const { topic, partition } = known
-    known.state = 'refetched'
+  async #refetch(tracked: TrackedReplica): Promise<void> {
+    const { topic, partition } = tracked
+    tracked.state = 'refetched'
     try {
-      await this.#parts.refetch(known)
-      this.#parts.runtime.log.warn('replica.set-aside', { topic, partition, error: known.error.message })
+      await this.#parts.refetch(tracked)
+      this.#parts.runtime.log.warn('replica.set-aside', { topic, partition, error: tracked.error.message })
     } catch (error) {
       this.#parts.runtime.log.error('replica.refetch-failed', { topic, partition, error: TidemarkError.from(error).message })
     }
-    if (this.#known.get(keyOf(known)) === known) this.#known.delete(keyOf(known))
+    if (this.#tracked.get(keyOf(tracked)) === tracked) this.#tracked.delete(keyOf(tracked))
   }
 
-  #want(replica: DistrustedReplica): void {
-    this.#wanted.set(wantedKeyOf(replica), replica)
-    this.#turns.soon()
+  #enqueue(replica: DistrustedReplica): void {
+    this.#pending.set(pendingKeyOf(replica), replica)
+    this.#sender.schedule()
   }
 
-  async #ask(): Promise<number | undefined> {
-    // One request changes a partition once.
-    const replicas = [...new Map([...this.#wanted.values()].map((replica) => [keyOf(replica), replica])).values()].slice(0, REPLICAS_MAX)
+  async #send(): Promise<number | undefined> {
+    // A request may contain each partition only once.
+    const replicas = [...new Map([...this.#pending.values()].map((replica) => [keyOf(replica), replica])).values()].slice(0, REPLICAS_MAX)
     if (replicas.length === 0) return undefined
     const { controller, node, runtime } = this.#parts
     let delayMs = 0
     try {
-      this.#answered(replicas, await controller.ask('distrustReplicas', { ...node(), replicas }))
+      this.#handleResponse(replicas, await controller.ask('distrustReplicas', { ...node(), replicas }))
     } catch (error) {
       runtime.log.debug('replica.undecided', { error: TidemarkError.from(error) })
       delayMs = RETRY_MS * (1 + runtime.random.float())
     }
-    return this.#wanted.size > 0 ? delayMs : undefined
+    return this.#pending.size > 0 ? delayMs : undefined
   }
 
-  /** Throws when the response is about other replicas. */
-  #answered(asked: readonly DistrustedReplica[], { replicas }: DistrustReplicasResponse): void {
+  /** Throws if the response does not match the requested replicas. */
+  #handleResponse(requested: readonly DistrustedReplica[], { replicas }: DistrustReplicasResponse): void {
     const { nodeId } = this.#parts.node()
-    if (asked.some(({ topicId, partition }, at) => replicas[at]?.topicId !== topicId || replicas[at].partition !== partition))
-      throw new TidemarkError('UNAVAILABLE', 'the controller speaks of other replicas than it was asked about')
-    for (const [at, replica] of asked.entries()) {
-      this.#wanted.delete(wantedKeyOf(replica))
-      const known = replica.replicaId === nodeId ? this.#known.get(keyOf(replica)) : undefined
+    if (requested.some(({ topicId, partition }, at) => replicas[at]?.topicId !== topicId || replicas[at].partition !== partition))
+      throw new TidemarkError('UNAVAILABLE', 'the DistrustReplicas response does not match the requested replicas')
+    for (const [at, replica] of requested.entries()) {
+      this.#pending.delete(pendingKeyOf(replica))
+      const tracked = replica.replicaId === nodeId ? this.#tracked.get(keyOf(replica)) : undefined
       const error = replicas[at]?.error
-      if (known === undefined || known.state === 'refetched') continue
+      if (tracked === undefined || tracked.state === 'refetched') continue
       if (error === undefined) {
-        // The metadata brings it.
-        known.state = 'given-up'
+        // The refetch starts when the metadata update arrives.
+        tracked.state = 'relinquished'
         continue
       }
-      if (known.state !== 'kept')
-        this.#parts.runtime.log.warn('replica.kept', { topic: known.topic, partition: known.partition, code: error.code })
-      known.state = 'kept'
+      if (tracked.state !== 'kept')
+        this.#parts.runtime.log.warn('replica.kept', { topic: tracked.topic, partition: tracked.partition, code: error.code })
+      tracked.state = 'kept'
       this.#keptRetry ??= this.#parts.runtime.timers.after(KEPT_RETRY_MS, () => {
         this.#keptRetry = undefined
-        for (const one of this.#known.values()) this.#act(one)
+        for (const one of this.#tracked.values()) this.#reconcile(one)
       })
     }
   }
 }
 
-function wantedKeyOf(replica: DistrustedReplica): string {
+function pendingKeyOf(replica: DistrustedReplica): string {
   return `${keyOf(replica)}-${replica.replicaId}`
 }
 
@@ -207,44 +215,45 @@ function keyOf({ topicId, partition }: { readonly topicId: string; readonly part
   return `${topicId}-${partition}`
 }
 
-/** For `toldEpoch`: this run of the node has told no leader what is in the replica. */
-export const UNTOLD = -1
+/** The value of `reportedEpoch` if the node has not reported the replica's offsets to any leader since it started. */
+export const NEVER_REPORTED = -1
 
 /**
- * Whether nobody counts on the replica on this node, whatever was decided since `metadata`. Then its log may be emptied.
+ * True if the local log can safely be discarded, even if `metadata` is stale.
  *
- * The metadata may be old, and the controller may have let the replica into the ISR since. But it lets a replica in only by what that has
- * told its leader, in the same leader epoch and in the present run of the node. `toldEpoch` is the last epoch in which the node may have
- * told a leader anything. So a log is emptied only in a later epoch, which finds the replica outside ISR and ELR.
+ * The controller may have added the replica to the ISR since that metadata. It does so only on the basis of offsets that the replica
+ * reported in the same leader epoch and node epoch. `reportedEpoch` is the last leader epoch in which the node may have reported offsets.
+ * The log is therefore discarded only in a later epoch in which the replica is outside the ISR and the ELR.
  */
-function mayBeRefetched({ leader, leaderEpoch, isr, elr }: PartitionMetadata, nodeId: number, toldEpoch: number): boolean {
-  return leaderEpoch > toldEpoch && leader >= 0 && leader !== nodeId && !isr.includes(nodeId) && !elr.includes(nodeId)
+function mayBeRefetched({ leader, leaderEpoch, isr, elr }: PartitionMetadata, nodeId: number, reportedEpoch: number): boolean {
+  return leaderEpoch > reportedEpoch && leader >= 0 && leader !== nodeId && !isr.includes(nodeId) && !elr.includes(nodeId)
 }
 
-/** Whether the reason why a log could not be opened may have passed, or does not matter any more. */
-export function mayBeOpenedNow({ code }: TidemarkError, metadata: PartitionMetadata, nodeId: number, toldEpoch: number): boolean {
-  return code === 'DISK_FULL' || code === 'BUSY' || (code === 'CORRUPT_LOG' && mayBeRefetched(metadata, nodeId, toldEpoch))
+/** True if opening a failed log should be retried: the error was transient, or the corrupt log may now be discarded. */
+export function mayBeOpenedNow({ code }: TidemarkError, metadata: PartitionMetadata, nodeId: number, reportedEpoch: number): boolean {
+  return code === 'DISK_FULL' || code === 'BUSY' || (code === 'CORRUPT_LOG' && mayBeRefetched(metadata, nodeId, reportedEpoch))
 }
 
 /**
- * Opens the log of a replica. One with a damaged durable part is set aside and fetched anew if nobody counts on it. Else it stays as it is,
- * and this throws as `DataDir.openLog` does. `metadata` gives the newest: it may have changed by the time the damage is found.
+ * Opens the log of a replica. If its durable part is corrupt and `mayBeRefetched` holds, the log is quarantined and an empty one is
+ * returned. Otherwise the log is left unchanged, and the error of `DataDir.openLog` is thrown. `metadata` is a function because the
+ * metadata can change while the log is being opened.
  */
-export async function openOrSetAside(
+export async function openOrQuarantine(
   dataDir: DataDir,
   log: Log,
   options: LogOptions,
   nodeId: number,
-  toldEpoch: number,
+  reportedEpoch: number,
   metadata: () => PartitionMetadata,
 ): Promise<PartitionLog> {
   try {
     return await dataDir.openLog(options)
   } catch (error) {
-    const present = metadata()
-    if (!TidemarkError.is(error) || error.code !== 'CORRUPT_LOG' || !mayBeRefetched(present, nodeId, toldEpoch)) throw error
+    const current = metadata()
+    if (!TidemarkError.is(error) || error.code !== 'CORRUPT_LOG' || !mayBeRefetched(current, nodeId, reportedEpoch)) throw error
     const { topic, partition } = options
-    log.error('replica.set-aside', { topic, partition, leaderId: present.leader, error: error.message })
+    log.error('replica.set-aside', { topic, partition, leaderId: current.leader, error: error.message })
     return dataDir.resetLog(options, 0)
   }
 }

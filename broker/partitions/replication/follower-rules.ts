@@ -1,8 +1,8 @@
 /**
- * What a follower asks its leader, and what it does with the answer. Pure.
+ * The follower's replication logic: builds fetch requests and decides how to apply responses. Performs no I/O.
  *
- * The log of the follower becomes a prefix of the leader's by leader epochs alone. Where the leader says that the logs diverge, the
- * follower truncates its own, and asks again until they agree. It never truncates because of a high watermark.
+ * When the leader reports a divergence, the follower truncates by leader epoch and fetches again, until its log is a prefix of the
+ * leader's. It never truncates to the high watermark.
  */
 import type { PartitionLog } from '../../../log/partition-log.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
@@ -10,17 +10,16 @@ import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { EpochEnd, ReplicaFetchPartition } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import type { ReplicaFetchResultMessage } from '../../../protocol/replica-codec.ts'
 
-/** What an answer asks the follower to do. */
+/** The action that a fetch response requires. */
 export type Step =
   | { readonly kind: 'append'; readonly batches: readonly Buffer[] }
   | { readonly kind: 'truncate'; readonly offset: number }
-  /** The leader does not have the records that the follower needs next. The follower begins anew at the log start of the leader. */
+  /** The leader does not have the records that the follower needs next, so the follower restarts at the leader's log start offset. */
   | { readonly kind: 'reset'; readonly offset: number }
   | { readonly kind: 'nothing' }
-  /** Ask again later: one of the two has old metadata, or the leader has trouble. */
+  /** Retry later: one of the two nodes has stale metadata, or the leader has failed to serve the partition. */
   | { readonly kind: 'wait'; readonly error: TidemarkError }
 
-/** The part of a log that the rules need. */
 export type FollowerLog = Pick<PartitionLog, 'logStartOffset' | 'logEndOffset' | 'flushedOffset' | 'leaderEpochs' | 'epochEnd'>
 
 export function nextFetch(
@@ -38,23 +37,27 @@ export function nextFetch(
   }
 }
 
-/** `asked`: the log end when the request was sent. If the log has changed since, the answer is of no use. */
-export function stepFor(log: FollowerLog, asked: number, { error, diverging, batches, logStartOffset }: ReplicaFetchResultMessage): Step {
+/** `fetchOffset` is the log end offset when the request was sent. If the log has changed since, the response is ignored. */
+export function stepFor(
+  log: FollowerLog,
+  fetchOffset: number,
+  { error, diverging, batches, logStartOffset }: ReplicaFetchResultMessage,
+): Step {
   if (error !== undefined) {
     if (error.code !== 'OFFSET_OUT_OF_RANGE') return { kind: 'wait', error: fromErrorDetail(error) }
-    // The records were deleted by the leader, or are not in its log. In both cases no replica in sync has them.
+    // The leader has deleted the records, or never had them. In both cases no in-sync replica has them.
     return { kind: 'reset', offset: logStartOffset }
   }
-  if (asked !== log.logEndOffset) return { kind: 'nothing' }
+  if (fetchOffset !== log.logEndOffset) return { kind: 'nothing' }
   if (diverging !== undefined) return truncationFor(log, diverging, logStartOffset)
   return batches.length === 0 ? { kind: 'nothing' } : { kind: 'append', batches }
 }
 
 function truncationFor(log: FollowerLog, leader: EpochEnd, leaderStart: number): Step {
   const own = log.epochEnd(leader.epoch)
-  // If both logs have the epoch, they agree up to the smaller end. Else everything after the last epoch that both have goes.
+  // If both logs have the epoch, they agree up to the lower end offset. Otherwise truncate to the end of the follower's preceding epoch.
   const offset = own.epoch === leader.epoch ? Math.min(own.endOffset, leader.endOffset) : own.endOffset
   if (offset < log.logStartOffset || leader.epoch < 0) return { kind: 'reset', offset: leaderStart }
-  // The logs agree as far as this one goes. Only the noted epochs differ, and there is nothing to truncate.
+  // If the logs agree up to the follower's end, only the recorded epochs differ, and there is nothing to truncate.
   return offset >= log.logEndOffset ? { kind: 'nothing' } : { kind: 'truncate', offset }
 }

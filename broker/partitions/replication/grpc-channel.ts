@@ -1,4 +1,4 @@
-/** Streams to leaders over gRPC. */
+/** Replica fetch streams over gRPC. */
 import type * as grpc from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -30,44 +30,44 @@ export class GrpcReplicaChannel implements ReplicaChannel {
 
 class GrpcReplicaStream implements ReplicaStream {
   readonly #events: ReplicaStreamEvents
-  /** Requests that came before the call was open. */
-  #early: ReplicaFetchRequest[] = []
+  /** Requests that were sent before the call was open. */
+  #queued: ReplicaFetchRequest[] = []
   #call: grpc.ClientDuplexStream<ReplicaFetchRequest, ReplicaFetchResponseMessage> | undefined
-  #isOver = false
+  #isClosed = false
 
   constructor(events: ReplicaStreamEvents) {
     this.#events = events
   }
 
   connect(channels: PeerChannels, address: PeerAddress): void {
-    if (this.#isOver) return
+    if (this.#isClosed) return
     const { path, requestSerialize, responseDeserialize } = replicaService.fetch
     const call: grpc.ClientDuplexStream<ReplicaFetchRequest, ReplicaFetchResponseMessage> = channels
       .client(address)
       .makeBidiStreamRequest(path, requestSerialize, responseDeserialize)
     this.#call = call
     call.on('data', (response: ReplicaFetchResponseMessage) => {
-      if (!this.#isOver) this.#events.answered(response)
+      if (!this.#isClosed) this.#events.answered(response)
     })
     call.on('error', (error: grpc.ServiceError) => this.break(channels.errorOf(error)))
     call.on('end', () => this.break(new TidemarkError('UNAVAILABLE', 'the leader ended the stream')))
-    for (const request of this.#early.splice(0)) call.write(request)
+    for (const request of this.#queued.splice(0)) call.write(request)
   }
 
   send(request: ReplicaFetchRequest): void {
-    if (this.#isOver) return
-    if (this.#call === undefined) this.#early.push(request)
+    if (this.#isClosed) return
+    if (this.#call === undefined) this.#queued.push(request)
     else this.#call.write(request)
   }
 
   close(): void {
-    this.#isOver = true
-    this.#early = []
+    this.#isClosed = true
+    this.#queued = []
     this.#call?.cancel()
   }
 
   break(error: Error): void {
-    if (this.#isOver) return
+    if (this.#isClosed) return
     this.close()
     this.#events.broken(error)
   }

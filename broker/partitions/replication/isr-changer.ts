@@ -1,9 +1,9 @@
 /**
- * Asks the controller to change the ISR of partitions: one request at a time, for all partitions that want a change.
+ * Sends ISR proposals to the controller, batching all partitions, with one request in flight at a time.
  *
- * A partition learns of a refusal. When the outcome of a request is not known, it is sent again until it is, and the partition counts on
- * the larger ISR meanwhile. The partition does the same when the controller has a newer state than the one it was asked about: an earlier
- * request, whose answer was lost, may have led to that state. The metadata brings it.
+ * A partition is notified when its proposal is committed or rejected. If the outcome is unknown, the request is retried, and the partition
+ * uses the maximal ISR meanwhile. After a stale-epoch error the partition also keeps the maximal ISR until the next metadata update,
+ * because an earlier attempt whose response was lost may have succeeded.
  */
 import type { ActiveController } from '../../../controller/active-controller.ts'
 import type { AlterPartitionResult, NodeRun } from '../../../controller/requests.ts'
@@ -14,10 +14,10 @@ import type { IsrProposal } from './leader-state.ts'
 import { OneAtATime } from './one-at-a-time.ts'
 
 const RETRY_MS = 50
-/** Partitions in one request. */
+/** Maximum number of partitions per request. */
 const PARTITIONS_MAX = 2000
 
-/** Codes that say that the controller has a newer state. What that is, they do not say. */
+/** Error codes that mean that the controller has a newer partition state, without revealing that state. */
 const SUPERSEDED = new Set(['INVALID_UPDATE_VERSION', 'FENCED_LEADER_EPOCH'])
 
 /** A partition that this node leads. */
@@ -34,29 +34,29 @@ export interface IsrChangerParts {
 
 export class IsrChanger {
   readonly #parts: IsrChangerParts
-  readonly #wanted = new Map<IsrPartition, IsrProposal>()
-  readonly #turns: OneAtATime
+  readonly #pending = new Map<IsrPartition, IsrProposal>()
+  readonly #sender: OneAtATime
 
   constructor(parts: IsrChangerParts) {
     this.#parts = parts
-    this.#turns = new OneAtATime(parts.runtime.timers, () => this.#ask())
+    this.#sender = new OneAtATime(parts.runtime.timers, () => this.#send())
   }
 
   want(partition: IsrPartition, proposal: IsrProposal): void {
-    this.#wanted.set(partition, proposal)
-    this.#turns.soon()
+    this.#pending.set(partition, proposal)
+    this.#sender.schedule()
   }
 
   close(): void {
-    this.#turns.close()
+    this.#sender.close()
   }
 
-  async #ask(): Promise<number | undefined> {
-    const asked = [...this.#wanted].slice(0, PARTITIONS_MAX)
-    if (asked.length === 0) return undefined
+  async #send(): Promise<number | undefined> {
+    const batch = [...this.#pending].slice(0, PARTITIONS_MAX)
+    if (batch.length === 0) return undefined
     let delayMs = RETRY_MS * (1 + this.#parts.runtime.random.float())
     try {
-      const partitions = asked.map(([{ topicId, partition }, { leaderEpoch, partitionEpoch, isr }]) => ({
+      const partitions = batch.map(([{ topicId, partition }, { leaderEpoch, partitionEpoch, isr }]) => ({
         topicId,
         partition,
         leaderEpoch,
@@ -64,19 +64,19 @@ export class IsrChanger {
         isr,
       }))
       const { partitions: results } = await this.#parts.controller.ask('alterPartitions', { ...this.#parts.node(), partitions })
-      for (const [at, [partition, proposal]] of asked.entries()) this.#settle(partition, proposal, results[at])
-      // Proposals that came meanwhile go at once. Those that this controller could not decide are sent again a little later.
-      if (asked.every(([partition, proposal]) => this.#wanted.get(partition) !== proposal)) delayMs = 0
+      for (const [at, [partition, proposal]] of batch.entries()) this.#settle(partition, proposal, results[at])
+      // Send new proposals immediately. Back off only if a proposal of this request is still undecided.
+      if (batch.every(([partition, proposal]) => this.#pending.get(partition) !== proposal)) delayMs = 0
     } catch (error) {
       this.#parts.runtime.log.debug('isr.unanswered', { error: TidemarkError.from(error) })
-      // The node is fenced, or reached no controller. The change may have been made, which the metadata or the next answer will tell.
-      for (const [partition, proposal] of asked) if (!isPresent(partition, proposal)) this.#drop(partition, proposal)
+      // The node is fenced, or reached no controller. The change may still have been committed, which the metadata or a retry will show.
+      for (const [partition, proposal] of batch) if (!isPresent(partition, proposal)) this.#drop(partition, proposal)
     }
-    return this.#wanted.size > 0 ? delayMs : undefined
+    return this.#pending.size > 0 ? delayMs : undefined
   }
 
   #settle(partition: IsrPartition, proposal: IsrProposal, result: AlterPartitionResult | undefined): void {
-    // A result is for this partition only if both its place in the response and its name say so.
+    // Accept a result only if both its position and its topic and partition match the request.
     if (!isAnswer(result) || result.topicId !== partition.topicId || result.partition !== partition.partition) return
     this.#drop(partition, proposal)
     const { topic, partition: number } = partition
@@ -85,16 +85,16 @@ export class IsrChanger {
   }
 
   #drop(partition: IsrPartition, proposal: IsrProposal): void {
-    if (this.#wanted.get(partition) === proposal) this.#wanted.delete(partition)
+    if (this.#pending.get(partition) === proposal) this.#pending.delete(partition)
   }
 }
 
-/** The result is that of the active controller. Else another one has to be asked. */
+/** True if the result comes from the active controller. Otherwise the proposal must be sent again. */
 export function isAnswer(result: AlterPartitionResult | undefined): result is AlterPartitionResult {
   return result !== undefined && result.error?.code !== 'NOT_CONTROLLER'
 }
 
-/** Tells the partition what became of its proposal, as far as the result says. */
+/** Applies a result to the partition, unless it leaves the outcome unknown. */
 export function settle(
   partition: Pick<IsrPartition, 'isrDecided' | 'isrRefused'>,
   proposal: IsrProposal,
@@ -104,7 +104,7 @@ export function settle(
   else if (!SUPERSEDED.has(error?.code ?? '')) partition.isrRefused(proposal)
 }
 
-/** This node still leads the partition in the epoch of the proposal. */
+/** True if this node still leads the partition, and neither its leader epoch nor its partition epoch has advanced since the proposal. */
 export function isPresent(
   partition: Pick<IsrPartition, 'isRetired' | 'isLeader' | 'leaderEpoch' | 'metadata'>,
   { leaderEpoch, partitionEpoch }: IsrProposal,

@@ -1,40 +1,39 @@
 /**
- * What the leader of a partition knows of its replicas, and what follows from that: the high watermark, and which replicas are in sync.
- * Pure: time and offsets come as arguments.
+ * The leader's view of its followers' progress, from which it derives the high watermark and ISR changes. Performs no I/O.
  *
  * ```
- * ISR            the replicas in sync, as the controller has them
- * maximal ISR    the ISR and the replicas that the controller was asked to let in. The high watermark waits for all of them: when an
- *                answer is lost, nobody knows which of the two the controller has
- * high watermark the least offset up to which a replica of the maximal ISR, or one that is about to join it, has the records as durable
- *                as the topic asks. It moves only while |ISR| >= min ISR
+ * ISR             the in-sync replicas, as committed by the controller
+ * maximal ISR     the ISR plus the replicas in a pending expansion. The high watermark waits for all of them, because
+ *                 the controller may have committed the expansion even if its response was lost
+ * high watermark  the lowest durable offset in the maximal ISR and among the replicas that are about to join it.
+ *                 It advances only while |ISR| >= min ISR
  * ```
- * Only fetches of this leader epoch count: a replica may have truncated since what it had before. The high watermark also waits for a
- * replica that keeps up and is not in sync yet, or it would run ahead of that replica for ever under load. It does not wait for a replica
- * that may not be in sync.
+ * Only fetches in the current leader epoch count, because a replica may have truncated since an earlier one. The high watermark waits for a
+ * caught-up replica outside the ISR, because under load that replica could otherwise never reach it. It does not wait for a replica that is
+ * ineligible to join.
  */
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 
-/** How far a replica has come, by its last fetch. */
+/** A follower's position as of its last fetch. */
 interface Progress {
-  /** The run of its node that fetched. */
+  /** The node epoch of the fetch. */
   nodeEpoch: number
-  /** The replica has everything below this offset. */
+  /** The follower's log end offset. */
   fetchOffset: number
-  /** The replica has everything below this offset on disk. */
+  /** The follower has fsynced all records below this offset. */
   flushedOffset: number
-  /** The replica has nothing below this offset, and never will have. */
+  /** The follower has no records below this offset, and will not fetch any. */
   logStartOffset: number
   /**
-   * The replica has everything that the leader had at this time (monotonic). Minus infinity until a replica that was not in sync has caught
-   * up once.
+   * The follower has all records that the leader had at this time (monotonic). For a replica outside the ISR, negative infinity until it
+   * first catches up.
    */
   caughtUpAtMs: number
   /**
-   * The log end of the leader at a later time, which the replica has yet to reach. Without such a goal a busy leader would never see a
-   * replica catch up.
+   * A later log end offset of the leader and its time. Reaching it advances `caughtUpAtMs`. Without this fixed target, a follower of a busy
+   * leader would never count as caught up.
    */
-  goal: { readonly endOffset: number; readonly atMs: number } | undefined
+  catchUpTarget: { readonly endOffset: number; readonly atMs: number } | undefined
 }
 
 export interface ReplicaFetched {
@@ -45,7 +44,7 @@ export interface ReplicaFetched {
   readonly logStartOffset: number
 }
 
-/** A replica in sync, as the controller is told of it. */
+/** An ISR member in a proposal to the controller. */
 export interface IsrMember {
   readonly nodeId: number
   readonly nodeEpoch: number
@@ -57,44 +56,44 @@ export interface IsrProposal {
   readonly isr: readonly IsrMember[]
 }
 
-/** The part of the metadata that matters to a leader. */
-export type Decided = Pick<PartitionMetadata, 'replicas' | 'isr' | 'elr' | 'partitionEpoch'>
+/** The partition metadata that a leader needs. */
+export type IsrState = Pick<PartitionMetadata, 'replicas' | 'isr' | 'elr' | 'partitionEpoch'>
 
-/** What the rules need besides offsets. */
+/** The settings and node state that the ISR logic depends on. */
 export interface ReplicaRules {
   readonly clock: { monotonic(): number }
   readonly replicaLagMaxMs: number
-  /** The node is alive, not about to stop, and in the run that `nodeEpoch` stands for. */
+  /** True if the node is alive, is not shutting down, and still has the epoch `nodeEpoch`. */
   isEligible(nodeId: number, nodeEpoch: number): boolean
-  /** The disk of the node takes records. */
+  /** False if the node's disk is full. */
   hasRoom(nodeId: number): boolean
 }
 
 /**
- * How long the high watermark waits for a replica that is about to join. One that keeps up needs a few fetches; one that falls silent must
- * not hold up acknowledgements.
+ * How long the high watermark waits for a replica that is about to join. A healthy replica needs only a few fetches, and one that stops
+ * fetching must not block acknowledgements.
  */
 const JOIN_WAIT_MAX_MS = 500
 
-/** How long the controller is not asked again after a refusal: it knew something newer, which the metadata brings soon. */
-const REFUSAL_PAUSE_MS = 100
+/** Backoff after a rejected proposal. The controller had newer state, which a metadata update will soon deliver. */
+const REJECTION_BACKOFF_MS = 100
 
 export class LeaderState {
   readonly leaderEpoch: number
-  /** The log end when this node began to lead. Records below may be committed without this node knowing it. */
+  /** The log end offset when this node became leader. The previous leader may have committed any of the records below it. */
   epochStartOffset: number
-  /** A replica whose log begins behind this offset may lack records. */
-  soundUpTo: number = Number.POSITIVE_INFINITY
+  /** A replica whose log starts above this offset may lack records that must be retained. */
+  logStartOffsetMax: number = Number.POSITIVE_INFINITY
   readonly #nodeId: number
   readonly #rules: ReplicaRules
   readonly #startedAtMs: number
-  #askAgainAtMs = Number.NEGATIVE_INFINITY
+  #retryAtMs = Number.NEGATIVE_INFINITY
   #replicas: readonly number[] = []
   #isr: readonly number[] = []
-  /** Replicas that left the ISR with every committed record, and may be made leader. */
+  /** Eligible leader replicas: they left the ISR with all committed records, and can be elected. */
   #elr: readonly number[] = []
   #partitionEpoch = -1
-  /** The proposal that the controller has not answered yet. */
+  /** The proposal in flight, if any. */
   #proposal: IsrProposal | undefined
   readonly #progress = new Map<number, Progress>()
 
@@ -119,24 +118,24 @@ export class LeaderState {
     return this.#proposal !== undefined
   }
 
-  /** The controller has decided something. Older decisions, which arrive late, change nothing. */
-  update({ replicas, isr, elr, partitionEpoch }: Decided): void {
+  /** Applies partition state from the controller. State with an old partition epoch is ignored. */
+  update({ replicas, isr, elr, partitionEpoch }: IsrState): void {
     if (partitionEpoch <= this.#partitionEpoch) return
     this.#replicas = replicas
     this.#isr = isr
     this.#elr = elr
     this.#partitionEpoch = partitionEpoch
-    // The proposal was made for an earlier state, or has led to this one.
+    // The proposal is now either obsolete or committed.
     this.#proposal = undefined
     for (const nodeId of this.#progress.keys()) if (!replicas.includes(nodeId)) this.#progress.delete(nodeId)
   }
 
-  /** The log has taken back the appends from `offset` on, which never reached the disk. So none of them was committed. */
+  /** Called when the log has rolled back the appends from `offset` on. They never reached the disk, so none of them was committed. */
   undone(offset: number): void {
     this.epochStartOffset = Math.min(this.epochStartOffset, offset)
   }
 
-  /** The controller may take the replica for a complete one, by its last known state or by what it was asked for. */
+  /** True if the controller may consider the replica complete: it is in the maximal ISR or in the ELR. */
   isCountedOn(nodeId: number): boolean {
     return this.#isInMaximalIsr(nodeId) || this.#elr.includes(nodeId)
   }
@@ -150,7 +149,10 @@ export class LeaderState {
     return this.#replicas.includes(nodeId)
   }
 
-  /** A replica has fetched. `leaderEndOffset`: the end of what it could have by now. `countsFlushed`: only flushed records count. */
+  /**
+   * Records a follower's fetch. `leaderEndOffset` is the end of the records available to it. With `countsFlushed`, only fsynced records
+   * count.
+   */
   fetched(
     { nodeId, nodeEpoch, fetchOffset, flushedOffset, logStartOffset }: ReplicaFetched,
     leaderEndOffset: number,
@@ -159,29 +161,29 @@ export class LeaderState {
     const nowMs = this.#rules.clock.monotonic()
     const before = this.#progress.get(nodeId)
     const known = before?.nodeEpoch === nodeEpoch ? before : undefined
-    const never = this.#isr.includes(nodeId) ? this.#startedAtMs : Number.NEGATIVE_INFINITY
+    const initialCaughtUpMs = this.#isr.includes(nodeId) ? this.#startedAtMs : Number.NEGATIVE_INFINITY
     const progress: Progress = {
       nodeEpoch,
       fetchOffset,
       flushedOffset,
       logStartOffset,
-      caughtUpAtMs: known?.caughtUpAtMs ?? never,
-      goal: known?.goal ?? { endOffset: leaderEndOffset, atMs: nowMs },
+      caughtUpAtMs: known?.caughtUpAtMs ?? initialCaughtUpMs,
+      catchUpTarget: known?.catchUpTarget ?? { endOffset: leaderEndOffset, atMs: nowMs },
     }
     const offset = countsFlushed ? flushedOffset : fetchOffset
     if (offset >= leaderEndOffset) {
       progress.caughtUpAtMs = nowMs
-      progress.goal = undefined
-    } else if (progress.goal !== undefined && offset >= progress.goal.endOffset) {
-      progress.caughtUpAtMs = progress.goal.atMs
-      progress.goal = { endOffset: leaderEndOffset, atMs: nowMs }
+      progress.catchUpTarget = undefined
+    } else if (progress.catchUpTarget !== undefined && offset >= progress.catchUpTarget.endOffset) {
+      progress.caughtUpAtMs = progress.catchUpTarget.atMs
+      progress.catchUpTarget = { endOffset: leaderEndOffset, atMs: nowMs }
     }
     this.#progress.set(nodeId, progress)
   }
 
   /**
-   * Whether the replica may be made leader although it lacks committed records. Then its disk is not the one it had: the high watermark
-   * does not move while a replica is eligible. A late fetch does not take back what the same run of the node has said before.
+   * True if an ELR member lacks committed records. Its disk must have been replaced, because the high watermark does not advance while a
+   * replica is in the ELR. A delayed fetch does not lower the progress already reported in the same node epoch.
    */
   lacksCommitted(
     { nodeId, nodeEpoch, fetchOffset, flushedOffset }: ReplicaFetched,
@@ -192,10 +194,7 @@ export class LeaderState {
     return this.#elr.includes(nodeId) && Math.max(known, countsFlushed ? flushedOffset : fetchOffset) < highWatermark
   }
 
-  /**
-   * The offset up to which every replica that counts has the records; undefined while too few are in sync to commit anything. This node has
-   * them up to `ownOffset`.
-   */
+  /** The new high watermark, given the leader's durable offset `ownOffset`. Undefined while the ISR is smaller than `minIsr`. */
   committable(ownOffset: number, minIsr: number, countsFlushed: boolean): number | undefined {
     if (this.#isr.length < minIsr) return undefined
     let offset = ownOffset
@@ -206,30 +205,22 @@ export class LeaderState {
     return offset
   }
 
-  /**
-   * No replica in sync has records below this offset, so no later leader brings them back. The log of this node begins at `ownStartOffset`.
-   */
+  /** The lowest log start offset in the ISR. Records below it cannot reappear after a failover. */
   deletedBelow(ownStartOffset: number): number {
     const others = this.#isr.filter((nodeId) => nodeId !== this.#nodeId)
     return Math.min(ownStartOffset, ...others.map((nodeId) => this.#progress.get(nodeId)?.logStartOffset ?? 0))
   }
 
-  /**
-   * As far as this leader was told, every replica, in sync or not, has everything below this offset on disk. This node has it up to
-   * `ownOffset`.
-   */
+  /** The lowest reported flushed offset among all replicas, in the ISR or not. `ownOffset` is the leader's. */
   replicatedOffset(ownOffset: number): number {
     const others = this.#replicas.filter((nodeId) => nodeId !== this.#nodeId)
     return Math.min(ownOffset, ...others.map((nodeId) => this.#progress.get(nodeId)?.flushedOffset ?? 0))
   }
 
-  /**
-   * The ISR to ask the controller for, which counts as under way from here on; undefined when nothing has to change, or a proposal is under
-   * way.
-   */
+  /** Returns a new ISR proposal and marks it as in flight. Returns undefined if no change is needed or a proposal is already in flight. */
   propose(highWatermark: number, leaderEndOffset: number, countsFlushed: boolean): IsrProposal | undefined {
     const nowMs = this.#rules.clock.monotonic()
-    if (this.#proposal !== undefined || nowMs < this.#askAgainAtMs) return undefined
+    if (this.#proposal !== undefined || nowMs < this.#retryAtMs) return undefined
     const hasAll = (nodeId: number): boolean => nodeId === this.#nodeId || this.#durableOffset(nodeId, countsFlushed) >= leaderEndOffset
     const kept = this.#isr.filter((nodeId) => hasAll(nodeId) || !this.#isLagging(nodeId, nowMs))
     const added = this.#replicas.filter(
@@ -244,18 +235,18 @@ export class LeaderState {
     return this.#proposal
   }
 
-  /** The controller has refused the proposal for certain: the state for which it was made is still the present one. */
+  /** Discards a proposal that the controller has definitely rejected, leaving the partition state unchanged. */
   refused(proposal: IsrProposal): void {
     if (this.#proposal !== proposal) return
     this.#proposal = undefined
-    this.#askAgainAtMs = this.#rules.clock.monotonic() + REFUSAL_PAUSE_MS
+    this.#retryAtMs = this.#rules.clock.monotonic() + REJECTION_BACKOFF_MS
   }
 
   #isInMaximalIsr(nodeId: number): boolean {
     return this.#isr.includes(nodeId) || this.#proposal?.isr.some((member) => member.nodeId === nodeId) === true
   }
 
-  /** The replica is not in sync, but keeps up and may be let in. */
+  /** True if the replica was recently caught up and is eligible to join the ISR. */
   #isJoining(nodeId: number): boolean {
     const progress = this.#progress.get(nodeId)
     if (progress === undefined || !this.#mayJoin(nodeId, progress) || !this.#rules.hasRoom(nodeId)) return false
@@ -263,7 +254,7 @@ export class LeaderState {
   }
 
   #mayJoin(nodeId: number, { nodeEpoch, logStartOffset }: Progress): boolean {
-    return logStartOffset <= this.soundUpTo && this.#rules.isEligible(nodeId, nodeEpoch)
+    return logStartOffset <= this.logStartOffsetMax && this.#rules.isEligible(nodeId, nodeEpoch)
   }
 
   #durableOffset(nodeId: number, countsFlushed: boolean): number {
@@ -272,7 +263,7 @@ export class LeaderState {
     return countsFlushed ? progress.flushedOffset : progress.fetchOffset
   }
 
-  /** A replica with a full disk counts as lagging at once: it would not catch up in any time. */
+  /** A replica with a full disk counts as lagging immediately, because it cannot catch up. */
   #isLagging(nodeId: number, nowMs: number): boolean {
     return (
       !this.#rules.hasRoom(nodeId) || nowMs - (this.#progress.get(nodeId)?.caughtUpAtMs ?? this.#startedAtMs) > this.#rules.replicaLagMaxMs
@@ -280,8 +271,8 @@ export class LeaderState {
   }
 
   /**
-   * In this epoch the replica has fetched everything that this leader or earlier ones may have committed. That does not mean that it keeps
-   * up: while the high watermark stands still, a replica that has fallen silent has everything too.
+   * True if the replica has, in this epoch, all records that this or an earlier leader may have committed. It may still be lagging: while
+   * the high watermark is stalled, this also holds for a replica that has stopped fetching.
    */
   #hasCaughtUp(nodeId: number, highWatermark: number, countsFlushed: boolean): boolean {
     const progress = this.#progress.get(nodeId)

@@ -1,4 +1,4 @@
-/** Replication on one node: fetchers for the partitions it follows, ISR changes for those it leads, and the care for damaged replicas. */
+/** Wires up replication on one node: the replica fetchers, ISR changes, throttles and the recovery of corrupt replicas. */
 import type { ActiveController } from '../../../controller/active-controller.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
@@ -6,15 +6,15 @@ import type { PartitionLog } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Partition } from '../partition.ts'
 import type { PartitionRegistry, RegistryHost } from '../partition-registry.ts'
-import type { KnownElsewhere } from '../partition-errors.ts'
+import type { RemotePartition } from '../partition-errors.ts'
 import { DamagedReplicas, type ReplicaName } from './damaged-replicas.ts'
 import { IsrChanger } from './isr-changer.ts'
 import type { IsrProposal } from './leader-state.ts'
 import { type ReplicaChannel, ReplicaFetchers } from './replica-fetcher.ts'
 import { createThrottles, type Throttles } from './throttle.ts'
 
-/** How often leaders look for replicas that have fallen behind, as a part of the time that these may be behind. */
-const REVIEW_PART = 0.25
+/** The interval of the check for lagging replicas, as a fraction of `replica_lag_max`. */
+const ISR_CHECK_FRACTION = 0.25
 
 export interface NodeReplicationParts {
   readonly nodeId: number
@@ -25,7 +25,7 @@ export interface NodeReplicationParts {
   readonly channel: ReplicaChannel
   readonly replicaLagMaxMs: number
   readonly partitions: () => PartitionRegistry
-  /** An acknowledgement waits: the node has to call `expireWaiters` of the partition from time to time. */
+  /** Called when a partition has a pending acknowledgement. The node must then call its `expireWaiters` periodically. */
   readonly waiting: (partition: Partition) => void
 }
 
@@ -35,7 +35,7 @@ export class NodeReplication implements RegistryHost {
   readonly #parts: NodeReplicationParts
   readonly #fetchers: ReplicaFetchers
   readonly #changer: IsrChanger
-  readonly #review: Timer
+  readonly #isrCheckTimer: Timer
 
   constructor(parts: NodeReplicationParts) {
     const { nodeId, nodeEpoch, runtime, view, controller, channel, replicaLagMaxMs } = parts
@@ -60,7 +60,7 @@ export class NodeReplication implements RegistryHost {
       truncate: (partition, offset) => this.#truncate(partition, offset),
       reset: (partition, offset) => parts.partitions().reset(partition, offset),
     })
-    this.#review = runtime.timers.every(replicaLagMaxMs * REVIEW_PART, () => {
+    this.#isrCheckTimer = runtime.timers.every(replicaLagMaxMs * ISR_CHECK_FRACTION, () => {
       for (const partition of parts.partitions().open()) partition.reviewIsr()
     })
   }
@@ -88,11 +88,11 @@ export class NodeReplication implements RegistryHost {
 
   addressOf(nodeId: number): { readonly host: string; readonly port: number } | undefined {
     const node = this.#parts.view.image.nodes.get(nodeId)
-    // Which of several addresses the client can reach is not known here. The client finds out from the metadata.
+    // If the node has several addresses, the right one for this client is not known here. The client looks it up in the metadata.
     return node === undefined || node.alternatives.length > 0 ? undefined : { host: node.host, port: node.port }
   }
 
-  metadataOf(topic: string, partition: number): KnownElsewhere | undefined {
+  metadataOf(topic: string, partition: number): RemotePartition | undefined {
     const known = this.#parts.view.image.topics.get(topic)
     const state = known?.partitions[partition]
     return known && state && { topicId: known.topicId, leader: state.leader, leaderEpoch: state.leaderEpoch }
@@ -111,7 +111,7 @@ export class NodeReplication implements RegistryHost {
   }
 
   reviewed(partition: Partition): void {
-    this.damage.reviewed(partition)
+    this.damage.partitionUpdated(partition)
     this.#fetchers.review(partition)
   }
 
@@ -120,7 +120,7 @@ export class NodeReplication implements RegistryHost {
     this.damage.forget(partition)
   }
 
-  /** Records that the log had on disk are not as they were written. */
+  /** Called when a log has found corrupt records on disk. */
   damaged(log: PartitionLog, error: TidemarkError): void {
     this.damage.found(log, log, error)
   }
@@ -129,13 +129,13 @@ export class NodeReplication implements RegistryHost {
     if (error.code === 'CORRUPT_LOG') this.damage.found(replica, undefined, error)
   }
 
-  isGivenUp(replica: Pick<ReplicaName, 'topic' | 'partition'>): boolean {
-    return this.damage.isGivenUp(replica)
+  isRelinquished(replica: Pick<ReplicaName, 'topic' | 'partition'>): boolean {
+    return this.damage.isRelinquished(replica)
   }
 
-  /** Resolves when no log is being truncated or begun anew any more. */
+  /** Resolves when all truncations and resets have finished. */
   async close(): Promise<void> {
-    this.#review.cancel()
+    this.#isrCheckTimer.cancel()
     this.#changer.close()
     this.damage.close()
     this.#fetchers.close()
@@ -146,7 +146,7 @@ export class NodeReplication implements RegistryHost {
     try {
       await this.#parts.partitions().truncate(partition, offset)
     } catch (error) {
-      // The place to truncate at cannot be read, so the log is as it was.
+      // The log is corrupt at the truncation point, and was left unchanged.
       if (TidemarkError.is(error) && error.code === 'CORRUPT_LOG' && !partition.isRetired) this.damaged(partition.log, error)
       throw error
     }

@@ -1,42 +1,42 @@
-/** Runs one request at a time: soon after something is wanted, and again as long as anything is left. */
+/** Runs an asynchronous task with at most one run in flight, and repeats it while work remains. */
 import type { Timer, Timers } from '../../../runtime/runtime.ts'
 
 export class OneAtATime {
   readonly #timers: Pick<Timers, 'after'>
-  readonly #ask: () => Promise<number | undefined>
-  #isAsking = false
-  #later: Timer | undefined
+  readonly #task: () => Promise<number | undefined>
+  #isRunning = false
+  #timer: Timer | undefined
   #isClosed = false
 
-  /** `ask` resolves with the milliseconds after which it is to be called again; undefined: nothing is left. It must not reject. */
-  constructor(timers: Pick<Timers, 'after'>, ask: () => Promise<number | undefined>) {
+  /** `task` resolves with the delay in milliseconds until its next run, or undefined if no work remains. It must not reject. */
+  constructor(timers: Pick<Timers, 'after'>, task: () => Promise<number | undefined>) {
     this.#timers = timers
-    this.#ask = ask
+    this.#task = task
   }
 
   get isClosed(): boolean {
     return this.#isClosed
   }
 
-  /** Something is wanted. If `ask` is under way, it is called again afterwards. */
-  soon(delayMs = 0): void {
-    if (this.#isClosed || this.#isAsking || this.#later !== undefined) return
-    this.#later = this.#timers.after(delayMs, () => {
-      this.#later = undefined
+  /** Schedules a run, unless one is scheduled or in flight. A run in flight must account for new work in its result. */
+  schedule(delayMs = 0): void {
+    if (this.#isClosed || this.#isRunning || this.#timer !== undefined) return
+    this.#timer = this.#timers.after(delayMs, () => {
+      this.#timer = undefined
       void this.#run()
     })
   }
 
   close(): void {
     this.#isClosed = true
-    this.#later?.cancel()
+    this.#timer?.cancel()
   }
 
   async #run(): Promise<void> {
     if (this.#isClosed) return
-    this.#isAsking = true
-    const againMs = await this.#ask()
-    this.#isAsking = false
-    if (againMs !== undefined) this.soon(againMs)
+    this.#isRunning = true
+    const delayMs = await this.#task()
+    this.#isRunning = false
+    if (delayMs !== undefined) this.schedule(delayMs)
   }
 }

@@ -1,20 +1,20 @@
 /**
- * A byte rate that several peers share. Pure: time comes from the clock.
+ * A byte rate limiter that several peers share.
  *
  * A transfer is charged afterwards and may exceed its allowance, so a batch of any size gets through, and the next transfer waits until the
- * debt is paid. A peer that has to wait does so only for the bytes charged before it first asked. Otherwise a peer that asks more often
+ * debt is paid. A blocked peer waits only for the bytes that were charged before its first request. Otherwise a peer that polls more often
  * would starve the others.
  */
 import type { Clock } from '../../../runtime/runtime.ts'
 
-/** An allowance is this much time at the full rate, plus any credit. */
+/** An allowance is the bytes for this much time at the full rate, plus any credit. */
 const SLICE_MS = 100
 
 /** Unused time becomes credit up to this limit, which makes up for slow round trips. */
 const CREDIT_MAX_MS = 500
 
 export interface Allowance {
-  /** 0: the peer has to wait. */
+  /** 0 if the peer has to wait. */
   readonly bytes: number
   readonly waitMs: number
 }

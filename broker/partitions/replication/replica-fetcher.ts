@@ -1,17 +1,17 @@
 /**
- * Fetches the records of the partitions that this node follows, with one fetcher for each leader.
+ * Replicates the partitions that this node follows, with one fetcher per leader.
  *
- * A fetcher has one fetch under way, a long poll over all partitions it follows. The next one goes out as soon as the answer is written to
- * the logs, so that what it tells the leader does not die with the process. Flushing takes longer, and the acknowledgements of the leader
- * wait for it. So a flush that ends while a fetch is parked is reported at once, by a request of its own that asks for no records.
+ * A fetcher has one fetch in flight, a long poll over all of its partitions. It sends the next fetch once the previous response is written
+ * to the logs, so that the offsets it reports survive a process crash. The fsync takes longer, and the leader's acknowledgements wait for
+ * it. An fsync that completes while a fetch is parked is therefore reported immediately, in a separate request that fetches no records.
  *
- * A throttled replica stays in the fetch with a limit on its bytes, which may be 0. Only the leader knows when the high watermark begins to
- * wait for the replica, and it ignores the limit from then on.
+ * A throttled replica stays in the fetch with a byte limit, which may be 0. The leader ignores that limit once the high watermark starts to
+ * wait for the replica, which the follower cannot observe.
  */
 import { splitBatches } from '../../../protocol/batch-reader.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { LinkPace } from '../../../protocol/link-pace.ts'
+import { AdaptiveFetchSize } from '../../../protocol/adaptive-fetch-size.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import type { ReplicaFetchResponseMessage, ReplicaFetchResultMessage } from '../../../protocol/replica-codec.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
@@ -20,21 +20,21 @@ import { nextFetch, stepFor } from './follower-rules.ts'
 import type { Grant, Throttle } from './throttle.ts'
 
 const WAIT_MS = 500
-const ANSWER_BYTES = 8 * 1024 * 1024
+const RESPONSE_BYTES = 8 * 1024 * 1024
 const PARTITION_BYTES = 2 * 1024 * 1024
 
-/** How long a fetcher waits after an answer that says "not now", and at first after a broken stream; varied by chance. */
+/** The initial backoff after a retriable error or a broken stream. Jitter is added. */
 const RETRY_MS = 50
 const RETRY_MAX_MS = 1000
 
 /**
- * How long a fetcher waits for an answer. Without one the leader hangs, or the network swallows everything, or a large batch passes a slow
- * link. For the last reason the next answer may take twice as long.
+ * The initial response timeout. It doubles after each timeout, because the cause may be a large batch on a slow link rather than a stalled
+ * leader or a network failure.
  */
-const SILENCE_MS = 5000
-const SILENCE_MAX_MS = 600_000
+const RESPONSE_TIMEOUT_MS = 5000
+const RESPONSE_TIMEOUT_MAX_MS = 600_000
 
-/** What fetchers need of their node. */
+/** The node services that fetchers depend on. */
 export interface FollowerNode {
   readonly nodeId: number
   readonly clusterId: () => string
@@ -42,19 +42,18 @@ export interface FollowerNode {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
   readonly channel: ReplicaChannel
   readonly throttle: Pick<Throttle, 'grant'>
-  /** Truncates the log of a partition. */
   truncate(partition: Partition, offset: number): Promise<void>
-  /** Sets the log of a partition aside, and begins a new one at `offset`. */
+  /** Quarantines the log of a partition and starts an empty one at `offset`. */
   reset(partition: Partition, offset: number): Promise<void>
 }
 
-/** How fetchers reach leaders. */
+/** The transport from fetchers to leaders. */
 export interface ReplicaChannel {
   /** Opens a stream to a node. If the node cannot be reached, the stream breaks soon. */
   open(nodeId: number, events: ReplicaStreamEvents): ReplicaStream
 }
 
-/** A stream to a leader. Requests go out in order; each answer names its request. */
+/** A stream to a leader. Requests are sent in order, and responses are matched by correlation id. */
 export interface ReplicaStream {
   send(request: ReplicaFetchRequest): void
   close(): void
@@ -62,7 +61,7 @@ export interface ReplicaStream {
 
 export interface ReplicaStreamEvents {
   answered(response: ReplicaFetchResponseMessage): void
-  /** Nothing more comes or is sent. Called once, and not after `close`. */
+  /** The stream has failed and is unusable. Called at most once, and not after `close`. */
   broken(error: Error): void
 }
 
@@ -77,9 +76,9 @@ export class ReplicaFetchers {
     this.#node = node
   }
 
-  /** The partition was opened, or its metadata changed: its present leader is followed from here on. */
+  /** Assigns a partition to the fetcher of its current leader. Call it when the partition has been opened or its metadata has changed. */
   review(partition: Partition): void {
-    // The partition was still being opened when the node was told to stop.
+    // The partition was still being opened when shutdown began.
     if (this.#isClosed) return
     const { leader } = partition.metadata
     const isFollowed = leader >= 0 && leader !== this.#node.nodeId && !partition.isRetired
@@ -106,7 +105,7 @@ export class ReplicaFetchers {
     this.#fetchers.delete(leader)
   }
 
-  /** The log of a followed partition has written or flushed something. */
+  /** Called when the log of a followed partition has written or fsynced records. */
   progressed(partition: Partition): void {
     const leader = this.#leaders.get(partition)
     if (leader !== undefined) this.#fetchers.get(leader)?.progressed(partition)
@@ -120,47 +119,46 @@ export class ReplicaFetchers {
   }
 }
 
-/** A partition that is followed. */
-interface Followed {
+/** The fetch state of one partition. */
+interface FetchState {
   readonly partition: Partition
-  /** The epoch in which it is followed. */
   leaderEpoch: number
-  /** It is not asked for before this (monotonic). */
+  /** The partition is left out of fetches until this time (monotonic). */
   retryAtMs: number
-  /** The last records could not be appended: the leader has to check whether its disk is at fault. */
+  /** True if the last batches could not be appended. The next fetch makes the leader verify its copy on disk. */
   isSuspect: boolean
-  /** The log has reported that the leader sends damaged records. */
-  isDamageSaid: boolean
-  /** The flushed offset that the leader was told last. */
+  /** True once corruption has been logged at level error in this leader epoch. */
+  hasLoggedCorruption: boolean
+  /** The flushed offset that was last reported to the leader. */
   reportedOffset: number
 }
 
 interface PendingFetch {
   readonly correlationId: number
-  /** Where each log ended when the fetch was sent. */
-  readonly asked: ReadonlyMap<Partition, number>
-  readonly askedMs: number
+  /** The log end offset of each partition when the fetch was sent. */
+  readonly fetchOffsets: ReadonlyMap<Partition, number>
+  readonly sentMs: number
   /** The byte allowance of each throttled replica, keyed by `keyOf`. */
   readonly grants: ReadonlyMap<string, Grant>
 }
 
-/** Follows one leader. */
+/** Fetches from one leader. */
 export class ReplicaFetcher {
   readonly #leaderId: number
   readonly #node: FollowerNode
-  /** In the order in which they are asked for. A partition that got records goes to the end. */
-  readonly #followed = new Map<Partition, Followed>()
-  readonly #byKey = new Map<string, Followed>()
-  readonly #unreported = new Set<Followed>()
+  /** In fetch order. A partition that receives records moves to the end. */
+  readonly #followed = new Map<Partition, FetchState>()
+  readonly #byKey = new Map<string, FetchState>()
+  readonly #unreported = new Set<FetchState>()
   #stream: ReplicaStream | undefined
   #retryMs = RETRY_MS
   #retry: Timer | undefined
-  #silence: Timer | undefined
-  #silenceMs = SILENCE_MS
-  readonly #pace = new LinkPace(ANSWER_BYTES)
+  #timeout: Timer | undefined
+  #timeoutMs = RESPONSE_TIMEOUT_MS
+  readonly #pace = new AdaptiveFetchSize(RESPONSE_BYTES)
   #correlationId = 0
   #fetch: PendingFetch | undefined
-  /** The correlation id of the report under way. */
+  /** The correlation id of the progress report in flight. */
   #reportId: number | undefined
   #isRestartDue = false
   #isClosed = false
@@ -174,7 +172,7 @@ export class ReplicaFetcher {
     return this.#followed.size === 0
   }
 
-  /** Begins to follow a partition, or looks again at one whose metadata changed. */
+  /** Adds a partition, or refreshes one whose metadata has changed. */
   follow(partition: Partition): void {
     const { leaderEpoch } = partition
     const known = this.#followed.get(partition)
@@ -183,10 +181,10 @@ export class ReplicaFetcher {
       this.#fetchNext()
       return
     }
-    const followed = known ?? { partition, leaderEpoch, retryAtMs: 0, isSuspect: false, isDamageSaid: false, reportedOffset: -1 }
+    const followed = known ?? { partition, leaderEpoch, retryAtMs: 0, isSuspect: false, hasLoggedCorruption: false, reportedOffset: -1 }
     followed.leaderEpoch = leaderEpoch
     followed.isSuspect = false
-    followed.isDamageSaid = false
+    followed.hasLoggedCorruption = false
     followed.retryAtMs = 0
     this.#followed.set(partition, followed)
     this.#byKey.set(keyOf(partition), followed)
@@ -203,7 +201,7 @@ export class ReplicaFetcher {
     this.#node.runtime.timers.nextTurn(() => this.#fetchNext())
   }
 
-  /** The log of a partition has written or flushed something. */
+  /** Called when the log of a partition has written or fsynced records. */
   progressed(partition: Partition): void {
     const known = this.#followed.get(partition)
     if (known === undefined || partition.isChanging) return
@@ -217,18 +215,20 @@ export class ReplicaFetcher {
     this.#followed.clear()
     this.#byKey.clear()
     this.#retry?.cancel()
-    this.#silence?.cancel()
+    this.#timeout?.cancel()
     this.#stream?.close()
     this.#stream = undefined
   }
 
-  /** A new partition would have to wait for the parked fetch. That is given up for a new one, once for all changes of this turn. */
+  /**
+   * Replaces the parked fetch, so that a new partition does not wait for it. All changes in one turn of the event loop share one restart.
+   */
   #restart(): void {
     if (this.#isRestartDue) return
     this.#isRestartDue = true
     this.#node.runtime.timers.nextTurn(() => {
       this.#isRestartDue = false
-      // Its answer is ignored, should it come.
+      // The response to the abandoned fetch is ignored.
       this.#fetch = undefined
       this.#fetchNext()
     })
@@ -237,30 +237,30 @@ export class ReplicaFetcher {
   #fetchNext(): void {
     if (this.#isClosed || this.#fetch !== undefined || this.#followed.size === 0) return
     const now = this.#node.runtime.clock.monotonic()
-    const present = [...this.#followed.values()].filter(({ partition }) => !partition.isChanging)
-    // `progressed` calls again once the logs are written.
-    if (!present.every(isWritten)) return
-    const ready = present.filter(({ retryAtMs }) => retryAtMs <= now)
+    const active = [...this.#followed.values()].filter(({ partition }) => !partition.isChanging)
+    // `progressed` calls this method again once the logs are written.
+    if (!active.every(isWritten)) return
+    const ready = active.filter(({ retryAtMs }) => retryAtMs <= now)
     if (ready.length === 0) {
       this.#fetchLater(RETRY_MS)
       return
     }
     const stream = this.#openStream()
     const correlationId = ++this.#correlationId
-    const asked = new Map(ready.map(({ partition }) => [partition, partition.log.logEndOffset]))
+    const fetchOffsets = new Map(ready.map(({ partition }) => [partition, partition.log.logEndOffset]))
     const grants = this.#grantsFor(ready)
-    this.#fetch = { correlationId, asked, askedMs: now, grants }
-    // The fetch returns in time to ask again for a replica that has to wait for its throttle.
+    this.#fetch = { correlationId, fetchOffsets, sentMs: now, grants }
+    // Shorten the long poll so that it returns when a throttled replica may fetch again.
     const maxWaitMs = [...grants.values()].reduce((least, { waitMs }) => Math.min(least, waitMs || least), WAIT_MS)
     stream.send(this.#requestOf(correlationId, ready, { maxWaitMs, maxBytes: this.#pace.bytes }, grants))
-    this.#silence?.cancel()
-    this.#silence = this.#node.runtime.timers.after(this.#silenceMs, () => {
-      this.#silenceMs = Math.min(2 * this.#silenceMs, SILENCE_MAX_MS)
-      this.#broken(new TidemarkError('REQUEST_TIMED_OUT', `node ${this.#leaderId} does not answer`))
+    this.#timeout?.cancel()
+    this.#timeout = this.#node.runtime.timers.after(this.#timeoutMs, () => {
+      this.#timeoutMs = Math.min(2 * this.#timeoutMs, RESPONSE_TIMEOUT_MAX_MS)
+      this.#broken(new TidemarkError('REQUEST_TIMED_OUT', `the replica fetch from node ${this.#leaderId} timed out`))
     })
   }
 
-  #grantsFor(followed: readonly Followed[]): Map<string, Grant> {
+  #grantsFor(followed: readonly FetchState[]): Map<string, Grant> {
     const { nodeId, throttle } = this.#node
     const grants = new Map<string, Grant>()
     for (const { partition } of followed) {
@@ -273,15 +273,15 @@ export class ReplicaFetcher {
   #report(): void {
     if (this.#reportId !== undefined || this.#stream === undefined || this.#unreported.size === 0) return
     const now = this.#node.runtime.clock.monotonic()
-    const news = [...this.#unreported].filter((one) => !one.partition.isChanging && one.retryAtMs <= now && isWritten(one))
-    if (news.length === 0) return
+    const unreported = [...this.#unreported].filter((one) => !one.partition.isChanging && one.retryAtMs <= now && isWritten(one))
+    if (unreported.length === 0) return
     this.#reportId = ++this.#correlationId
-    this.#stream.send(this.#requestOf(this.#reportId, news, { maxWaitMs: 0, maxBytes: 0 }))
+    this.#stream.send(this.#requestOf(this.#reportId, unreported, { maxWaitMs: 0, maxBytes: 0 }))
   }
 
   #requestOf(
     correlationId: number,
-    followed: readonly Followed[],
+    followed: readonly FetchState[],
     limits: { maxWaitMs: number; maxBytes: number },
     grants?: PendingFetch['grants'],
   ): ReplicaFetchRequest {
@@ -292,7 +292,7 @@ export class ReplicaFetcher {
       this.#unreported.delete(one)
       const entry = nextFetch(log, { topicId, partition, leaderEpoch, suspect: one.isSuspect }, PARTITION_BYTES)
       const grant = grants?.size ? grants.get(keyOf(entry)) : undefined
-      return grant === undefined ? entry : { ...entry, throttledMaxBytes: Math.min(grant.bytes, ANSWER_BYTES) }
+      return grant === undefined ? entry : { ...entry, throttledMaxBytes: Math.min(grant.bytes, RESPONSE_BYTES) }
     })
     return { correlationId, clusterId: clusterId(), nodeId, nodeEpoch: nodeEpoch(), minBytes: 1, ...limits, partitions }
   }
@@ -301,7 +301,7 @@ export class ReplicaFetcher {
     if (this.#stream !== undefined) return this.#stream
     const stream: ReplicaStream = this.#node.channel.open(this.#leaderId, {
       answered: (response) => {
-        if (this.#stream === stream) this.#answered(response)
+        if (this.#stream === stream) this.#handleResponse(response)
       },
       broken: (error) => {
         if (this.#stream === stream) this.#broken(error)
@@ -311,58 +311,58 @@ export class ReplicaFetcher {
     return stream
   }
 
-  #answered(response: ReplicaFetchResponseMessage): void {
+  #handleResponse(response: ReplicaFetchResponseMessage): void {
     this.#retryMs = RETRY_MS
     if (response.correlationId === this.#reportId) {
       this.#reportId = undefined
-      this.#take(response, undefined)
+      this.#applyResponse(response, undefined)
       this.#report()
       return
     }
     if (response.correlationId !== this.#fetch?.correlationId) return
-    const { asked, askedMs, grants } = this.#fetch
+    const { fetchOffsets, sentMs, grants } = this.#fetch
     this.#fetch = undefined
-    this.#silence?.cancel()
+    this.#timeout?.cancel()
     const nowMs = this.#node.runtime.clock.monotonic()
     const bytes = response.partitions.reduce((sum, { batches }) => sum + totalBytes(batches), 0)
     if (grants.size > 0) for (const result of response.partitions) grants.get(keyOf(result))?.charge(totalBytes(result.batches))
-    this.#pace.answered({ bytes, askedMs, nowMs, mayHaveWaited: false })
-    this.#silenceMs = Math.max(SILENCE_MS, 2 * (nowMs - askedMs))
-    this.#take(response, asked)
+    this.#pace.onResponse({ bytes, requestedAtMs: sentMs, nowMs, mayHaveWaited: false })
+    this.#timeoutMs = Math.max(RESPONSE_TIMEOUT_MS, 2 * (nowMs - sentMs))
+    this.#applyResponse(response, fetchOffsets)
     if (response.error === undefined) this.#fetchNext()
     else this.#fetchLater(this.#backoff())
   }
 
-  /** `asked`: undefined for a report, whose answer has no records. */
-  #take({ error, partitions }: ReplicaFetchResponseMessage, asked: ReadonlyMap<Partition, number> | undefined): void {
+  /** `fetchOffsets` is undefined for a progress report, whose response has no records. */
+  #applyResponse({ error, partitions }: ReplicaFetchResponseMessage, fetchOffsets: ReadonlyMap<Partition, number> | undefined): void {
     if (error !== undefined)
       this.#node.runtime.log.debug('replica.refused', { leaderId: this.#leaderId, code: error.code, message: error.message })
     for (const result of partitions) {
       const followed = this.#byKey.get(keyOf(result))
       if (followed === undefined || followed.partition.isChanging || followed.leaderEpoch !== followed.partition.leaderEpoch) continue
       try {
-        this.#takeOne(followed, result, asked?.get(followed.partition))
+        this.#applyResult(followed, result, fetchOffsets?.get(followed.partition))
       } catch (caught) {
         this.#postpone(followed, TidemarkError.from(caught))
       }
     }
   }
 
-  #takeOne(followed: Followed, result: ReplicaFetchResultMessage, asked: number | undefined): void {
+  #applyResult(followed: FetchState, result: ReplicaFetchResultMessage, fetchOffset: number | undefined): void {
     const { partition } = followed
     const { log } = partition
-    if (asked === undefined) {
+    if (fetchOffset === undefined) {
       if (result.error === undefined && result.diverging === undefined) partition.told(result.highWatermark, result.replicatedBelow)
       return
     }
-    const step = stepFor(log, asked, result)
+    const step = stepFor(log, fetchOffset, result)
     switch (step.kind) {
       case 'append':
         followed.isSuspect = true
         for (const batch of step.batches.flatMap(splitBatches))
           log.appendAsFollower(batch, followed.leaderEpoch, result.sparseBelow, result.lateAppendMs)
         followed.isSuspect = false
-        // The others come first next time: an answer may be full before it reaches the last partition.
+        // Move the partition to the end, because a response may fill up before it reaches the last partitions.
         this.#followed.delete(partition)
         this.#followed.set(partition, followed)
         break
@@ -390,19 +390,19 @@ export class ReplicaFetcher {
       log.deleteRecordsBefore(result.logStartOffset).catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
   }
 
-  #change(followed: Followed, change: Promise<void>): void {
-    // When the change is over, whichever fetcher follows the partition by then goes on.
+  #change(followed: FetchState, change: Promise<void>): void {
+    // After a successful change, the fetcher that follows the partition by then resumes fetching.
     change.catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
   }
 
-  #postpone(followed: Followed, error: TidemarkError): void {
+  #postpone(followed: FetchState, error: TidemarkError): void {
     const { runtime } = this.#node
     followed.retryAtMs = runtime.clock.monotonic() + RETRY_MS * (1 + runtime.random.float())
     const { topic, partition } = followed.partition
-    // Damage may not go away by itself, so a person has to hear of it, once.
+    // Corruption may need an operator, so log it at level error, but only once.
     const isDamage = error.code === 'CORRUPT_BATCH' || error.code === 'CORRUPT_LOG'
-    const level = isDamage && !followed.isDamageSaid ? 'error' : 'debug'
-    followed.isDamageSaid ||= isDamage
+    const level = isDamage && !followed.hasLoggedCorruption ? 'error' : 'debug'
+    followed.hasLoggedCorruption ||= isDamage
     runtime.log[level]('replica.postponed', { topic, partition, leaderId: this.#leaderId, code: error.code, error: error.message })
     this.#fetchLater(2 * RETRY_MS)
   }
@@ -413,7 +413,7 @@ export class ReplicaFetcher {
     this.#stream = undefined
     this.#fetch = undefined
     this.#reportId = undefined
-    this.#silence?.cancel()
+    this.#timeout?.cancel()
     this.#fetchLater(this.#backoff())
   }
 
@@ -430,8 +430,8 @@ export class ReplicaFetcher {
   }
 }
 
-/** All appended records are written to the file. */
-function isWritten({ partition: { log } }: Followed): boolean {
+/** True if all appended records have been written to the segment file. */
+function isWritten({ partition: { log } }: FetchState): boolean {
   return log.writtenOffset === log.logEndOffset
 }
 

@@ -1,44 +1,46 @@
 /**
- * Judges replicas whose log begins later than that of their leader.
+ * Validates followers whose log starts later than the leader's.
  *
- * If an earlier leader had just applied retention, and not every replica had heard of it, they lack nothing that still has to be kept. Any
- * other missing records they have to fetch again, or they would lead without them. A node of an older version may have deleted such records
- * by a wrong clock.
+ * That is harmless if the previous leader had just applied retention and the new leader had not yet received the new log start offset. A
+ * follower that lacks any other records must refetch them, or they would be lost if it became leader. A node of an older version with a
+ * wrong clock may have deleted such records.
  */
 import type { PartitionLog } from '../../../log/partition-log.ts'
 
-/** The leader's log. */
 type LeaderLog = Pick<PartitionLog, 'logStartOffset' | 'isOutdatedBelow'>
 
 export class ReplicaStarts {
-  /** By retention, everything below this offset may be deleted. */
-  #outdatedBelow = 0
-  /** A replica that begins at this offset or later lacks records that have to be kept. */
+  /** All records below this offset have expired under the retention settings. */
+  #expiredBelow = 0
+  /** A replica that starts at or above this offset lacks records that must be retained. */
   #tooLateFrom: number = Number.POSITIVE_INFINITY
-  #isLooking = false
+  #isChecking = false
 
-  /** A replica that begins at this offset or earlier lacks nothing. */
-  soundUpTo({ logStartOffset }: LeaderLog): number {
-    return Math.max(logStartOffset, this.#outdatedBelow)
+  /** The highest log start offset at which a replica is known to lack no retained records. */
+  logStartOffsetMax({ logStartOffset }: LeaderLog): number {
+    return Math.max(logStartOffset, this.#expiredBelow)
   }
 
-  /** Whether a replica that begins at `offset` is known to lack records. If that is not known yet, it is looked up for the next call. */
+  /**
+   * True if a replica that starts at `offset` is known to lack retained records. If that is unknown, returns false and starts a lookup for
+   * the next call.
+   */
   isTooLate(log: LeaderLog, offset: number): boolean {
-    if (offset <= this.soundUpTo(log)) return false
+    if (offset <= this.logStartOffsetMax(log)) return false
     if (offset >= this.#tooLateFrom) return true
-    if (!this.#isLooking) void this.#look(log, offset)
+    if (!this.#isChecking) void this.#check(log, offset)
     return false
   }
 
-  async #look(log: LeaderLog, offset: number): Promise<void> {
-    this.#isLooking = true
+  async #check(log: LeaderLog, offset: number): Promise<void> {
+    this.#isChecking = true
     try {
       const isOutdated = await log.isOutdatedBelow(offset)
-      if (isOutdated === true) this.#outdatedBelow = Math.max(this.#outdatedBelow, offset)
+      if (isOutdated === true) this.#expiredBelow = Math.max(this.#expiredBelow, offset)
       if (isOutdated === false) this.#tooLateFrom = Math.min(this.#tooLateFrom, offset)
     } catch {
-      // The log has reported its trouble itself, or is closed.
+      // The log has reported the error itself, or is closed.
     }
-    this.#isLooking = false
+    this.#isChecking = false
   }
 }

@@ -1,7 +1,7 @@
 /**
- * The replication throttle of one node in one direction. Pure: time comes from the clock, and the rates from the metadata image.
+ * The replication throttle of one node in one direction. The rates come from the metadata image.
  *
- * Replicas with the same rate share one limiter. A changed rate is therefore a new limiter, without the debt of the old one.
+ * Replicas with the same rate share one limiter. A changed rate therefore gets a new limiter, without the debt of the old one.
  */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { type ThrottleDirection, throttleRateOf } from '../../../controller/metadata/throttles.ts'
@@ -9,7 +9,7 @@ import type { TopicPartition } from '../../../protocol/ids.ts'
 import type { Clock } from '../../../runtime/runtime.ts'
 import { type Allowance, RateLimiter } from './rate-limiter.ts'
 
-/** A throttled replica is fetched several times in this period, so a limiter that is idle for longer limits nothing. */
+/** A throttled replica is fetched several times in this period, so a limiter that is idle for longer is no longer in use. */
 const IDLE_MS = 5000
 
 export interface ThrottleParts {
@@ -32,7 +32,7 @@ export function createThrottles(parts: ThrottleParts): Throttles {
 export class Throttle {
   readonly #direction: ThrottleDirection
   readonly #parts: ThrottleParts
-  /** By rate. */
+  /** Keyed by rate. */
   readonly #limiters = new Map<number, RateLimiter>()
   #throttledBytes = 0
 
@@ -51,7 +51,9 @@ export class Throttle {
     return [...this.#limiters].reduce((sum, [rate, { idleMs }]) => (idleMs > IDLE_MS ? sum : sum + rate), 0)
   }
 
-  /** For a replica that is not in sync. `peerId` is the node at the other end of the fetch. Undefined: no limit. */
+  /**
+   * The allowance for a replica outside the ISR, or undefined if it is not throttled. `peerId` is the node at the other end of the fetch.
+   */
   grant({ topic: name, partition }: TopicPartition, peerId: number): Grant | undefined {
     const { nodeId, view } = this.#parts
     const topic = view.image.topics.get(name)

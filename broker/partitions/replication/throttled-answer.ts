@@ -1,11 +1,11 @@
-/** Applies the leader's and the follower's throttle while one answer to a replica fetch is put together. Pure. */
+/** Applies the leader's and the follower's throttle while one replica fetch response is being built. */
 import type { Partition } from '../partition.ts'
 import type { Grant, Throttle } from './throttle.ts'
 
-export class ThrottledAnswer {
+export class ThrottledResponse {
   readonly #throttle: Pick<Throttle, 'grant'>
   readonly #followerId: number
-  /** Bytes in the answer that count against the follower's limit. */
+  /** Bytes in the response that count against the follower's limit. */
   #followerBytes = 0
   #waitMs = Number.POSITIVE_INFINITY
 
@@ -14,12 +14,15 @@ export class ThrottledAnswer {
     this.#followerId = followerId
   }
 
-  /** When the leader's throttle lets through records that it has held back. Infinity: it has held back none. */
+  /** The time until the leader's throttle releases the records that it has withheld, or infinity if it has withheld none. */
   get waitMs(): number {
     return this.#waitMs
   }
 
-  /** For a partition that has records to send. Undefined: no limit. With a limit above 0, at least one batch is sent. */
+  /**
+   * The byte limit for a partition that has records to send, or undefined if it is not throttled. With a limit above 0, at least one batch
+   * is sent.
+   */
   limitFor(
     partition: Pick<Partition, 'topic' | 'partition' | 'awaits'>,
     followerMaxBytes: number | undefined,

@@ -1,7 +1,7 @@
 /**
- * The certificate of a node, its key, and the authorities it believes: read from their files, checked, and read again when they change.
+ * Loads and validates the node's certificate, its key and the trusted CAs, and reloads them when the files change.
  *
- * Files that are wrong end the start. Later the node goes on with what it has, and says so.
+ * Invalid files are fatal at start-up. After a failed reload, the node keeps its previous certificate and reports a warning.
  */
 import { createPrivateKey, X509Certificate } from 'node:crypto'
 import type { SecureContextOptions } from 'node:tls'
@@ -9,21 +9,21 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Files, Runtime, Timer } from '../../../runtime/runtime.ts'
 import { readSmallFile } from '../../../runtime/small-file.ts'
 import { TlsClient } from '../../../runtime/tls-client.ts'
-import type { CertificateStatus } from '../../broker.ts'
 import type { TlsSettings } from '../../config/config.ts'
 import { certificateWarnings, DAY_MS, type Inspected } from './certificate-warnings.ts'
 import { expiriesOf, parseCertificates } from './expiry.ts'
 import { selfCheck } from './self-check.ts'
+import type { CertificateStatus } from '../../monitoring/node-status.ts'
 
-/** How often the files are looked at. What has changed is used once a look finds it as the last one did: it may come file by file. */
-const LOOK_EVERY_MS = 2000
+/** A change is applied only when two consecutive polls read the same contents, because the files may be replaced one at a time. */
+const POLL_INTERVAL_MS = 2000
 
-/** Larger than any chain or list of authorities. */
+/** Larger than any certificate chain or CA bundle. */
 const FILE_MAX_BYTES = 4 * 1024 * 1024
 
 const FILES = ['cert', 'key', 'ca'] as const
 
-/** What the files hold. */
+/** The contents of the three files. */
 export type Pems = Readonly<Record<(typeof FILES)[number], Buffer | undefined>>
 
 /** The names at which other nodes connect to this one. Undefined: there are no other nodes. */
@@ -39,13 +39,13 @@ export class Certificates {
   readonly #settings: TlsSettings
   readonly #runtime: Runtime
   readonly #listeners: (() => void)[] = []
-  readonly #looks: Timer
+  readonly #pollTimer: Timer
   #loaded: Loaded
-  /** What the files held when they were used last, and when they were looked at last. */
-  #used: Pems | string
-  #seen: Pems | string
+  /** The file contents, or the read error, at the last load attempt and at the last poll. */
+  #lastApplied: Pems | string
+  #lastPolled: Pems | string
   #failure: string | undefined
-  #isLooking = false
+  #isPolling = false
   #interNodeHosts: InterNodeHosts = () => undefined
   #loggedWarnings: readonly string[] = []
 
@@ -53,9 +53,9 @@ export class Certificates {
     this.#settings = settings
     this.#runtime = runtime
     this.#loaded = loaded
-    this.#used = loaded.pems
-    this.#seen = loaded.pems
-    this.#looks = runtime.timers.every(LOOK_EVERY_MS, () => void this.#look())
+    this.#lastApplied = loaded.pems
+    this.#lastPolled = loaded.pems
+    this.#pollTimer = runtime.timers.every(POLL_INTERVAL_MS, () => void this.#poll())
     this.#logWarnings()
   }
 
@@ -83,30 +83,30 @@ export class Certificates {
     this.#logWarnings()
   }
 
-  /** Calls `changed` when there are new ones. */
+  /** Calls `changed` after each successful reload. */
   onChange(changed: () => void): void {
     this.#listeners.push(changed)
   }
 
   close(): void {
-    this.#looks.cancel()
+    this.#pollTimer.cancel()
   }
 
-  async #look(): Promise<void> {
-    if (this.#isLooking) return
-    this.#isLooking = true
-    // A file that cannot be read is a change as well.
+  async #poll(): Promise<void> {
+    if (this.#isPolling) return
+    this.#isPolling = true
+    // A read error also counts as a change.
     const found = await readAll(this.#settings, this.#runtime.files).catch((error: Error) => error.message)
-    if (!isSame(found, this.#used) && isSame(found, this.#seen)) {
-      this.#used = found
-      await this.#renew(found)
+    if (!isSame(found, this.#lastApplied) && isSame(found, this.#lastPolled)) {
+      this.#lastApplied = found
+      await this.#reload(found)
     } else if (this.#loaded.check.asServer === 'CERT_NOT_YET_VALID') {
-      // The only failure that time resolves.
+      // This is the only failure that resolves itself over time.
       this.#loaded = await load(this.#settings, this.#loaded.pems, this.#runtime.clock.now()).catch(() => this.#loaded)
     }
     this.#logWarnings()
-    this.#seen = found
-    this.#isLooking = false
+    this.#lastPolled = found
+    this.#isPolling = false
   }
 
   #warnings(): string[] {
@@ -120,7 +120,7 @@ export class Certificates {
     this.#loggedWarnings = warnings
   }
 
-  async #renew(found: Pems | string): Promise<void> {
+  async #reload(found: Pems | string): Promise<void> {
     const { log, clock } = this.#runtime
     try {
       if (typeof found === 'string') throw new TidemarkError('INVALID_CONFIG', found)
@@ -131,7 +131,7 @@ export class Certificates {
       for (const changed of this.#listeners) changed()
     } catch (error) {
       const reason = (error as Error).message
-      this.#failure = `${reason}; the node goes on with the certificate it had`
+      this.#failure = `${reason}; the node keeps using its previous certificate`
       log.warn('certificate.kept', { reason })
     }
   }
@@ -156,9 +156,9 @@ async function load(settings: TlsSettings, pems: Pems, nowMs: number): Promise<L
   const certificate = parse(settings, 'cert', () => new X509Certificate(cert as Buffer))
   const privateKey = parse(settings, 'key', () => createPrivateKey(key as Buffer))
   if (ca !== undefined) parse(settings, 'ca', () => new X509Certificate(ca))
-  if (!certificate.checkPrivateKey(privateKey)) throw wrong(settings, 'key', `is not the key of the certificate in ${settings.cert}`)
-  const endsMs = Date.parse(certificate.validTo)
-  if (endsMs <= nowMs) throw wrong(settings, 'cert', `has expired on ${new Date(endsMs).toISOString()}`)
+  if (!certificate.checkPrivateKey(privateKey)) throw invalidFile(settings, 'key', `does not match the certificate in ${settings.cert}`)
+  const expiresMs = Date.parse(certificate.validTo)
+  if (expiresMs <= nowMs) throw invalidFile(settings, 'cert', `expired on ${new Date(expiresMs).toISOString()}`)
   const presenting = parse(settings, 'cert', () => new TlsClient(pems))
   const fileOf = (name: 'cert' | 'ca') => ({
     path: settings[name],
@@ -183,12 +183,16 @@ function parse<T>(settings: TlsSettings, name: keyof Pems, work: () => T): T {
     return work()
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
-    const isLocked = code === 'ERR_MISSING_PASSPHRASE'
-    const what = name === 'key' ? 'key' : 'certificate'
-    throw wrong(settings, name, isLocked ? 'has a passphrase: give the key without' : `has no ${what} as PEM (${message})`)
+    const isEncrypted = code === 'ERR_MISSING_PASSPHRASE'
+    const kind = name === 'key' ? 'key' : 'certificate'
+    throw invalidFile(
+      settings,
+      name,
+      isEncrypted ? 'is protected by a passphrase: provide an unencrypted key' : `contains no ${kind} in PEM format (${message})`,
+    )
   }
 }
 
-function wrong(settings: TlsSettings, name: keyof Pems, problem: string): TidemarkError {
+function invalidFile(settings: TlsSettings, name: keyof Pems, problem: string): TidemarkError {
   return new TidemarkError('INVALID_CONFIG', `tls.${name}: ${settings[name]} ${problem}`)
 }

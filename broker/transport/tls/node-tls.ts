@@ -1,27 +1,27 @@
-/** Everything TLS of a node: its certificates, how others come in, and how it dials them. Loaded only where there is a certificate. */
+/** The TLS of a node: its certificates, inbound handshakes and connections to other nodes. Loaded only if a certificate is configured. */
 import * as grpc from '@grpc/grpc-js'
 import { splitAddress } from '../../../protocol/addresses.ts'
 import { type Dial, dialSecurely, type Security } from '../../../protocol/grpc-dial.ts'
 import type { Log, Runtime } from '../../../runtime/runtime.ts'
 import { speaksNoTls } from '../../../runtime/tls-client.ts'
-import type { CertificateStatus } from '../../broker.ts'
 import type { TlsSettings } from '../../config/config.ts'
 import { quietLog } from '../../limits/quiet-log.ts'
 import { Certificates, type InterNodeHosts } from './certificates.ts'
 import { TlsDoor } from './tls-door.ts'
+import type { CertificateStatus } from '../../monitoring/node-status.ts'
 
-/** How long a node that knew no TLS is dialled without: it may be started again with TLS any time. */
-const PLAIN_MS = 10_000
+/** How long to use plaintext for a node that had no TLS. The period is short, because that node may be restarted with TLS at any time. */
+const PLAINTEXT_FALLBACK_MS = 10_000
 
 export class NodeTls {
-  /** Dials other nodes. Where TLS is optional, it does without for those that know none. */
+  /** Connects to other nodes. If TLS is optional, it falls back to plaintext for nodes without TLS. */
   readonly dial: Dial
   readonly #settings: TlsSettings
   readonly #runtime: Runtime
-  /** For what others cause, again and again. */
+  /** Rate-limited, because peers can trigger these events repeatedly. */
   readonly #log: Log
   readonly #certificates: Certificates
-  /** Until when addresses are dialled without TLS, on the monotonic clock. */
+  /** For each address, the monotonic time until which it is dialled without TLS. */
   readonly #plainUntilMs = new Map<string, number>()
 
   private constructor(settings: TlsSettings, runtime: Runtime, certificates: Certificates) {
@@ -33,7 +33,7 @@ export class NodeTls {
     this.dial = dialSecurely({ secure, credentials: () => grpc.credentials.createFromSecureContext(certificates.client.context) })
   }
 
-  /** Rejects with `INVALID_CONFIG` when a file is wrong. */
+  /** Rejects with `INVALID_CONFIG` if a certificate or key file is invalid. */
   static async open(settings: TlsSettings, runtime: Runtime): Promise<NodeTls> {
     return new NodeTls(settings, runtime, await Certificates.open(settings, runtime))
   }
@@ -47,7 +47,7 @@ export class NodeTls {
     this.#certificates.checkForCluster(hosts)
   }
 
-  /** For the ports of the node. */
+  /** Creates the TLS acceptor for the node's listeners. */
   door(handshakeTimeoutMs: number): TlsDoor {
     return new TlsDoor(this.#settings, this.#certificates, handshakeTimeoutMs, this.#runtime.timers, this.#log)
   }
@@ -56,7 +56,7 @@ export class NodeTls {
     this.#certificates.close()
   }
 
-  /** Puts TLS on a connection to another node, unless that knows none and does not have to. */
+  /** Upgrades a connection to another node to TLS. Skips the upgrade if TLS is optional and that node recently had none. */
   async secure(...[socket, address]: Parameters<Security['secure']>): ReturnType<Security['secure']> {
     const { clock } = this.#runtime
     if (clock.monotonic() < (this.#plainUntilMs.get(address) ?? 0)) return socket
@@ -65,9 +65,9 @@ export class NodeTls {
     } catch (error) {
       const isPlain = speaksNoTls(error)
       if (isPlain && !this.#settings.isRequired) {
-        this.#plainUntilMs.set(address, clock.monotonic() + PLAIN_MS)
+        this.#plainUntilMs.set(address, clock.monotonic() + PLAINTEXT_FALLBACK_MS)
         this.#log.info('node.dialled-without-tls', { address })
-      } else this.#log.warn('node.not-trusted', { address, reason: isPlain ? 'it speaks no TLS' : (error as Error).message })
+      } else this.#log.warn('node.not-trusted', { address, reason: isPlain ? 'it does not use TLS' : (error as Error).message })
       throw error
     }
   }

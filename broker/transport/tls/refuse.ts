@@ -1,4 +1,7 @@
-/** Tells clients that may not speak why, in their own protocol. Kafka's has no words for it: its clients are only cut off. */
+/**
+ * Rejects a connection with an error in the client's own protocol. Kafka's protocol has no such error, so Kafka clients are just
+ * disconnected.
+ */
 import http2 from 'node:http2'
 import type net from 'node:net'
 import { errorFrame } from '../../../protocol/direct-stream.ts'
@@ -8,22 +11,22 @@ import { writeFrame } from '../../../protocol/grpc-frame.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
 import type { Spoken } from '../port.ts'
 
-/** How long a client may take to ask, and to hear the answer. */
-const ANSWER_MAX_MS = 5000
+/** How long the client has to send its request and read the error. */
+const RESPONSE_TIMEOUT_MS = 5000
 
-export function refuse(socket: net.Socket, speaks: Spoken, error: TidemarkError, timers: Timers): void {
-  const deadline = timers.after(ANSWER_MAX_MS, () => socket.destroy())
+export function refuse(socket: net.Socket, protocol: Spoken, error: TidemarkError, timers: Timers): void {
+  const deadline = timers.after(RESPONSE_TIMEOUT_MS, () => socket.destroy())
   socket.once('close', () => deadline.cancel())
-  if (speaks === 'kafka') socket.destroy()
-  else if (speaks === 'grpc') refuseCalls(socket, error)
-  else if (speaks === 'direct') writeFrame(socket, errorFrame(error), () => socket.destroySoon())
+  if (protocol === 'kafka') socket.destroy()
+  else if (protocol === 'grpc') refuseCalls(socket, error)
+  else if (protocol === 'direct') writeFrame(socket, errorFrame(error), () => socket.destroySoon())
   else refuseRequest(socket, error)
 }
 
 function refuseRequest(socket: net.Socket, { code, message, help }: TidemarkError): void {
   const body = `${code}: ${message}. ${help}\n`
   const head = ['HTTP/1.1 400 Bad Request', 'content-type: text/plain', `content-length: ${Buffer.byteLength(body)}`, 'connection: close']
-  // What the client sends has to be read, or its end resets the connection before the answer is.
+  // Drain the request. Closing a socket with unread data resets the connection, and the client could miss the response.
   socket.resume()
   socket.end(`${head.join('\r\n')}\r\n\r\n${body}`)
 }

@@ -1,6 +1,6 @@
 /**
- * Predicts whether other nodes with the same `tls.ca` accept this node's certificate, by a TLS handshake of the node with itself in memory.
- * OpenSSL thereby applies the rules of a real connection: trust, key usages of the whole chain, validity and constraints.
+ * Predicts whether other nodes with the same `tls.ca` accept this node's certificate, by performing an in-memory TLS handshake with itself.
+ * OpenSSL then applies the same checks as on a real connection: trust, key usages of the whole chain, validity and constraints.
  */
 import { duplexPair } from 'node:stream'
 import tls from 'node:tls'

@@ -1,8 +1,9 @@
 /**
- * TLS on the ports of a node. A connection that begins with it is handed to a server of Node's, and comes back as the connection inside.
+ * Terminates TLS on the node's listeners. A connection that starts with a TLS handshake is passed to a `tls.Server`, which yields the
+ * decrypted socket.
  *
- * Handshakes cost more than what comes after them, so their time and number are bounded. An exception while a
- * connection is accepted closes that connection only.
+ * Handshakes are expensive, so their duration and concurrency are limited. An exception while accepting a connection closes only that
+ * connection.
  */
 import { constants } from 'node:crypto'
 import type net from 'node:net'
@@ -13,24 +14,27 @@ import type { TlsSettings } from '../../config/config.ts'
 import { peerOf } from '../port.ts'
 import type { Certificates } from './certificates.ts'
 
-/** At the same time. More are refused: their clients come again. */
+/** Maximum number of concurrent handshakes. Further connections are closed, and their clients retry. */
 const HANDSHAKES_MAX = 1000
 
-/** Called with the connection inside. `refusal`: its client may not speak, and is to be told so in its own protocol. */
-export type Secured = (inside: tls.TLSSocket, refusal: TidemarkError | undefined) => void
+/**
+ * Called with the decrypted socket. If `refusal` is set, client authentication failed, and the callback must send that error in the
+ * client's protocol.
+ */
+export type OnSecured = (tlsSocket: tls.TLSSocket, refusal: TidemarkError | undefined) => void
 
 export class TlsDoor {
-  /** Whether nobody may speak without TLS. */
+  /** True if plaintext connections are rejected. */
   readonly isRequired: boolean
   readonly #clientAuth: TlsSettings['clientAuth']
   readonly #timeoutMs: number
   readonly #timers: Timers
   readonly #log: Log
   readonly #server: tls.Server
-  /** Handshakes under way, by the ends of their connections. */
-  readonly #waiting = new Map<string, Secured>()
+  /** Handshakes in progress, keyed by the local and remote address and port. */
+  readonly #handshakes = new Map<string, OnSecured>()
 
-  /** `log`: for what clients cause. */
+  /** `log` receives events that clients can trigger, so it should be rate-limited. */
   constructor(settings: TlsSettings, certificates: Certificates, timeoutMs: number, timers: Timers, log: Log) {
     this.isRequired = settings.isRequired
     this.#clientAuth = settings.clientAuth
@@ -39,40 +43,40 @@ export class TlsDoor {
     this.#log = log
     this.#server = tls.createServer({
       ...contextOf(settings, certificates),
-      // Browsers offer both and get HTTP/1, clients of gRPC offer the other one alone.
+      // Browsers offer both protocols and get HTTP/1.1. gRPC clients offer only h2.
       ALPNProtocols: ['http/1.1', 'h2'],
       requestCert: settings.clientAuth !== 'none',
-      // Who has none is told so in the words of its protocol.
+      // Complete the handshake even without a valid certificate, so that the client gets an error in its own protocol.
       rejectUnauthorized: false,
     })
     certificates.onChange(() => this.#server.setSecureContext(contextOf(settings, certificates)))
-    this.#server.on('secureConnection', (inside) => this.#isolate(inside, () => this.#secured(inside)))
-    this.#server.on('tlsClientError', (error, inside) => {
-      this.#log.info('tls.failed', { peer: peerOf(inside), reason: reasonOf(error) })
-      inside.destroy()
+    this.#server.on('secureConnection', (tlsSocket) => this.#isolate(tlsSocket, () => this.#secured(tlsSocket)))
+    this.#server.on('tlsClientError', (error, tlsSocket) => {
+      this.#log.info('tls.failed', { peer: peerOf(tlsSocket), reason: reasonOf(error) })
+      tlsSocket.destroy()
     })
   }
 
-  /** Takes over a connection whose first bytes are TLS, and have been put back. */
-  accept(socket: net.Socket, secured: Secured): void {
-    if (this.#waiting.size >= HANDSHAKES_MAX) {
-      this.#log.warn('connection.refused', { reason: `more than ${HANDSHAKES_MAX} TLS handshakes at the same time` })
+  /** Takes over a connection that starts with a TLS handshake. Any bytes read to detect this must have been unshifted. */
+  accept(socket: net.Socket, secured: OnSecured): void {
+    if (this.#handshakes.size >= HANDSHAKES_MAX) {
+      this.#log.warn('connection.refused', { reason: `more than ${HANDSHAKES_MAX} concurrent TLS handshakes` })
       socket.destroy()
       return
     }
-    const ends = endsOf(socket)
+    const key = connectionKey(socket)
     const deadline = this.#timers.after(this.#timeoutMs, () => {
-      if (!this.#waiting.has(ends)) return
-      this.#log.info('tls.failed', { peer: peerOf(socket), reason: `the handshake was not over after ${this.#timeoutMs} ms` })
+      if (!this.#handshakes.has(key)) return
+      this.#log.info('tls.failed', { peer: peerOf(socket), reason: `the handshake timed out after ${this.#timeoutMs} ms` })
       socket.destroy()
     })
     socket.once('close', () => {
       deadline.cancel()
-      this.#waiting.delete(ends)
+      this.#handshakes.delete(key)
     })
-    this.#waiting.set(ends, (inside, refusal) => {
+    this.#handshakes.set(key, (tlsSocket, refusal) => {
       deadline.cancel()
-      secured(inside, refusal)
+      secured(tlsSocket, refusal)
     })
     this.#isolate(socket, () => this.#server.emit('connection', socket))
   }
@@ -87,21 +91,23 @@ export class TlsDoor {
     }
   }
 
-  #secured(inside: tls.TLSSocket): void {
-    const ends = endsOf(inside)
-    const secured = this.#waiting.get(ends)
-    this.#waiting.delete(ends)
-    // The connection may have gone meanwhile.
-    if (secured === undefined) inside.destroy()
-    else secured(inside, this.#refusalOf(inside))
+  #secured(tlsSocket: tls.TLSSocket): void {
+    const key = connectionKey(tlsSocket)
+    const secured = this.#handshakes.get(key)
+    this.#handshakes.delete(key)
+    // The connection may have closed in the meantime.
+    if (secured === undefined) tlsSocket.destroy()
+    else secured(tlsSocket, this.#refusalOf(tlsSocket))
   }
 
-  #refusalOf(inside: tls.TLSSocket): TidemarkError | undefined {
+  #refusalOf(tlsSocket: tls.TLSSocket): TidemarkError | undefined {
     if (this.#clientAuth === 'none') return undefined
-    const hasShownOne = Object.keys(inside.getPeerCertificate()).length > 0
-    if (hasShownOne ? inside.authorized : this.#clientAuth === 'want') return undefined
-    const why = hasShownOne ? `does not believe this certificate (${inside.authorizationError})` : 'wants to see a certificate'
-    return new TidemarkError('UNAUTHENTICATED', `the node ${why}`)
+    const hasCertificate = Object.keys(tlsSocket.getPeerCertificate()).length > 0
+    if (hasCertificate ? tlsSocket.authorized : this.#clientAuth === 'want') return undefined
+    const problem = hasCertificate
+      ? `does not trust the client certificate (${tlsSocket.authorizationError})`
+      : 'requires a client certificate'
+    return new TidemarkError('UNAUTHENTICATED', `the node ${problem}`)
   }
 }
 
@@ -114,11 +120,11 @@ function contextOf({ clientAuth }: TlsSettings, { contextOptions }: Certificates
   return { ...contextOptions, ...(clientAuth !== 'none' && { secureOptions: constants.SSL_OP_NO_TICKET }) }
 }
 
-function endsOf({ remoteAddress, remotePort, localAddress, localPort }: net.Socket): string {
+function connectionKey({ remoteAddress, remotePort, localAddress, localPort }: net.Socket): string {
   return `${remoteAddress} ${remotePort} ${localAddress} ${localPort}`
 }
 
-/** Without what differs from one connection to the next. */
+/** Prefers the stable reason or code to the message, which varies between connections. */
 function reasonOf(error: Error & { readonly reason?: string; readonly code?: string }): string {
   return error.reason ?? error.code ?? error.message
 }

@@ -7,7 +7,7 @@ import { nodeRandom } from '../../../runtime/node.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
 import { GuardedMetadata, passwordOf } from './support.ts'
 
-const WRONG = { code: 'UNAUTHENTICATED', message: 'the user or the password is wrong' }
+const WRONG = { code: 'UNAUTHENTICATED', message: 'invalid user name or password' }
 
 function tokenOf(token: string, expiresMs = 0): AccessEntry {
   return { $case: 'token', value: { user: 'app', name: 'ci', digest: digestOfToken(token), createdMs: 1, expiresMs } }
@@ -46,7 +46,7 @@ describe('a session', () => {
     const token = one.logins.sessionOf(await one.logins.checkPassword('app', 'x'))?.token ?? ''
     expect(other.logins.checkToken(token)).toMatchObject({ user: 'app' })
     await metadata.time.advance(SESSION_MS)
-    expect(() => other.logins.checkToken(token)).toThrow('the log-in is over')
+    expect(() => other.logins.checkToken(token)).toThrow('the session has expired')
     const next = one.logins.sessionOf(await one.logins.checkPassword('app', 'x'))?.token ?? ''
     metadata.change(await passwordOf('app', 'y'))
     expect(() => other.logins.checkToken(next)).toThrow('the password was changed')
@@ -73,9 +73,9 @@ it('a token of the cluster lets in until it expires or is taken away', async () 
   await metadata.time.advance(1000)
   expect(() => logins.checkToken('tmk_a')).toThrow('has expired')
   metadata.change(tokenOf('tmk_b'))
-  expect(() => logins.checkToken('tmk_a')).toThrow('no such token')
+  expect(() => logins.checkToken('tmk_a')).toThrow('unknown token')
   metadata.change(tokenOf('tmk_b'), true)
-  expect(() => logins.checkToken('tmk_b')).toThrow('no such token')
+  expect(() => logins.checkToken('tmk_b')).toThrow('unknown token')
 })
 
 it('an address that fails again and again has to wait, and others do not', async () => {

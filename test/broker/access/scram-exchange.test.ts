@@ -42,7 +42,7 @@ describe('S09 an exchange', () => {
     const [one, client] = [exchange(mechanism), new ScramClient('user', 'pencil', mechanism)]
     expect(client.believes(one.finish(client.last(one.begin(client.first))))).toBe(true)
     const [other, guesser] = [exchange(mechanism), new ScramClient('user', 'pencils', mechanism)]
-    expect(() => other.finish(guesser.last(other.begin(guesser.first)))).toThrow('the user or the password is wrong')
+    expect(() => other.finish(guesser.last(other.begin(guesser.first)))).toThrow('invalid user name or password')
     expect(other.isProven).toBe(false)
   })
 
@@ -51,7 +51,7 @@ describe('S09 an exchange', () => {
     expect(client.believes(one.finish(client.last(one.begin(client.first), 'rOprNGfwEbeRWgbNEkqO')))).toBe(true)
     const other = exchange()
     const last = client.last(other.begin(client.first), 'x')
-    expect(() => other.finish(last)).toThrow('the last message does not belong to the first')
+    expect(() => other.finish(last)).toThrow('does not match the exchange')
   })
 
   it('takes names with the characters that RFC 5802 writes otherwise', () => {
@@ -63,7 +63,7 @@ describe('S09 an exchange', () => {
   })
 
   it('lets nobody log in as somebody else', () => {
-    expect(() => exchange().begin('n,a=admin,n=user,r=abc')).toThrow('nobody logs in as somebody else')
+    expect(() => exchange().begin('n,a=admin,n=user,r=abc')).toThrow('the authorization identity must equal the user name')
     const one = exchange()
     one.begin('n,a=user,n=user,r=abc')
     expect(one.user).toBe('user')
@@ -84,28 +84,28 @@ describe('S04, S09 an exchange ends', () => {
     const one = exchange()
     one.begin(FIRST)
     expect(() => one.finish(last)).toThrow(expect.objectContaining({ code: 'UNAUTHENTICATED' }))
-    expect(() => one.finish(LAST)).toThrow('the last message comes after the first')
+    expect(() => one.finish(LAST)).toThrow('unexpected client-final message')
     expect(one.isProven).toBe(false)
   })
 
   it.each([
-    ['channel binding', 'p=tls-unique,,n=user,r=abc', 'channel binding is not offered'],
+    ['channel binding', 'p=tls-unique,,n=user,r=abc', 'channel binding is not supported'],
     ['no name', 'n,,n=,r=abc', 'RFC 5802'],
     ['no nonce', 'n,,n=user,r=', 'RFC 5802'],
     ['an extension that must be understood', 'n,,m=x,n=user,r=abc', 'RFC 5802'],
-    ['a name that is not written as it should be', 'n,,n=a=b,r=abc', 'the name of the user'],
+    ['a name that is not written as it should be', 'n,,n=a=b,r=abc', 'the user name is not escaped'],
     ['a nonce with a comma', 'n,,n=user,r=a,b', 'RFC 5802'],
   ])('with %s at the beginning', (_, first, message) => {
     expect(() => exchange().begin(first)).toThrow(message)
   })
 
   it('with messages out of order, and with messages that come twice', () => {
-    expect(() => exchange().finish(LAST)).toThrow('the last message comes after the first')
+    expect(() => exchange().finish(LAST)).toThrow('unexpected client-final message')
     const one = exchange()
     one.begin(FIRST)
-    expect(() => one.begin(FIRST)).toThrow('a log-in begins once')
+    expect(() => one.begin(FIRST)).toThrow('the exchange has already started')
     one.finish(LAST)
-    expect(() => one.finish(LAST)).toThrow('the last message comes after the first')
+    expect(() => one.finish(LAST)).toThrow('unexpected client-final message')
   })
 
   it('with a clear error, whatever is sent', () => {

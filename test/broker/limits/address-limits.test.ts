@@ -25,7 +25,7 @@ it('an address opens so many connections in a second, also if it closes them at 
     return refusal
   }
   expect([open(), open(), open()]).toEqual([undefined, undefined, undefined])
-  expect(open()).toMatch(/^more than 3 new connections a second/)
+  expect(open()).toMatch(/^more than 3 new connections per second/)
   time.advance(1000)
   expect([open(), open(), open()]).toEqual([undefined, undefined, undefined])
   expect(open()).toBeDefined()

@@ -103,7 +103,7 @@ describe('a log-in with a password', () => {
     expect(node.shown).toEqual(['Bearer 1', 'Bearer 1', 'Bearer 8'])
     node.tokenCount = 9
     node.password = 'another'
-    await expect(ask(client)).rejects.toMatchObject({ code: 'UNAUTHENTICATED', message: 'the user or the password is wrong' })
+    await expect(ask(client)).rejects.toMatchObject({ code: 'UNAUTHENTICATED', message: 'invalid user name or password' })
     expect(node.shown).toHaveLength(4)
   })
 

@@ -87,13 +87,13 @@ it('says why somebody did not get in, which the caller is not told', async () =>
   for (const shown of [`Basic ${btoa('a-password-in-the-wrong-place:x')}`, 'Bearer tmk_gone'])
     expect(await ask(shown)).toBe('UNAUTHENTICATED')
   const kafka = await RawClient.connect(node.port)
-  expect(await scramLogin(kafka, 'admin', 'wrong')).toMatchObject({ errorMessage: 'the user or the password is wrong' })
+  expect(await scramLogin(kafka, 'admin', 'wrong')).toMatchObject({ errorMessage: 'invalid user name or password' })
   kafka.socket.destroy()
   await expect
     .poll(async () => (await auditOf([client])).filter((line) => line.includes('refused')))
     .toEqual([
       'User:ANONYMOUS log-in cluster  refused: no such user',
-      'User:ANONYMOUS log-in cluster  refused: no such token: it was taken away, or another cluster gave it',
+      'User:ANONYMOUS log-in cluster  refused: unknown token: it was revoked, or another cluster issued it',
       'User:admin log-in cluster  refused: wrong password',
     ])
 })

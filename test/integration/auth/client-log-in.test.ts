@@ -65,7 +65,7 @@ it('nodes on which rights do not count take whoever logs in, and need not know h
 it.each([
   [{ user: 'app' }, 'auth.password is missing'],
   [{ user: 'app', pasword: 'x' }, 'did you mean password?'],
-  [{ token: 'two words' }, 'auth.token is no token'],
+  [{ token: 'two words' }, 'auth.token must be a function, or a non-empty ASCII string'],
 ])('%j is refused before anything is sent', async (auth, message) => {
   await expect(connect(1, { auth: auth as never })).rejects.toMatchObject({ code: 'USAGE', message: expect.stringContaining(message) })
 })

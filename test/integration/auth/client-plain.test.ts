@@ -54,7 +54,7 @@ it('S09: a password gets a token, the second step of a log-in counts once, and w
   const refused = { code: grpc.status.UNAUTHENTICATED }
   await expect(authenticate({ $case: 'scramProof', value: proof })).rejects.toMatchObject(refused)
   await expect(authenticate({ $case: 'scramProof', value: proof })).rejects.toMatchObject({
-    details: expect.stringContaining('has not begun'),
+    details: expect.stringContaining('was not started on this node'),
   })
   await expect(authenticate({ $case: 'scramStart', value: { ...start, message: `n,,n=${'x'.repeat(10_000)},r=a` } })).rejects.toMatchObject(
     refused,

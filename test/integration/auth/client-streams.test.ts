@@ -50,7 +50,7 @@ describe.each([
     const expires = Date.now() + 1000
     const short = open(node, direct, `Bearer ${await admin.users.createToken('admin', 'two', { expires })}`)
     await short.answered
-    expect(await short.closed).toMatchObject({ code: 'UNAUTHENTICATED', message: 'the log-in of admin is over' })
+    expect(await short.closed).toMatchObject({ code: 'UNAUTHENTICATED', message: 'the session of admin has expired' })
   })
 
   it('is refused when it shows nothing, or something wrong', async () => {

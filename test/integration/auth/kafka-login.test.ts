@@ -168,17 +168,17 @@ describe('S01, S04 a Kafka client that has not logged in', () => {
   })
 
   it.each([
-    ['a wrong password', 'PLAIN', '\0admin\0wrong', /^the user or the password is wrong$/],
-    ['a user that does not exist', 'PLAIN', '\0nobody\0wrong', /^the user or the password is wrong$/],
+    ['a wrong password', 'PLAIN', '\0admin\0wrong', /^invalid user name or password$/],
+    ['a user that does not exist', 'PLAIN', '\0nobody\0wrong', /^invalid user name or password$/],
     ['a user and nothing else', 'PLAIN', 'admin', /RFC 4616/],
     ['one part too many', 'PLAIN', `${PLAIN_ADMIN}\0`, /RFC 4616/],
     ['the name of another', 'PLAIN', `other${PLAIN_ADMIN}`, /nobody logs in as somebody else/],
-    ['a token that there is not', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x\x01\x01', /no such token/],
-    ['a token of somebody else', 'OAUTHBEARER', 'n,,\x01auth=Bearer eyJhbGciOiJub25lIn0.e30.\x01\x01', /no token of this cluster/],
+    ['a token that there is not', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x\x01\x01', /unknown token/],
+    ['a token of somebody else', 'OAUTHBEARER', 'n,,\x01auth=Bearer eyJhbGciOiJub25lIn0.e30.\x01\x01', /not issued by this cluster/],
     ['half of a message', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x', /RFC 7628/],
     ['nothing', 'OAUTHBEARER', '', /RFC 7628/],
     ['nothing', 'SCRAM-SHA-512', '', /RFC 5802/],
-    ['what is too long for a token', 'OAUTHBEARER', `n,,\x01auth=Bearer tmk_${'x'.repeat(60_000)}\x01\x01`, /no token of this cluster/],
+    ['what is too long for a token', 'OAUTHBEARER', `n,,\x01auth=Bearer tmk_${'x'.repeat(60_000)}\x01\x01`, /not issued by this cluster/],
     ['0 bytes', 'SCRAM-SHA-256', '\0'.repeat(60_000), /RFC 5802/],
   ])('hears why it stays outside with %s by %s, and is cut off', async (_, mechanism, text, message) => {
     await start()
@@ -192,7 +192,7 @@ describe('S01, S04 a Kafka client that has not logged in', () => {
     const answers = [ADMIN.user, 'nobody'].map(async (user) => scramLogin(await connected(), user, 'wrong'))
     const [one, other] = await Promise.all(answers)
     expect(one).toEqual(other)
-    expect(one).toMatchObject({ errorCode: 58, errorMessage: 'the user or the password is wrong' })
+    expect(one).toMatchObject({ errorCode: 58, errorMessage: 'invalid user name or password' })
   })
 
   it('hears which mechanisms there are when it wants another, and that one has to be chosen first', async () => {

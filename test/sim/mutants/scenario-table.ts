@@ -226,8 +226,8 @@ export const SCENARIO_MUTANTS: readonly Mutant[] = [
     id: 'S29',
     what: 'a damaged copy is emptied by what its node knew before it was let in',
     file: 'broker/partitions/replication/damaged-replicas.ts',
-    find: 'return leaderEpoch > toldEpoch && leader',
-    replace: 'return toldEpoch >= -1 && leader',
+    find: 'return leaderEpoch > reportedEpoch && leader',
+    replace: 'return reportedEpoch >= -1 && leader',
     tests: DAMAGE,
   },
 ]

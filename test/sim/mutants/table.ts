@@ -14,8 +14,8 @@ export const MUTANTS: readonly Mutant[] = [
     id: 'M01',
     what: 'a follower of a new leader cuts its log at its high watermark',
     file: 'broker/partitions/replication/replica-fetcher.ts',
-    find: '    followed.isDamageSaid = false\n',
-    replace: `    followed.isDamageSaid = false
+    find: '    followed.hasLoggedCorruption = false\n',
+    replace: `    followed.hasLoggedCorruption = false
     if (partition.highWatermark < partition.log.logEndOffset && !partition.isChanging) this.#change(followed, this.#node.truncate(partition, partition.highWatermark))\n`,
   },
   {

@@ -1,0 +1,42 @@
+/** Expires acknowledgements that are past their deadline. One timer serves all partitions, and runs only while an acknowledgement waits. */
+import type { Runtime, Timer } from '../../runtime/runtime.ts'
+import type { Partition } from './partition.ts'
+
+const SWEEP_INTERVAL_MS = 1000
+
+export class AckTimeouts {
+  readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
+  readonly #isStopping: () => boolean
+  readonly #waiting = new Set<Partition>()
+  #timer: Timer | undefined
+
+  constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, isStopping: () => boolean) {
+    this.#runtime = runtime
+    this.#isStopping = isStopping
+  }
+
+  /** Called when an acknowledgement of the partition starts to wait. */
+  watch(partition: Partition): void {
+    this.#waiting.add(partition)
+    this.#schedule()
+  }
+
+  close(): void {
+    this.#timer?.cancel()
+    this.#timer = undefined
+  }
+
+  #schedule(): void {
+    this.#timer ??= this.#runtime.timers.after(SWEEP_INTERVAL_MS, () => this.#sweep())
+  }
+
+  #sweep(): void {
+    this.#timer = undefined
+    const nowMs = this.#runtime.clock.monotonic()
+    for (const partition of this.#waiting) {
+      partition.expireWaiters(nowMs)
+      if (!partition.isWaiting) this.#waiting.delete(partition)
+    }
+    if (this.#waiting.size > 0 && !this.#isStopping()) this.#schedule()
+  }
+}
