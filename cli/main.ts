@@ -21,6 +21,8 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   group: async () => (await import('./groups/group.ts')).addGroup,
   quota: async () => (await import('./security/quota.ts')).addQuota,
   queue: async () => (await import('./queues/queue.ts')).addQueue,
+  webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
+  webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
   push: async () => (await import('./webhooks/webhook.ts')).addPush,
   delayed: async () => (await import('./schedules/delayed.ts')).addDelayed,
   schedule: async () => (await import('./schedules/schedule.ts')).addSchedule,

@@ -4,7 +4,7 @@
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { GRPC_RIGHTS, KAFKA_RIGHTS, type Right } from '../broker/access/call-rights.ts'
+import { GRPC_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission } from '../broker/access/required-permissions.ts'
 import { environmentName } from '../broker/config/config.ts'
 import { NODE_SETTINGS } from '../broker/config/node-settings.ts'
 import { APIS } from '../broker/transport/kafka/apis.ts'
@@ -26,7 +26,7 @@ const pages: Readonly<Record<string, string>> = {
   'docs/performance.md': withBlock(
     'docs/performance.md',
     'figures',
-    `${nodeTable()}\n\nBeside other servers. ${publishedPeers()}\n\nQueues. ${publishedQueues()}`,
+    `${nodeTable()}\n\nCompared with other servers. ${publishedPeers()}\n\nQueues. ${publishedQueues()}`,
   ),
   'docs/security.md': withBlock('docs/security.md', 'rights', rightsTable()),
   'docs/reliability.md': withBlock('docs/reliability.md', 'figures', figuresOfLongRuns()),
@@ -54,19 +54,19 @@ function kafkaTable(): string {
   return ['| key | API | versions |', '|---|---|---|', ...rows].join('\n')
 }
 
-/** Calls that need the same rights share a row. */
+/** Calls that need the same permissions share a row. */
 function rightsTable(): string {
-  const textOf = (rights: readonly Right[]): string =>
+  const textOf = (rights: readonly RequiredPermission[]): string =>
     rights.length === 0
       ? 'none'
       : rights.map(({ operation, type }) => `\`${operation}\` ${type}`).join(rights.some(({ or }) => or !== undefined) ? ' or ' : ' and ')
-  const callsOf = (table: Readonly<Record<string, readonly Right[]>>) =>
-    Map.groupBy(Object.keys(table), (call) => textOf(table[call] as readonly Right[]))
-  const [ours, kafkas] = [callsOf(GRPC_RIGHTS), callsOf(KAFKA_RIGHTS)]
+  const callsOf = (table: Readonly<Record<string, readonly RequiredPermission[]>>) =>
+    Map.groupBy(Object.keys(table), (call) => textOf(table[call] as readonly RequiredPermission[]))
+  const [ours, kafkas] = [callsOf(GRPC_PERMISSIONS), callsOf(KAFKA_PERMISSIONS)]
   const rows = [...new Set([...ours.keys(), ...kafkas.keys()])]
     .sort()
     .map((rights) => `| ${rights} | ${ours.get(rights)?.join(', ') ?? ''} | ${kafkas.get(rights)?.join(', ') ?? ''} |`)
-  return ['| right | gRPC | Kafka |', '|---|---|---|', ...rows].join('\n')
+  return ['| permission | gRPC | Kafka |', '|---|---|---|', ...rows].join('\n')
 }
 
 function clientList(): string {
@@ -82,7 +82,10 @@ function errorsPage(): string {
     '# Errors',
     '',
     'Every error has one of these codes. It appears as `TidemarkError.code` in the client library, as `ErrorDetail.code` in the gRPC API, and in',
-    'brackets in CLI messages. Match on the code, whose meaning never changes, rather than on the message.\n\n*Retriable* means that the same request may succeed later. The client library retries such errors until its deadline.\n',
+    'brackets in CLI messages. Match on the code, whose meaning never changes, rather than on the message.',
+    '',
+    '*Retriable* means that the same request may succeed later. The client library retries such errors until its deadline.',
+    '',
     'A failed send also has an `outcome`: `failed` (the record was definitely not written) or `indeterminate` (it may have been written).',
     '',
     'This page is generated from `protocol/errors.ts` by `scripts/gen-docs.ts`.',
@@ -103,10 +106,16 @@ function configurationPage(): string {
   return [
     '# Configuration',
     '',
-    'This page lists the [node settings](#node-settings), the [topic settings](#settings-of-a-topic) and their [cluster-wide defaults](#cluster-wide-defaults).\nA node reads each setting from these sources, in order of precedence:\n',
-    '1. Flags. Common settings have their own flag (`--listen`, `--data-dir`), and `--set key=value` works for all of them.\n2. Environment variables, such as `TIDEMARK_DATA_DIR`.',
-    '3. A YAML file: `--config FILE`, or `./tidemark.yaml` by default. Dotted keys can be nested.\n4. The built-in default.\n',
-    '`tidemark config print` shows the value and source of each setting. An unknown key is an error. An unknown `TIDEMARK_…` variable is ignored,\nbecause container platforms set such variables themselves.',
+    'This page lists the [node settings](#node-settings), the [topic settings](#settings-of-a-topic) and their [cluster-wide defaults](#cluster-wide-defaults).',
+    'A node reads each setting from these sources, in order of precedence:',
+    '',
+    '1. Flags. Common settings have their own flag (`--listen`, `--data-dir`), and `--set key=value` works for all of them.',
+    '2. Environment variables, such as `TIDEMARK_DATA_DIR`.',
+    '3. A YAML file: `--config FILE`, or `./tidemark.yaml` by default. Dotted keys can be nested.',
+    '4. The built-in default.',
+    '',
+    '`tidemark config print` shows the value and source of each setting. An unknown key is an error. An unknown `TIDEMARK_…` variable is ignored,',
+    'because container platforms set such variables themselves.',
     '',
     'Size units are `B KB MB GB KiB MiB GiB`. Duration units are `ms s m h d w`.',
     '',
@@ -209,21 +218,21 @@ function figuresOfLongRuns(): string {
     .filter(([suite]) => !suite.startsWith('fuzz-'))
     .flatMap(([suite, runs]) => {
       const rowsOfRuns = runs.map(({ figures, commit, date }) => `| ${suite} | ${textOfFigures(figures)} | \`${commit}\`, ${date} |`)
-      return runs.length < 2 ? rowsOfRuns : [...rowsOfRuns, `| ${suite}, together | ${textOfFigures(sumOfRuns(runs))} | |`]
+      return runs.length < 2 ? rowsOfRuns : [...rowsOfRuns, `| ${suite}, total | ${textOfFigures(sumOfRuns(runs))} | |`]
     })
   const fuzzing = [
     rowOfFuzzing('fuzzing, decoders', runsOf(/^fuzz-(?!whole-)/)),
     rowOfFuzzing('fuzzing, whole nodes, clients and partitions', runsOf(/^fuzz-whole-/)),
   ]
-  return ['| suite | checked | code |', '|---|---|---|', ...rows, ...fuzzing].join('\n')
+  return ['| suite | checked | commit |', '|---|---|---|', ...rows, ...fuzzing].join('\n')
 }
 
-/** One row for the half a hundred targets: their sum, and the least that any of them has. */
+/** Summarizes many fuzz targets in one row: the totals, and the lowest execution count of any target. */
 function rowOfFuzzing(suite: string, targets: readonly (readonly PublishedFigures[])[]): string {
   const { executions = 0, found = 0 } = sumOfRuns(targets.flat())
   const least = Math.min(...targets.map((runs) => sumOfRuns(runs)['executions'] ?? 0))
   const checked = textOfFigures({ targets: targets.length, executions, found })
-  return `| ${suite} | ${checked}; at least ${least.toLocaleString('en')} executions of each | each target's in [figures.json](figures.json) |`
+  return `| ${suite} | ${checked}; at least ${least.toLocaleString('en')} executions per target | per target in [figures.json](figures.json) |`
 }
 
 function sumOfRuns(runs: readonly PublishedFigures[]): Figures {

@@ -20,7 +20,7 @@ interface RequestedPartition {
 }
 
 export class MetadataCatchUp {
-  readonly #controller: Pick<ActiveController, 'ask'>
+  readonly #controller: Pick<ActiveController, 'send'>
   readonly #view: MetadataView
   readonly #timers: Timers
   #inFlight: Promise<boolean> | undefined
@@ -30,7 +30,7 @@ export class MetadataCatchUp {
    */
   #next: Promise<boolean> | undefined
 
-  constructor(controller: Pick<ActiveController, 'ask'>, view: MetadataView, timers: Timers) {
+  constructor(controller: Pick<ActiveController, 'send'>, view: MetadataView, timers: Timers) {
     this.#controller = controller
     this.#view = view
     this.#timers = timers
@@ -100,7 +100,7 @@ export class MetadataCatchUp {
 
   async #catchUp(): Promise<boolean> {
     try {
-      const { metadataVersion } = await this.#controller.ask('readMetadataVersion', {})
+      const { metadataVersion } = await this.#controller.send('readMetadataVersion', {})
       await this.#view.waitForVersion(metadataVersion - 1, { timeoutMs: CATCH_UP_MS })
       return this.#view.image.version >= metadataVersion
     } catch {

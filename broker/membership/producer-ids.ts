@@ -28,7 +28,7 @@ export class ProducerIds {
   }
 
   async #fetchBlock(): Promise<void> {
-    const { firstProducerId, nextProducerId } = await this.#controller.ask('allocateProducerIds', this.#node())
+    const { firstProducerId, nextProducerId } = await this.#controller.send('allocateProducerIds', this.#node())
     // An empty block indicates a faulty controller. Retrying immediately would be a busy loop.
     if (nextProducerId <= firstProducerId) throw new TidemarkError('UNAVAILABLE', 'the controller returned an empty block of producer ids')
     this.#next = firstProducerId

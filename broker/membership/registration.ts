@@ -42,7 +42,7 @@ export interface RegistrationParts {
   /** Bytes that must be freed before the node accepts records again. Undefined if there is enough space. */
   readonly diskMissingBytes: () => number | undefined
   /** Updated with the cluster time from each heartbeat response. */
-  readonly time: Pick<ClusterTime, 'told'>
+  readonly time: Pick<ClusterTime, 'update'>
 }
 
 export class Registration {
@@ -98,7 +98,7 @@ export class Registration {
     while (!this.#isClosed) {
       try {
         const { view, controller, node } = this.#parts
-        const { nodeEpoch } = await controller.ask('registerNode', { ...node, clusterId: view.image.clusterId })
+        const { nodeEpoch } = await controller.send('registerNode', { ...node, clusterId: view.image.clusterId })
         if (nodeEpoch <= 0) throw new TidemarkError('UNAVAILABLE', 'the controller returned no node epoch')
         this.#nodeEpoch = nodeEpoch
         this.#lastResponseAtMs = this.#parts.runtime.clock.monotonic()
@@ -188,7 +188,7 @@ export class Registration {
     const { image } = view
     const sentAtMs = runtime.clock.monotonic()
     try {
-      const response = await controller.ask('heartbeat', {
+      const response = await controller.send('heartbeat', {
         clusterId: image.clusterId,
         nodeId: node.nodeId,
         nodeEpoch: this.#nodeEpoch,

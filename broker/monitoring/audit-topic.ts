@@ -17,7 +17,7 @@ export interface AuditTopicParts {
   readonly config: NodeConfig
   readonly clock: Clock
   readonly view: MetadataView
-  readonly controller: Pick<ActiveController, 'ask'>
+  readonly controller: Pick<ActiveController, 'send'>
   /** Returns undefined while the node is starting. */
   readonly broker: () => { readonly partitions: PartitionRegistry; readonly router: Router } | undefined
 }

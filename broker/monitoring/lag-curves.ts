@@ -64,7 +64,7 @@ export class LagCurves {
     }
   }
 
-  note(point: number, name: string, lag: Lag): void {
+  record(point: number, name: string, lag: Lag): void {
     let series = this.#series.get(name)
     if (series === undefined) {
       series = { since: point, seenAt: point, behindAt: 0, values: undefined }

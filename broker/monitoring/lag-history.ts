@@ -10,7 +10,7 @@ import type { Timer } from '../../runtime/runtime.ts'
 import { partitionOf, topicIdOf } from '../groups/partition-keys.ts'
 import { type LagCurve, LagCurves, POINT_MS } from './lag-curves.ts'
 import { partitionsOf } from '../groups/operations/group-lag.ts'
-import { askPositions, type Question } from '../records/log-positions.ts'
+import { lookUpPositions, type PositionQuery } from '../records/log-positions.ts'
 import type { LogPosition } from '../records/log-position.ts'
 import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
@@ -49,7 +49,7 @@ interface Unread {
   /** NaN if a leader did not respond. */
   readonly records: number
   /** The lookups for the oldest unread record of each partition. */
-  readonly unfinished: readonly Question[]
+  readonly unfinished: readonly PositionQuery[]
   /** Cache key: changes when the oldest unread record may have changed. */
   readonly version: string
 }
@@ -115,7 +115,7 @@ export class LagHistory {
         const timestampMs = oldest.get(name)?.timestampMs
         const ms = unfinished.length === 0 ? 0 : timestampMs === undefined ? Number.NaN : this.#broker.time.atMost() - timestampMs
         // The age can be negative if the producer's clock is ahead.
-        this.#curves.note(point, name, { records, ms: Math.max(0, ms) })
+        this.#curves.record(point, name, { records, ms: Math.max(0, ms) })
       })
       ;[chunk, count] = [[], 0]
       await this.#yield()
@@ -155,7 +155,7 @@ export class LagHistory {
   }
 
   async #loadEndOffsets(ends: Ends, readers: readonly Reader[]): Promise<void> {
-    const unknown = new Map<string, Question>()
+    const unknown = new Map<string, PositionQuery>()
     for (const { places } of readers)
       for (const { topic, partition } of places) {
         const name = `${topic}/${partition}`
@@ -166,7 +166,7 @@ export class LagHistory {
   }
 
   async #loadOldestTimestamps(oldest: Map<string, Oldest>, readers: readonly Reader[], lags: readonly Unread[]): Promise<void> {
-    const pending: { readonly name: string; readonly version: string; readonly question: Question }[] = []
+    const pending: { readonly name: string; readonly version: string; readonly question: PositionQuery }[] = []
     readers.forEach((reader, at) => {
       const { unfinished, version } = lags[at] as Unread
       const known = this.#oldest.get(reader.name)
@@ -183,10 +183,10 @@ export class LagHistory {
     })
   }
 
-  async #lookUp(queries: readonly Question[]): Promise<readonly (LogPosition | TidemarkError)[]> {
+  async #lookUp(queries: readonly PositionQuery[]): Promise<readonly (LogPosition | TidemarkError)[]> {
     const positions: (LogPosition | TidemarkError)[] = []
     for (let at = 0; at < queries.length && !this.#isClosed; at += CHUNK_SIZE) {
-      positions.push(...(await askPositions(this.#broker, queries.slice(at, at + CHUNK_SIZE))))
+      positions.push(...(await lookUpPositions(this.#broker, queries.slice(at, at + CHUNK_SIZE))))
       await this.#yield()
     }
     return positions
@@ -202,7 +202,7 @@ function lagOf({ version, places }: Reader, ends: Ends): Unread {
   let records = 0
   /** Records that were deleted before they were read. */
   let lost = 0
-  const unfinished: Question[] = []
+  const unfinished: PositionQuery[] = []
   for (const { topic, partition, startOffset, nextOffset, waiting } of places) {
     const end = ends.get(`${topic}/${partition}`)
     if (end === undefined || TidemarkError.is(end)) records = Number.NaN

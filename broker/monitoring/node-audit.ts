@@ -8,7 +8,7 @@ import { auditedController } from '../access/audit/controller-changes.ts'
 export interface NodeAudit {
   readonly audit: Audit
   /** A controller client that records each change in the audit log. */
-  readonly controller: Pick<ActiveController, 'ask'>
+  readonly controller: Pick<ActiveController, 'send'>
 }
 
 export function openAudit(runtime: Runtime, parts: Omit<AuditTopicParts, 'clock'>): NodeAudit {

@@ -271,7 +271,7 @@ export class NodeLifecycle {
     if (others.length > 0) await this.#registration?.shutDown(this.#config.shutdownTimeoutMs * HANDOVER_FRACTION)
     const log = this.#controllerNode?.log
     const successor = log?.status.confState.voters.find((id) => id !== this.#config.nodeId && others.some(({ nodeId }) => nodeId === id))
-    if (log?.leadership.isActive && successor !== undefined) await log.handOver(successor)
+    if (log?.leadership.isActive && successor !== undefined) await log.transferLeadership(successor)
   }
 
   async close(): Promise<void> {
@@ -321,8 +321,8 @@ export class NodeLifecycle {
     while (!this.#stopSignal.aborted) {
       try {
         // `asOfIndex` prevents a delayed request from adding back a node that was removed in the meantime.
-        const { committedIndex: asOfIndex } = await this.controller.ask('describeQuorum', {})
-        const { error } = await this.controller.ask('alterQuorum', { action: 'add', ...self, asOfIndex })
+        const { committedIndex: asOfIndex } = await this.controller.send('describeQuorum', {})
+        const { error } = await this.controller.send('alterQuorum', { action: 'add', ...self, asOfIndex })
         if (error === undefined) return
         throw error
       } catch (error) {

@@ -266,7 +266,7 @@ class Node implements RunningNode {
       time: this.#time,
       nodes: this.#secret,
       audit: this.#audit.audit,
-      asksForCertificates: config.tls !== undefined && config.tls.clientAuth !== 'none',
+      requestsClientCertificates: config.tls !== undefined && config.tls.clientAuth !== 'none',
     })
   }
 

@@ -1,4 +1,9 @@
-/** Checks and searches JSON without building the value. `JSON.parse` can take thirty times the size of its input, as for `[{},{},…]`. */
+/**
+ * Validates and searches JSON without building the value. `JSON.parse` can use thirty times the size of its input, as for `[{},{},…]`.
+ *
+ * A streaming parser library would allocate a value or an event for every token. This code scans the record's buffer in place and decodes
+ * only the member names and values on the requested path.
+ */
 
 /** Up to this size `JSON.parse` is used, because it is faster. */
 const PARSED_BYTES_MAX = 256 * 1024

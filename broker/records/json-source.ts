@@ -1,5 +1,7 @@
 /**
- * Reads JSON as source text, because `JSON.parse` rounds numbers, reorders integer-like member names and drops duplicate members.
+ * Reads JSON as source text, because `JSON.parse` rounds numbers, reorders integer-like member names and drops duplicate members. Lossless
+ * JSON libraries also parse into objects, which reorders and drops members, whereas record keys and values need slices of the original
+ * text.
  *
  * Nothing here validates: except for `measureJson`, the input must be text that `JSON.parse` accepts. Every function takes linear time and
  * does not recurse.

@@ -14,7 +14,7 @@ const LOOKUP_TIMEOUT_MS = 2000
 /** Maximum partitions per request. Each partition needs three offset lookups. */
 const PARTITIONS_PER_CALL = 3000
 
-export interface Question {
+export interface PositionQuery {
   readonly topic: string
   readonly partition: number
   /** The position to look up in addition to the log start offset and high watermark. */
@@ -22,7 +22,10 @@ export interface Question {
 }
 
 /** Returns one result per query, in order. A result is an error if the lookup failed or the leader did not respond. */
-export async function askPositions(broker: LogPositionsDeps, queries: readonly Question[]): Promise<(LogPosition | TidemarkError)[]> {
+export async function lookUpPositions(
+  broker: LogPositionsDeps,
+  queries: readonly PositionQuery[],
+): Promise<(LogPosition | TidemarkError)[]> {
   const positions = new Array<LogPosition | TidemarkError>(queries.length)
   const byLeader = broker.router.byLeader(queries.map((query, index) => ({ ...query, index })))
   await Promise.all(
@@ -43,7 +46,7 @@ export async function askPositions(broker: LogPositionsDeps, queries: readonly Q
 async function lookUpAtLeader(
   broker: LogPositionsDeps,
   leader: number,
-  queries: readonly Question[],
+  queries: readonly PositionQuery[],
 ): Promise<(LogPosition | TidemarkError)[]> {
   const partitions = queries.flatMap(({ topic, partition, target }) =>
     [{ kind: 'earliest' } as const, { kind: 'latest' } as const, target].map((lookup) => ({

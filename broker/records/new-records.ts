@@ -37,7 +37,7 @@ export function partitionOf(
 }
 
 /** Picks round-robin, by `turn`, among the partitions that have a leader. Returns 0 if none has one. */
-export function ledPartition({ partitions }: TopicMetadata, turn: number): number {
+export function pickAvailablePartition({ partitions }: TopicMetadata, turn: number): number {
   const available = [...partitions.keys()].filter((number) => (partitions[number]?.leader ?? -1) >= 0)
   return available[turn % available.length] ?? 0
 }

@@ -5,7 +5,7 @@ import { isChecksumValid } from '../../protocol/batch-header.ts'
 import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import { fetchPartition } from './operations/fetch.ts'
-import { askPositions } from './log-positions.ts'
+import { lookUpPositions } from './log-positions.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
 import { decodeRecords, type Selection, WINDOW_BYTES } from './decode-records.ts'
@@ -26,7 +26,7 @@ export interface LogRange {
 }
 
 export async function logRangeOf(broker: LogPositionsDeps, { topic, partition }: Target): Promise<LogRange> {
-  const [position] = await askPositions(broker, [{ topic, partition, target: { kind: 'latest' } }])
+  const [position] = await lookUpPositions(broker, [{ topic, partition, target: { kind: 'latest' } }])
   if (TidemarkError.is(position)) throw position
   return position as LogRange
 }
@@ -38,7 +38,7 @@ export function readBatches(broker: LogPositionsDeps, target: Target, offset: nu
     kind: 'read',
     timeoutMs: TIMEOUT_MS,
     local: () => {
-      const local = ledPartition(broker, target)
+      const local = requireLeaderPartition(broker, target)
       if (offset >= local.highWatermark) throw notAvailable(target, offset)
       return readLocalBatches(local, offset, READ_STEP_BYTES, local.highWatermark)
     },
@@ -53,7 +53,7 @@ export function readBatches(broker: LogPositionsDeps, target: Target, offset: nu
 }
 
 /** Throws unless this node leads the partition and knows its high watermark. */
-export function ledPartition(broker: Pick<PartitionServices, 'partitions'>, { topic, topicId, partition }: Target): Partition {
+export function requireLeaderPartition(broker: Pick<PartitionServices, 'partitions'>, { topic, topicId, partition }: Target): Partition {
   const found = broker.partitions.find(topic, partition, topicId)
   found.checkLeadership(undefined)
   found.checkWatermarkKnown()

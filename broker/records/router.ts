@@ -19,7 +19,7 @@ import { type LinkedAbort, linkAbort } from '../../runtime/abort.ts'
 import { type Access, authorize, NODE_ACCESS, type Permission } from '../access/access.ts'
 import { encodeCaller } from '../access/forwarded-caller.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
-import { presentTopic } from './current-topic.ts'
+import { currentTopic } from './current-topic.ts'
 import type { Hop, RemoteNode } from './remote-node.ts'
 
 /** Time for an election and for the new leader to load its state, once the old leader's session has expired. */
@@ -69,7 +69,7 @@ export interface RouterParts<Remote> {
   readonly sessionTimeoutMs: number
   readonly runtime: RetryRuntime
   readonly view: MetadataView
-  readonly catchUp: Pick<MetadataCatchUp, 'knowingPartitions'>
+  readonly catchUp: Pick<MetadataCatchUp, 'ensurePartitions'>
   readonly connect: (hop: Hop) => RemoteNode & Remote
 }
 
@@ -177,7 +177,7 @@ export class Router<Remote = unknown> {
 
   #requireLeader(target: Target): number {
     const { topic, topicId, partition } = target
-    if (topicId !== undefined) presentTopic(this.#parts.view.image, { name: topic, topicId })
+    if (topicId !== undefined) currentTopic(this.#parts.view.image, { name: topic, topicId })
     const leader = this.#leaderOf(target)
     if (leader !== undefined && leader >= 0) return leader
     if (leader !== undefined || isInternalTopic(topic)) throw noLeader(target)

@@ -5,11 +5,11 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { sleep } from '../../protocol/retry.ts'
 import { linkAbort } from '../../runtime/abort.ts'
 import type { Timer } from '../../runtime/runtime.ts'
-import { fetch, type FetchAnswer, fetchPartition, type FetchRequest, type FetchResult } from './operations/fetch.ts'
+import { fetch, type FetchResponse, fetchPartition, type FetchRequest, type FetchResult } from './operations/fetch.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import { ReadLease } from '../limits/read-memory.ts'
 import { ResponseShare } from '../limits/response-memory.ts'
-import { presentTopic } from './current-topic.ts'
+import { currentTopic } from './current-topic.ts'
 import { type ReadRecord, RecordMerge } from './record-merge.ts'
 import { LONG_POLL_GRACE_MS } from './router.ts'
 import type { Router } from './router.ts'
@@ -123,7 +123,7 @@ export class TopicReader {
 
   /** Starts reading partitions that were added to the topic. */
   #followTopic(): void {
-    const { partitions } = presentTopic(this.#broker.view.image, this.#topic)
+    const { partitions } = currentTopic(this.#broker.view.image, this.#topic)
     const count = this.#followsGrowth ? partitions.length : this.#positions.size
     if (count > PARTITIONS_MAX)
       throw new TidemarkError(
@@ -196,7 +196,7 @@ export class TopicReader {
         pending.cancel()
         resolve([])
       }
-      const done = ({ results, bytes }: FetchAnswer): void => {
+      const done = ({ results, bytes }: FetchResponse): void => {
         signal.removeEventListener('abort', abort)
         this.#heldBytes += bytes
         resolve(results)

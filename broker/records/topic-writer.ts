@@ -11,8 +11,8 @@ import type { DueTime } from '../../protocol/delays.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
 import { append } from './append.ts'
-import { presentTopic } from './current-topic.ts'
-import { ledPartition, partitionOf, refusalOf, type UnplacedRecord } from './new-records.ts'
+import { currentTopic } from './current-topic.ts'
+import { pickAvailablePartition, partitionOf, refusalOf, type UnplacedRecord } from './new-records.ts'
 import { internalTopicError } from './operations/produce.ts'
 import type { RequestContext } from '../access/request-context.ts'
 import { describeTopics } from '../topics/operations/topics.ts'
@@ -82,7 +82,7 @@ export class TopicWriter {
    * whole batch.
    */
   refusalOf(record: NewRecord): TidemarkError | undefined {
-    const topic = presentTopic(this.#broker.view.image, this.#topic)
+    const topic = currentTopic(this.#broker.view.image, this.#topic)
     const { name, config } = topic
     const refusal = refusalOf(topic, record)
     if (refusal !== undefined) return refusal
@@ -120,8 +120,8 @@ export class TopicWriter {
     const { clock, random } = this.#broker.runtime
     const { expectedOffset } = options
     const untilMs = clock.monotonic() + options.retryMs
-    const topic = presentTopic(this.#broker.view.image, this.#topic)
-    const keyless = ledPartition(topic, Math.floor(random.float() * Number.MAX_SAFE_INTEGER))
+    const topic = currentTopic(this.#broker.view.image, this.#topic)
+    const keyless = pickAvailablePartition(topic, Math.floor(random.float() * Number.MAX_SAFE_INTEGER))
     const byPartition = Map.groupBy(records.keys(), (index) => partitionOf(topic, records[index] as NewRecord, () => keyless))
     if (expectedOffset !== undefined && byPartition.size > 1)
       throw new TidemarkError('INVALID_REQUEST', 'all records of a conditional write must go to one partition', { outcome: 'failed' })

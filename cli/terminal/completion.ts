@@ -1,6 +1,9 @@
 /**
  * `tidemark completion`: prints shell completion scripts. Commands and options are completed from the program definition; topic and group
  * names are fetched from the cluster.
+ *
+ * No library is used: Commander has no completion support, and the handlers of `@bomb.sh/tab` are synchronous, so they cannot fetch names
+ * from the cluster.
  */
 import type { Command, Option } from 'commander'
 import type { Tidemark } from '../../client/index.ts'

@@ -90,14 +90,14 @@ describe('tidemark token', () => {
   it('prints a token alone, which lets in until it is deleted', async () => {
     const { stdout, stderr } = await as(ADMIN, 'token create ci --name deploy --expires 90d')
     expect(stdout).toMatch(/^tmk_[\w-]{43}\n$/)
-    expect(stderr).toContain('nobody can print it again')
+    expect(stderr).toContain('it cannot be shown again')
     const login = ['--token-file', file('token', stdout)]
     expect(await as(login, 'topic list')).toMatchObject({ code: 0 })
     expect(await as([], 'topic list', { env: { TIDEMARK_TOKEN: stdout.trim() } })).toMatchObject({ code: 0 })
     const [listed] = JSON.parse((await as(ADMIN, 'token list ci -o json')).stdout) as [Record<string, number>]
     expect(listed).toMatchObject({ user: 'ci', name: 'deploy' })
     expect(await as(ADMIN, 'token delete ci deploy')).toMatchObject({ code: 0 })
-    expect((await as(login, 'topic list')).stderr).toContain('no such token')
+    expect((await as(login, 'topic list')).stderr).toContain('unknown token')
   })
 })
 
@@ -110,8 +110,8 @@ describe('tidemark acl', () => {
     const check = async (args: string) => (await as(ADMIN, `acl check ${args}`)).stdout.replaceAll(/ +/g, ' ')
     expect(await check('app write orders.eu')).toBe('allowed yes\nbecause app may write topic orders.*\n')
     expect(await check('app write orders.secret')).toBe('allowed no\nbecause app may not write topic orders.secret\n')
-    expect(await check('app delete orders.eu')).toBe('allowed no\nbecause no rule allows it\n')
-    expect(await check('admin delete orders.eu')).toBe('allowed yes\nbecause admin is among auth.admins\n')
+    expect(await check('app delete orders.eu')).toBe('allowed no\nbecause no ACL allows it\n')
+    expect(await check('admin delete orders.eu')).toBe('allowed yes\nbecause admin is a superuser (auth.admins)\n')
     expect(await as(ADMIN, 'acl check app write other')).toMatchObject({ code: 4 })
     const rules = JSON.parse((await as(ADMIN, 'acl list app --topic orders.eu -o json')).stdout) as { operation: string }[]
     expect(rules.map(({ operation }) => operation)).toEqual(['read', 'write'])
@@ -122,7 +122,7 @@ describe('tidemark acl', () => {
 
   it('asks whether a name is right that nobody can log in by, and takes names as Kafka writes them', async () => {
     const granted = (user: string) => as(ADMIN, `acl grant ${user} --read --topic misspelt`)
-    expect((await granted('User:ap')).stderr).toContain('neither a password nor a token for ap')
+    expect((await granted('User:ap')).stderr).toContain('ap has no password or token')
     expect(JSON.parse((await as(ADMIN, 'acl list ap -o jsonl')).stdout)).toMatchObject({ user: 'ap', topic: 'misspelt' })
     expect((await granted('app')).stderr).toBe('app may read topic misspelt\n')
     await as(ADMIN, 'acl revoke User:ap --yes')
@@ -131,13 +131,13 @@ describe('tidemark acl', () => {
   })
 
   it.each([
-    ['acl grant app --read', 'say with what: --topic'],
-    ['acl grant app --write --group g', 'say what with group g: all, read'],
-    ['acl grant app --topic t', 'say what with topic t'],
-    ['acl grant app --read --write --group g', 'write cannot be done with any'],
+    ['acl grant app --read', 'no resource specified: pass --topic'],
+    ['acl grant app --write --group g', 'specify an operation for group g: all, read'],
+    ['acl grant app --topic t', 'specify an operation for topic t'],
+    ['acl grant app --read --write --group g', 'write does not apply to any'],
     ['acl grant app --operation wirte --topic t', 'did you mean write?'],
-    ['acl check app read', 'say with what: a topic'],
-    ['acl grant app --read --topic *.eu', 'a * only at its end'],
+    ['acl check app read', 'no resource specified: pass a topic'],
+    ['acl grant app --read --topic *.eu', '* only at the end'],
   ])('%s is refused', async (args, message) => {
     expect(await as(ADMIN, args)).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
   })
@@ -151,7 +151,7 @@ describe('a context', () => {
     const path = join(directory, 'tidemark/contexts.json')
     expect([statSync(path).mode & 0o777, readFileSync(path, 'utf8').includes('of the admin')]).toEqual([0o600, false])
     expect(await run('topic list')).toMatchObject({ code: 0 })
-    expect((await run(`topic list --bootstrap ${address}`)).stderr).toContain('nobody has logged in')
+    expect((await run(`topic list --bootstrap ${address}`)).stderr).toContain('the request has no credentials')
     expect((await run('cluster health')).stdout).toMatch(/^status +healthy\n$/)
   })
 })

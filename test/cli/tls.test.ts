@@ -58,7 +58,7 @@ describe('tidemark cert create', () => {
 
   it('refuses what is no host', async () => {
     const { code, stderr } = await create('--host', 'db1:9092')
-    expect([code, stderr]).toEqual([2, expect.stringContaining('expected a name or an address without port')])
+    expect([code, stderr]).toEqual([2, expect.stringContaining('expected a host name or an IP address without a port')])
   })
 })
 
@@ -66,7 +66,7 @@ describe('a command', () => {
   const list = (args: readonly string[], env: Readonly<Record<string, string>> = {}) =>
     runCli(['topic', 'list', ...args], { env: { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: address, ...env } })
 
-  it('reaches a node that wants to see a certificate, by options or by the environment', async () => {
+  it('reaches a node that requires a client certificate, by options or by the environment', async () => {
     const variables = { TIDEMARK_TLS_CA: file('ca.pem'), TIDEMARK_TLS_CERT: file('admin.pem'), TIDEMARK_TLS_KEY: file('admin.key') }
     expect(await Promise.all([list(filesOf('admin')), list([], variables)])).toMatchObject([{ code: 0 }, { code: 0 }])
   })
@@ -74,7 +74,7 @@ describe('a command', () => {
   it.each([
     [[], 'TLS_REQUIRED'],
     [['--tls'], 'its certificate is of an unknown CA: name the one that made it'],
-    [['--tls-ca', file('ca.pem')], 'wants to see a certificate [UNAUTHENTICATED]'],
+    [['--tls-ca', file('ca.pem')], 'requires a client certificate [UNAUTHENTICATED]'],
     [['--tls-ca', '/nowhere'], '--tls-ca: /nowhere cannot be read'],
     [['--tls-ca', file('ca.key')], 'tls.ca has no certificate'],
   ])('says what is missing: %j', async (args, message) => {

@@ -10,7 +10,7 @@ import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Partition } from '../../partitions/partition.ts'
-import { givenUp, leadershipUnknown } from '../../partitions/partition-errors.ts'
+import { replicaCorrupt, leadershipUnknown } from '../../partitions/partition-errors.ts'
 import type { ParkedFetch } from '../../partitions/purgatory.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -65,7 +65,7 @@ export interface FetchResult {
   readonly batches: readonly Buffer[]
 }
 
-export interface FetchAnswer {
+export interface FetchResponse {
   readonly results: FetchResult[]
   /** Total size of the batches, charged to the caller's `ResponseShare` until the caller releases it. */
   readonly bytes: number
@@ -86,7 +86,7 @@ export function fetch(
   broker: FetchDeps,
   memory: ResponseShare,
   request: FetchRequest,
-  done: (response: FetchAnswer) => void,
+  done: (response: FetchResponse) => void,
 ): PendingFetch {
   broker.checkServing()
   const operation = new FetchOperation(context, broker, memory, request, done)
@@ -99,7 +99,7 @@ class FetchOperation implements PendingFetch {
   readonly #broker: FetchDeps
   readonly #memory: ResponseShare
   readonly #request: FetchRequest
-  readonly #done: (response: FetchAnswer) => void
+  readonly #done: (response: FetchResponse) => void
   readonly #deadlineMs: number
   readonly #maxBytes: number
   readonly #minBytes: number
@@ -113,7 +113,7 @@ class FetchOperation implements PendingFetch {
     broker: FetchDeps,
     memory: ResponseShare,
     request: FetchRequest,
-    done: (response: FetchAnswer) => void,
+    done: (response: FetchResponse) => void,
   ) {
     const { limits } = broker.config
     this.#context = context
@@ -160,7 +160,7 @@ class FetchOperation implements PendingFetch {
     if (this.#quotaBytes > 0 || isStopping) return false
     const nowMs = runtime.clock.monotonic()
     if (nowMs >= this.#deadlineMs || purgatory.isFull) return false
-    quotas.heldUp()
+    quotas.recordThrottled()
     this.#park([], Number.POSITIVE_INFINITY, Math.min(nowMs + quotas.waitMs('consumer_byte_rate', this.#context), this.#deadlineMs))
     return true
   }
@@ -171,7 +171,7 @@ class FetchOperation implements PendingFetch {
    */
   #read(first: number, results: FetchResult[], bytesBefore: number): void {
     const { partitions } = this.#request
-    const maxBytes = Math.min(this.#maxBytes, this.#memory.answerBytesMax, this.#quotaBytes)
+    const maxBytes = Math.min(this.#maxBytes, this.#memory.responseBytesMax, this.#quotaBytes)
     let bytes = bytesBefore
     for (let index = first; index < partitions.length; index++) {
       const entry = partitions[index] as FetchPartition
@@ -179,7 +179,7 @@ class FetchOperation implements PendingFetch {
       const isFirst = bytes === 0 && this.#quotaBytes > 0
       const result = this.#readCached(entry, budgetBytes, isFirst)
       if (result === undefined) {
-        void this.#readAsync(entry, budgetBytes, isFirst).then((late) => this.#resume(index, late, results, bytes))
+        void this.#readAsync(entry, budgetBytes, isFirst).then((asyncResult) => this.#resume(index, asyncResult, results, bytes))
         return
       }
       results.push(result)
@@ -188,10 +188,10 @@ class FetchOperation implements PendingFetch {
     this.#finish(results, bytes)
   }
 
-  #resume(index: number, late: FetchResult, results: FetchResult[], bytesBefore: number): void {
+  #resume(index: number, asyncResult: FetchResult, results: FetchResult[], bytesBefore: number): void {
     if (this.#isDone) return
-    results.push(late)
-    this.#read(index + 1, results, bytesBefore + totalBytes(late.batches))
+    results.push(asyncResult)
+    this.#read(index + 1, results, bytesBefore + totalBytes(asyncResult.batches))
   }
 
   /** Returns undefined if the result requires a disk read or a check with the controller. */
@@ -246,8 +246,8 @@ class FetchOperation implements PendingFetch {
       return resultOf(partition, withinBudget(batches, budgetBytes, isFirst))
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      const isGivenUp = error.code === 'CORRUPT_LOG' && this.#broker.damage()?.isGivenUp(entry) === true
-      return failedResult(entry, isGivenUp ? givenUp(`${entry.topic}-${entry.partition}`) : error)
+      const isRelinquished = error.code === 'CORRUPT_LOG' && this.#broker.damage()?.isRelinquished(entry) === true
+      return failedResult(entry, isRelinquished ? replicaCorrupt(`${entry.topic}-${entry.partition}`) : error)
     } finally {
       this.#memory.release(budgetBytes)
     }

@@ -70,7 +70,7 @@ export async function alterConfigs(
   const resources = await onlyAllowed(
     request.resources.map(withClusterKeys),
     (requested) => refusalOf(context.access, 'alter-configs', requested.resource) ?? upgradeRefusal(broker.view.image, requested),
-    async (allowed) => (await broker.controller.ask('alterConfigs', { ...request, resources: allowed }, context)).resources,
+    async (allowed) => (await broker.controller.send('alterConfigs', { ...request, resources: allowed }, context)).resources,
     ({ resource }, error): AlterConfigResult => ({ resource, error }),
   )
   return { resources }
@@ -127,7 +127,7 @@ export async function changeConfigs(
     })
     const valid = planned.flatMap((one) => ('error' in one ? [] : [one]))
     const request = { resources: valid, validateOnly, asOfVersion: image.version }
-    const results = (valid.length === 0 ? [] : (await broker.controller.ask('alterConfigs', request, context)).resources).values()
+    const results = (valid.length === 0 ? [] : (await broker.controller.send('alterConfigs', request, context)).resources).values()
     return planned.map((one) => ('error' in one ? one : (results.next().value as AlterConfigResult)))
   })
 }

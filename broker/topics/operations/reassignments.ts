@@ -26,13 +26,13 @@ export async function electLeaders(
 ): Promise<ElectLeadersResponse> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
-  return broker.controller.ask('electLeaders', request, context)
+  return broker.controller.send('electLeaders', request, context)
 }
 
 export async function reassign(context: RequestContext, broker: ReassignmentsDeps, request: ReassignRequest): Promise<ReassignResponse> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
-  return broker.controller.ask('reassign', request, context)
+  return broker.controller.send('reassign', request, context)
 }
 
 export async function listReassignments(
@@ -42,7 +42,7 @@ export async function listReassignments(
 ): Promise<ListReassignmentsResponse> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)
-  const response = await broker.controller.ask('listReassignments', request, context)
+  const response = await broker.controller.send('listReassignments', request, context)
   // A caller with `alter` on the cluster must see all reassignments, for example to know when a drain is complete.
   if (context.access.allows('alter', 'cluster', CLUSTER_NAME)) return response
   return { ...response, partitions: response.partitions.filter(({ topic }) => context.access.allows('describe', 'topic', topic)) }
@@ -55,7 +55,7 @@ export async function alterNodes(
 ): Promise<AlterNodesResponse> {
   broker.checkServing()
   context.access.check('alter', 'cluster', CLUSTER_NAME)
-  return broker.controller.ask('alterNodes', request, context)
+  return broker.controller.send('alterNodes', request, context)
 }
 
 /**
@@ -63,7 +63,7 @@ export async function alterNodes(
  */
 export async function describeQuorum(context: RequestContext, broker: ReassignmentsDeps, request: Empty): Promise<DescribeQuorumResponse> {
   context.access.check('describe', 'cluster', CLUSTER_NAME)
-  return broker.controller.ask('describeQuorum', request, context)
+  return broker.controller.send('describeQuorum', request, context)
 }
 
 /** Like `describeQuorum`, but rejects with `NOT_CONTROLLER` unless the leader responded. Only the leader knows the followers' progress. */
@@ -80,5 +80,5 @@ export async function alterQuorum(
   request: AlterQuorumRequest,
 ): Promise<AlterQuorumResponse> {
   context.access.check('alter', 'cluster', CLUSTER_NAME)
-  return broker.controller.ask('alterQuorum', request, context)
+  return broker.controller.send('alterQuorum', request, context)
 }

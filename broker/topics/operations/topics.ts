@@ -149,7 +149,7 @@ export async function deleteTopics(context: RequestContext, broker: TopicsDeps, 
   const topics = await onlyAllowed(
     request.names,
     (name) => context.access.refusal('delete', 'topic', name),
-    async (names) => (await broker.controller.ask('deleteTopics', { ...request, names }, context)).topics,
+    async (names) => (await broker.controller.send('deleteTopics', { ...request, names }, context)).topics,
     (name, error) => ({ name, error }),
   )
   return { topics }
@@ -182,7 +182,7 @@ export async function growTopics(context: RequestContext, broker: TopicsDeps, re
   const topics = await onlyAllowed(
     request.topics,
     ({ name }) => context.access.refusal('alter', 'topic', name),
-    async (allowed) => (await broker.controller.ask('growTopics', { ...request, topics: allowed }, context)).topics,
+    async (allowed) => (await broker.controller.send('growTopics', { ...request, topics: allowed }, context)).topics,
     ({ name }, error) => ({ name, error }),
   )
   await broker.partitions.opened(request.topics.map(({ name }) => name))
@@ -219,7 +219,7 @@ async function createAndOpen(
   request: CreateTopicsRequest,
   caller: Pick<RequestContext, 'access' | 'peer'> & Partial<RequestContext>,
 ): Promise<CreateTopicsResponse> {
-  const response = await broker.controller.ask('createTopics', request, caller)
+  const response = await broker.controller.send('createTopics', request, caller)
   await broker.partitions.opened(request.topics.map(({ name }) => name))
   return response
 }

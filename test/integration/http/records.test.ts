@@ -128,7 +128,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       [{ value: 1, timestamp: 1_797_292_800 }, 400, 'seconds'],
       [{ value: 1, timestamp: '2099-01-01' }, 400, 'ahead of'],
       [{ valueBase64: '*' }, 400, 'not base64'],
-      [7, 400, 'a record is an object'],
+      [7, 400, 'a record must be an object'],
     ]
     for (const [record, status, message] of wrong) {
       const answer = await post(cluster, '/topics/batches/records', { records: many.with(7777, record as object) })
@@ -147,7 +147,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect([status, written, partitions.length]).toEqual([200, 20_000, 3])
     for (const { records, firstOffset, lastOffset } of partitions) expect([firstOffset, lastOffset]).toEqual([0, records - 1])
     const failed = await send(lines.with(15_000, '{"value":').join('\n'))
-    expect(failed).toMatchObject({ status: 400, body: { line: 15_001, written: 15_000, message: expect.stringContaining('no JSON') } })
+    expect(failed).toMatchObject({ status: 400, body: { line: 15_001, written: 15_000, message: expect.stringContaining('invalid JSON') } })
     expect(await valuesIn(cluster.tm, 'lines')).toHaveLength(35_000)
   })
 
@@ -236,13 +236,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await createTopic(cluster, 'queries')
     const wrong: [path: string, status: number, message: string][] = [
       ['/topics/none/records', 404, 'none'],
-      ['/topics/queries/records?form=1', 400, 'only partition, from, limit, wait'],
+      ['/topics/queries/records?form=1', 400, 'expected one of partition, from, limit, wait'],
       ['/topics/queries/records?from=yesterday', 400, 'earliest, latest'],
       ['/topics/queries/records?from=99', 400, '99'],
       ['/topics/queries/records?partition=4', 404, 'only 0 to 0'],
       ['/topics/queries/records?limit=0', 400, 'from 1 to 10000'],
-      ['/topics/%zz/records', 400, 'not encoded'],
-      ['/nothing', 404, 'there is no /nothing'],
+      ['/topics/%zz/records', 400, 'invalid percent-encoding'],
+      ['/nothing', 404, 'no route for /nothing'],
     ]
     for (const [path, status, message] of wrong) {
       const response = await cluster.fetch(path)

@@ -128,7 +128,7 @@ async function replaceDisk(s: Scenario, node: SimNode): Promise<void> {
 /** Makes a node the active controller. */
 async function activate(s: Scenario, { nodeId }: SimNode): Promise<void> {
   const log = s.cluster.activeController?.life?.inside?.controllerNode()?.log
-  await s.cluster.run(log?.handOver(nodeId) ?? Promise.resolve())
+  await s.cluster.run(log?.transferLeadership(nodeId) ?? Promise.resolve())
   await s.until(`controller ${nodeId} is active`, () => s.cluster.activeController?.nodeId === nodeId)
 }
 
