@@ -1,9 +1,9 @@
-/** Abort signals for work that is part of other work. */
+/** Derives abort signals from parent signals without leaking listeners. */
 
 export interface LinkedAbort {
   readonly signal: AbortSignal
   readonly abort: (reason?: unknown) => void
-  /** Detaches from the parents. Call it when the work is over: they may live much longer. */
+  /** Detaches from the parents. Call it when the work has finished, because they may live much longer. */
   readonly release: () => void
 }
 
@@ -23,8 +23,8 @@ export function linkAbort(...parents: readonly (AbortSignal | undefined)[]): Lin
 }
 
 /**
- * Runs `work` with a signal that aborts when one of `signals` does. Use it instead of `AbortSignal.any`, which leaves memory behind on a
- * long-lived signal for every call.
+ * Runs `work` with a signal that aborts when one of `signals` does. Use it instead of `AbortSignal.any`, which leaks memory on a long-lived
+ * signal with every call.
  */
 export async function withAnySignal<T>(
   signals: readonly (AbortSignal | undefined)[],

@@ -1,18 +1,18 @@
-/** Small files that are replaced as a whole. After a crash there is either the old one or the new one. */
+/** Atomic replacement of small files: after a crash, the file has either its old or its new content. */
 import type { FileHandle, Files } from './runtime.ts'
 
 const TEMPORARY_SUFFIX = '.tmp'
 
-/** No small file is larger. One that claims to be is damaged. */
+/** A file that is larger than this is considered corrupt. */
 const SMALL_FILE_BYTES_MAX = 256 * 1024 * 1024
 
-/** Replaces the file at `directory/name`; durable when it resolves. */
+/** Replaces the file `directory/name`. The new content is durable when the promise resolves. */
 export async function writeFileAtomic(files: Files, directory: string, name: string, content: Buffer): Promise<void> {
   await replaceFile(files, directory, name, content)
   await files.syncDirectory(directory)
 }
 
-/** Like `writeFileAtomic`, but the caller syncs the directory, together with other names. */
+/** Like `writeFileAtomic`, but leaves the directory sync to the caller, so that one sync can cover several files. */
 export async function replaceFile(files: Files, directory: string, name: string, content: Buffer): Promise<void> {
   const path = `${directory}/${name}`
   const temporary = `${path}${TEMPORARY_SUFFIX}`
@@ -27,7 +27,7 @@ export async function replaceFile(files: Files, directory: string, name: string,
   await files.rename(temporary, path)
 }
 
-/** The whole file. Undefined when there is none. */
+/** Reads the whole file. Returns undefined if it does not exist or is implausibly large. */
 export async function readSmallFile(files: Files, path: string): Promise<Buffer | undefined> {
   let handle: FileHandle
   try {

@@ -1,4 +1,4 @@
-/** A value that is made when it is first asked for, and kept. When making it fails, whoever asks next tries again. */
+/** A value that is created on first use and then cached. If creation fails, the next `load` retries it. */
 export class Lazy<T> {
   readonly #create: () => Promise<T>
   #loading: Promise<T> | undefined
@@ -7,7 +7,7 @@ export class Lazy<T> {
     this.#create = create
   }
 
-  /** Undefined while nobody has asked, and after a failure. */
+  /** Undefined before the first `load`, and after a failure. */
   get loading(): Promise<T> | undefined {
     return this.#loading
   }

@@ -1,5 +1,5 @@
 /**
- * The real `Files`: Node's callback API, which costs less per call than its promises.
+ * The production implementation of `Files`. File handles use Node's callback API, which has less overhead per call than the promise API.
  */
 import fs from 'node:fs'
 import { mkdir, open as openAsync, readdir, rename, rm, stat, statfs } from 'node:fs/promises'
@@ -13,15 +13,15 @@ const FLAGS: Readonly<Record<OpenMode, number>> = {
   create: fs.constants.O_RDWR | fs.constants.O_CREAT,
 }
 
-/** More buffers than this in one call are refused by the kernel (IOV_MAX). */
+/** The kernel rejects a call with more buffers than this (IOV_MAX). */
 const BUFFERS_PER_WRITE_MAX = 1024
 
-/** The largest file descriptor. No file has it, so the system answers EBADF. */
-const NOBODY = 2 ** 31 - 1
+/** The largest possible file descriptor. It is never in use, so calls with it fail with EBADF. */
+const INVALID_FD = 2 ** 31 - 1
 
 class NodeFileHandle implements FileHandle {
   readonly path: string
-  /** `NOBODY` once the file is closed: another file may have its number by then, and a second `close` would close that one. */
+  /** `INVALID_FD` after `close`: the descriptor may be reused for another file, which a second `close` would then close. */
   #fd: number
 
   constructor(path: string, fd: number) {
@@ -67,7 +67,7 @@ class NodeFileHandle implements FileHandle {
 
   close(): Promise<void> {
     const fd = this.#fd
-    this.#fd = NOBODY
+    this.#fd = INVALID_FD
     return new Promise((resolve, reject) => {
       fs.close(fd, (error) => (error ? reject(error) : resolve()))
     })
@@ -79,7 +79,7 @@ class NodeFileHandle implements FileHandle {
     })
   }
 
-  /** Writes until everything is written or an error says why not. One call may write less, when the disk fills up or a signal arrives. */
+  /** Repeats short writes until all bytes are written or an error occurs. A write can be short if the disk fills up or a signal arrives. */
   async #writeAll(buffers: readonly Buffer[], position: number): Promise<number> {
     let rest = buffers
     let done = 0
@@ -99,14 +99,14 @@ class NodeFileHandle implements FileHandle {
 }
 
 function dropBytes(buffers: readonly Buffer[], count: number): readonly Buffer[] {
-  let left = count
+  let remaining = count
   let index = 0
-  while (index < buffers.length && left >= (buffers[index] as Buffer).length) {
-    left -= (buffers[index] as Buffer).length
+  while (index < buffers.length && remaining >= (buffers[index] as Buffer).length) {
+    remaining -= (buffers[index] as Buffer).length
     index++
   }
   if (index === buffers.length) return []
-  return [(buffers[index] as Buffer).subarray(left), ...buffers.slice(index + 1)]
+  return [(buffers[index] as Buffer).subarray(remaining), ...buffers.slice(index + 1)]
 }
 
 function statOf(stats: fs.Stats): FileStat {
@@ -114,8 +114,8 @@ function statOf(stats: fs.Stats): FileStat {
 }
 
 /**
- * Creates the missing directories one by one. Node's recursive `mkdir` never ends when the system refuses a name with ENOENT, as under
- * /proc.
+ * Creates the missing directories one by one. Node's recursive `mkdir` loops forever if the system rejects a name with ENOENT, as it does
+ * under /proc.
  */
 async function makeDirectory(path: string): Promise<void> {
   try {
@@ -131,8 +131,8 @@ async function makeDirectory(path: string): Promise<void> {
 }
 
 /**
- * On macOS `fsync` ends when the data is in the cache of the drive. Node's `fdatasync` uses F_FULLFSYNC there, which writes out the cache
- * of the whole drive. The file gets a byte first, so that there is something to sync.
+ * On macOS, `fsync` returns when the data is in the drive's cache. Node's `fdatasync` uses F_FULLFSYNC there, which flushes the whole
+ * drive's cache. One byte is written first, so that the file has something to sync.
  */
 export function flushOf(platform: NodeJS.Platform): NonNullable<Files['flushDrive']> | undefined {
   if (platform !== 'darwin') return undefined
@@ -174,7 +174,7 @@ export const nodeFiles: Files = {
     await rm(path, { recursive: true, force: true })
   },
   async syncDirectory(path) {
-    // Windows cannot open a directory. It makes names durable by itself.
+    // Windows cannot open a directory, and makes directory entries durable without a sync.
     if (process.platform === 'win32') return
     const handle = await openAsync(path, 'r')
     try {

@@ -1,14 +1,14 @@
 /**
- * A lock that keeps other processes out of a directory. It needs no native code, and ends with the process that holds it.
+ * An inter-process lock on a directory. It needs no native code, and becomes stale when the process that holds it exits.
  *
  * ```
- * <path>.<n>     held by the process it names, or by nobody when empty; the largest n counts
- * content        "<pid> <start time of the process> <id of the boot>"
+ * <path>.<n>     a lock file; only the largest n is current, and an empty file is a released lock
+ * content        "<pid> <start time of the process> <boot id>"
  * ```
- * A process takes a number by linking a finished file to it, which only one of several can do. Whoever takes over a stale lock takes the
- * next number; the largest number is never removed and never gets a new holder. So a lock that one process has found stale cannot become
- * the fresh lock of another. The start time tells the holder from a later process with the same id. Processes that do not see each other's
- * ids (containers that share a volume) are not kept apart.
+ * A process claims a number by hard-linking a fully written file to that name, which succeeds for only one process. To take over a stale
+ * lock, it claims the next number. The file with the largest number is never removed or reassigned, so a lock that one process has found
+ * stale cannot meanwhile become the live lock of another. The start time distinguishes the holder from a later process with the same pid.
+ * The lock does not work across pid namespaces, such as containers that share a volume.
  */
 import { link, readdir, readFile, realpath, rm, truncate, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
@@ -18,10 +18,10 @@ import type { DirectoryLock } from './runtime.ts'
 /** The locks that this process holds, by path. */
 const held = new Set<string>()
 
-/** How often others may take and release the lock before this process gives up. */
+/** Attempts to acquire a lock that other processes keep acquiring and releasing. */
 const ATTEMPTS_MAX = 16
 
-/** Rejects with `ELOCKED` and the holder while another process, or this one, holds the lock. */
+/** Rejects with `ELOCKED`, naming the holder, if this or another process holds the lock. */
 export async function takeLock(givenPath: string): Promise<DirectoryLock> {
   const path = join(await realpath(dirname(givenPath)), basename(givenPath))
   if (held.has(path)) throw lockedError(path, process.pid)
@@ -50,15 +50,15 @@ async function takeNumber(path: string): Promise<string> {
       const newest = Math.max(0, ...(await numbersOf(path)))
       if (newest > 0) await checkFree(`${path}.${newest}`)
       const own = newest + 1
-      if (!(await linkUnlessThere(prepared, `${path}.${own}`))) continue
-      // The number may have been taken, released and removed meanwhile. Then there is a larger one.
+      if (!(await linkIfAbsent(prepared, `${path}.${own}`))) continue
+      // The number may have been claimed, released and removed meanwhile. In that case a larger one exists.
       const numbers = await numbersOf(path)
       const isNewest = Math.max(...numbers) === own
-      const useless = isNewest ? numbers.filter((number) => number < own) : [own]
-      await Promise.all(useless.map((number) => rm(`${path}.${number}`, { force: true })))
+      const obsolete = isNewest ? numbers.filter((number) => number < own) : [own]
+      await Promise.all(obsolete.map((number) => rm(`${path}.${number}`, { force: true })))
       if (isNewest) return `${path}.${own}`
     }
-    throw Object.assign(new Error(`${path} is being taken by others again and again`), { code: 'ELOCKED' })
+    throw Object.assign(new Error(`cannot acquire the lock ${path}: other processes keep acquiring it`), { code: 'ELOCKED' })
   } finally {
     await rm(prepared, { force: true })
   }
@@ -72,7 +72,7 @@ async function numbersOf(path: string): Promise<number[]> {
     .map((name) => Number(name.slice(prefix.length)))
 }
 
-async function linkUnlessThere(from: string, to: string): Promise<boolean> {
+async function linkIfAbsent(from: string, to: string): Promise<boolean> {
   try {
     await link(from, to)
     return true
@@ -82,7 +82,7 @@ async function linkUnlessThere(from: string, to: string): Promise<boolean> {
   }
 }
 
-/** Throws while the process named in the file lives. A missing file was replaced by a newer one, which the caller will find. */
+/** Throws if the process in the lock file is alive. A missing file was replaced by a newer one, which the caller will find. */
 async function checkFree(name: string): Promise<void> {
   const text = await readFile(name, 'utf8').catch((error: unknown) => {
     if (codeOf(error) === 'ENOENT') return ''
@@ -103,20 +103,18 @@ function isAlive(pid: number): boolean {
   }
 }
 
-/**
- * Whether the process has ended, with all its threads, and is only listed until its parent asks for its exit code. Some parents never do.
- */
+/** Whether the process has exited with all its threads, but has not been reaped by its parent. Some parents never reap their children. */
 async function isZombie(pid: number): Promise<boolean> {
   const status = await readFile(`/proc/${pid}/stat`, 'utf8').catch(() => '')
   const threads = await readdir(`/proc/${pid}/task`).catch(() => [])
   return status[status.lastIndexOf(')') + 2] === 'Z' && threads.length <= 1
 }
 
-/** Tells a process from all others, earlier and later ones too. Without a start time from the system there is only the id. */
+/** Identifies a process even if its pid is reused. If the system provides no start time, only the pid identifies it. */
 async function processIdentity(pid: number): Promise<string> {
   const bootId = await readFile('/proc/sys/kernel/random/boot_id', 'utf8').catch(() => '-')
   const status = await readFile(`/proc/${pid}/stat`, 'utf8').catch(() => undefined)
-  // The name, in parentheses, may hold spaces; the start time is the 20th field after it.
+  // The process name, in parentheses, may contain spaces. The start time is the 20th field after it.
   const startTime = status?.slice(status.lastIndexOf(')') + 2).split(' ')[19]
   return `${pid} ${startTime ?? '-'} ${bootId.trim()}`
 }

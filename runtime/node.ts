@@ -1,6 +1,6 @@
 /**
- * The real outside world. The only files that touch global time, timers, randomness and
- * `node:fs` are this one and those it imports; only composition roots import them.
+ * The production `Runtime`. Only this file and those that it imports use global time, timers, randomness and `node:fs`, and only
+ * composition roots import them.
  */
 import { nodeFiles } from './node-files.ts'
 import { randomBytes } from './random-bytes.ts'
@@ -25,7 +25,7 @@ export const nodeTimers: Timers = {
   },
 }
 
-/** Node fires a longer timeout at once. Nothing here waits for 24 days. */
+/** Node fires a longer timeout immediately. The limit is about 24 days, which is longer than any wait in tidemark. */
 const TIMEOUT_MAX_MS = 2 ** 31 - 1
 
 export const nodeRandom: Random = {
@@ -33,7 +33,7 @@ export const nodeRandom: Random = {
   bytes: randomBytes,
 }
 
-/** A variable of the environment. Undefined when it is empty, too. */
+/** Returns undefined if the variable is unset or empty. */
 export function environmentVariable(name: string): string | undefined {
   return process.env[name] || undefined
 }
@@ -43,7 +43,7 @@ export function emitWarning(message: string): void {
   process.emitWarning(message, 'TidemarkWarning')
 }
 
-/** Says nothing. For clients and tests that bring no log of their own. */
+/** Discards all events. The default for clients and tests. */
 export const silentLog: Log = {
   debug() {},
   info() {},
@@ -51,7 +51,6 @@ export const silentLog: Log = {
   error() {},
 }
 
-/** The real world with the given log. */
 export function nodeRuntime(log: Log = silentLog): Runtime {
   return { clock: nodeClock, timers: nodeTimers, random: nodeRandom, files: nodeFiles, log }
 }

@@ -1,6 +1,6 @@
 /**
- * Random bytes that nobody can guess, from the system's own source. Where that is a file it is read: `node:crypto` does the same and takes a
- * twentieth of a node's start to load.
+ * Cryptographically secure random bytes. Reads `/dev/urandom` where it exists, because loading `node:crypto` would add about 5% to a node's
+ * startup time.
  */
 import fs from 'node:fs'
 
@@ -10,7 +10,7 @@ export function randomBytes(count: number): Buffer {
   return readSource(count) ?? process.getBuiltinModule('node:crypto').randomBytes(count)
 }
 
-/** Undefined where there is no such file, as on Windows, or no file descriptor is free. */
+/** Undefined if the device does not exist, as on Windows, or no file descriptor is available. */
 function readSource(count: number): Buffer | undefined {
   const bytes = Buffer.alloc(count)
   try {

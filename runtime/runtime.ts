@@ -1,14 +1,12 @@
 /**
- * The ports to the outside world.
+ * The interfaces through which tidemark accesses time, timers, randomness, files and logging.
  *
- * Every piece of protocol logic gets its time, timers, randomness, files and
- * log from a `Runtime` handed to it, never from a global. `node.ts` holds the
- * real implementations; `testing/` holds memory files; the simulation brings
- * virtual ones. The interfaces below are the contract all of them keep, and
- * `test/conformance/` runs the same suite over each.
+ * Protocol logic receives them in an injected `Runtime` and never uses globals. `node.ts` has the production implementations, `testing/`
+ * has in-memory files, and the simulation has virtual ones. The comments below specify the behaviour of every implementation, and
+ * `test/conformance/` runs the same suite against each.
  */
 
-/** Reads time. Two clocks, because a wall clock may jump and a deadline must not. */
+/** A wall clock and a monotonic clock. The wall clock may jump, so deadlines use the monotonic one. */
 export interface Clock {
   /** Wall-clock time in milliseconds since 1970, an integer. May jump, also backwards. For timestamps only. */
   now(): number
@@ -22,11 +20,11 @@ export interface Timer {
 }
 
 export interface Timers {
-  /** Calls `run` once, no earlier than `delayMs` from now. The holder owns the timer and cancels it when closing. */
+  /** Calls `run` once, no earlier than `delayMs` from now. The caller owns the timer and must cancel it when closing. */
   after(delayMs: number, run: () => void): Timer
-  /** Calls `run` every `periodMs` until cancelled. Never overlaps itself: `run` is synchronous. */
+  /** Calls `run` every `periodMs` until cancelled. Calls never overlap, because `run` is synchronous. */
   every(periodMs: number, run: () => void): Timer
-  /** Calls `run` after the I/O events that are already pending (one turn of the event loop). Coalesces work of one tick. */
+  /** Calls `run` after the I/O events that are already pending (one turn of the event loop). Useful for batching the work of one turn. */
   nextTurn(run: () => void): void
 }
 
@@ -37,19 +35,22 @@ export interface Random {
   bytes(count: number): Buffer
 }
 
-/** What the log needs to know of a file or directory. */
+/** The metadata of a file or directory that the storage layer uses. */
 export interface FileStat {
   readonly isDirectory: boolean
   readonly sizeBytes: number
   readonly modifiedMs: number
 }
 
-/** How to open a file. `read`: must exist. `readWrite`: must exist. `create`: read-write, made when absent, kept when present. */
+/**
+ * `read` and `readWrite` require the file to exist. `create` opens it for reading and writing, creates it if necessary, and does not
+ * truncate it.
+ */
 export type OpenMode = 'read' | 'readWrite' | 'create'
 
 /**
- * An open file. Operations at explicit positions only, so that any number may
- * run at once; the caller orders writes that overlap. After `close` every call rejects.
+ * An open file. All I/O is positional, so operations may run concurrently; the caller must order overlapping writes. After `close`, every
+ * call rejects.
  */
 export interface FileHandle {
   readonly path: string
@@ -59,56 +60,51 @@ export interface FileHandle {
    */
   read(buffer: Buffer, offset: number, length: number, position: number): Promise<number>
   /**
-   * Writes all `buffers` back to back at `position`. Resolves when every byte is
-   * in the page cache (visible to readers, not durable). On rejection any
-   * prefix may have been written. A `Buffer` must not be changed until it settles.
+   * Writes all `buffers` contiguously at `position`. Resolves when every byte is in the page cache (visible to readers, but not durable).
+   * On rejection, any prefix may have been written. The buffers must not be modified until the promise settles.
    */
   write(buffers: readonly Buffer[], position: number): Promise<void>
   /**
-   * Makes every write that settled before the call durable, with the metadata
-   * needed to read it back (its size), not with timestamps. After a rejection
-   * nothing written since the last success may be trusted, and calling again proves
-   * nothing: the kernel has dropped the pages.
+   * Makes every write that settled before the call durable, including the file size but not its timestamps. After a rejection, any write
+   * since the last successful sync may be lost, even if a later call succeeds: the kernel has dropped the dirty pages.
    */
   datasync(): Promise<void>
-  /** Sets the size; a file that grows reads as zeros. Durable after the next `datasync`. */
+  /** Sets the size; a file that grows is filled with zeros. Durable after the next `datasync`. */
   truncate(sizeBytes: number): Promise<void>
   stat(): Promise<FileStat>
   close(): Promise<void>
 }
 
-/** A lock that keeps other processes (and other holders in this one) out of a directory. */
+/** An exclusive lock on a directory, against other processes and other holders in this process. */
 export interface DirectoryLock {
   release(): Promise<void>
 }
 
 /**
- * Files and directories. Paths are absolute or relative to the process.
+ * Files and directories. Paths are absolute or relative to the working directory.
  *
- * Failures reject with an `Error` that carries a `code` as Node's do: `ENOENT`,
- * `EEXIST`, `ENOSPC`, `EIO`, `EMFILE`, `EACCES`, `EROFS`.
+ * Failures reject with an `Error` that has a Node.js error `code`: `ENOENT`, `EEXIST`, `ENOSPC`, `EIO`, `EMFILE`, `EACCES`, `EROFS`.
  *
- * Creating, renaming and removing a name is durable only once `syncDirectory`
- * of its parent has settled.
+ * Creating, renaming or removing a file is durable only after `syncDirectory` of its parent has resolved.
  */
 export interface Files {
   open(path: string, mode: OpenMode): Promise<FileHandle>
   /** Names in a directory, without `.` and `..`, in no particular order. */
   list(path: string): Promise<string[]>
-  /** Undefined when there is nothing at `path`. */
+  /** Undefined if `path` does not exist. */
   stat(path: string): Promise<FileStat | undefined>
-  /** Creates the directory and its parents; fine when it exists. */
+  /** Creates the directory and its parents. Succeeds if it exists. */
   makeDirectory(path: string): Promise<void>
-  /** Replaces whatever is at `to`, atomically, on the same file system. */
+  /** Renames atomically within one file system, replacing `to` if it exists. */
   rename(from: string, to: string): Promise<void>
-  /** Removes a file; fine when absent. */
+  /** Removes a file. Succeeds if it does not exist. */
   remove(path: string): Promise<void>
-  /** Removes a directory with all it holds; fine when absent. */
+  /** Removes a directory recursively. Succeeds if it does not exist. */
   removeTree(path: string): Promise<void>
   syncDirectory(path: string): Promise<void>
   /**
-   * For what was synced past these files, as a database in native code does. Where the system's own sync leaves data in the cache of the
-   * drive, this writes the cache out, by a file of its own in the directory `path`. Undefined: a sync is enough.
+   * Flushes the drive's write cache, using a scratch file in the directory `path`. It is needed for data that was synced outside this
+   * interface, for example by a native database. Undefined on platforms where an ordinary sync already flushes the cache.
    */
   readonly flushDrive?: (path: string) => Promise<void>
   /** Bytes an unprivileged process may still write on the file system that holds `path`. */
@@ -116,15 +112,15 @@ export interface Files {
   /** Capacity of the file system that holds `path`. */
   totalBytes(path: string): Promise<number>
   /**
-   * Takes the lock file at `path`. Rejects with `code: 'ELOCKED'` and a message that names the holder
-   * while another process holds it. A lock left by a process that died does not count.
+   * Acquires the lock file at `path`. If another process holds it, rejects with `code: 'ELOCKED'` and a message that names the holder. A
+   * lock left by a dead process is taken over.
    */
   lock(path: string): Promise<DirectoryLock>
 }
 
 /**
- * True when this process (`EMFILE`) or the whole system (`ENFILE`) can open no more files now. Files are opened before anything is done to
- * them, so nothing has happened yet.
+ * True if this process (`EMFILE`) or the whole system (`ENFILE`) is out of file descriptors. The error occurs when a file is opened, so
+ * that file has not been changed.
  */
 export function isOutOfFiles(error: unknown): boolean {
   return error instanceof Error && 'code' in error && (error.code === 'EMFILE' || error.code === 'ENFILE')
@@ -138,7 +134,7 @@ export interface Log {
   error(event: string, fields?: Readonly<Record<string, unknown>>): void
 }
 
-/** All of the outside world that protocol logic may see. */
+/** All I/O, time and randomness that protocol logic may use. */
 export interface Runtime {
   readonly clock: Clock
   readonly timers: Timers

@@ -1,4 +1,4 @@
-/** Lets a fixed number of callers work at the same time. The others wait in line. */
+/** Limits the number of concurrent callers. The others wait in FIFO order. */
 export class Semaphore {
   #free: number
   readonly #waiting: (() => void)[] = []
@@ -7,14 +7,14 @@ export class Semaphore {
     this.#free = count
   }
 
-  /** Resolves when the caller may begin. Whoever got in releases once, whatever becomes of the work. */
+  /** Resolves when the caller holds a permit. The caller must call `release` exactly once, even if its work fails. */
   async acquire(): Promise<void> {
     if (this.#free > 0) this.#free--
     else await new Promise<void>((resolve) => this.#waiting.push(resolve))
   }
 
   release(): void {
-    // The place goes straight to the first in line: nobody who comes at this moment can take it as well.
+    // The permit passes directly to the first waiter, so a concurrent `acquire` cannot also take it.
     const next = this.#waiting.shift()
     if (next === undefined) this.#free++
     else next()

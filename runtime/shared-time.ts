@@ -1,18 +1,18 @@
 /**
- * The time by all clocks of the cluster. Everything that is deleted because of its age goes by this time: one wrong wall clock must not
- * delete anything.
+ * The cluster time: bounds on the current time that are derived from the clocks of all nodes. All age-based deletion uses it, so that a
+ * single wrong wall clock cannot cause data to be deleted.
  */
 import type { Clock } from './runtime.ts'
 
 export interface SharedTime {
-  /** It is at least this late. Undefined while the time is not known; nothing counts as old then. */
+  /** A lower bound on the current time. Undefined while the cluster time is unknown; nothing expires then. */
   atLeast(): number | undefined
   /**
-   * It is at most this late, or what the own clock says while the time is not known. Events are noted with this time, so that none seems
-   * older than it is.
+   * An upper bound on the current time, or the local clock while the cluster time is unknown. Events are timestamped with it, so that they
+   * never appear older than they are.
    */
   atMost(): number
-  /** Whether other clocks agree. */
+  /** Whether the clocks of other nodes agree. */
   readonly isShared: boolean
 }
 

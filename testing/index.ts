@@ -1,8 +1,7 @@
 /**
- * `tidemark/testing`: a real node inside your test process, on a free port, in memory or in a temporary directory.
+ * `tidemark/testing`: runs a real node inside your test process, on a free port.
  *
- * It is the node you run in production, over the same sockets; only the disk under it is memory, unless you ask
- * for a directory.
+ * It is the same node as in production and uses real sockets. Its data is kept in memory, unless you configure a directory.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -20,12 +19,15 @@ import { MemoryFiles } from './memory-files.ts'
 export type { Log } from '../runtime/runtime.ts'
 
 export interface StartTidemarkOptions {
-  /** `memory` (default): nothing touches the disk. `disk`: a temporary directory, removed at the end. A path: that directory, kept. */
+  /**
+   * Where the node stores its data: in `memory` (the default), on `disk` in a temporary directory that `close` deletes, or in the directory
+   * `path`, which is kept.
+   */
   readonly storage?: 'memory' | 'disk' | { readonly path: string }
-  /** Settings of the node that differ from their defaults. */
+  /** Overrides for the node's default settings. */
   readonly config?: Partial<Pick<NodeConfig, 'autoCreateTopics' | 'defaultPartitions' | 'retentionCheckMs' | 'compactionCheckMs'>> &
     Pick<ConfigOverrides, 'limits' | 'groups'>
-  /** Where the node logs. Default: it logs nothing. */
+  /** The node's logger. Default: no logging. */
   readonly log?: Log
 }
 
@@ -36,14 +38,15 @@ export interface TestTidemark extends AsyncDisposable {
   readonly host: string
   readonly port: number
   readonly clusterId: string
-  /** Returns a client of the node. It is closed with the node. */
+  /** Returns a client that is connected to the node. Closing the node closes the client. */
   connect(options?: ConnectOptions): Promise<Tidemark>
-  /** Stops the node in order, and starts it again on the same data and the same port, so that clients find it again. */
+  /** Shuts the node down gracefully and restarts it with the same data and port, so that clients can reconnect. */
   restart(): Promise<void>
+  /** Closes the clients from `connect`, stops the node and deletes its temporary data. */
   close(): Promise<void>
 }
 
-/** Starts a node. Resolves when it serves clients. */
+/** Starts a node. Resolves when the node is ready for clients. */
 export async function startTidemark(options: StartTidemarkOptions = {}): Promise<TestTidemark> {
   const storage = await openStorage(options.storage ?? 'memory')
   try {
@@ -97,7 +100,7 @@ class EmbeddedNode implements TestTidemark {
     return this.#running.clusterId
   }
 
-  /** `port` 0: any free port. */
+  /** Port 0 selects a free port. */
   async start(port = 0): Promise<void> {
     const { config, log } = this.#options
     const { dataDir, files, quorumStore } = this.#storage

@@ -1,4 +1,4 @@
-/** The failures that a test has ordered from `MemoryFiles`. */
+/** Fault injection for `MemoryFiles`. */
 
 export type FileOperation =
   | 'open'
@@ -14,12 +14,12 @@ export type FileOperation =
   | 'freeBytes'
   | 'totalBytes'
 
-/** A failure to come. */
+/** A failure to inject. */
 export interface Fault {
   readonly operation: FileOperation
-  /** The code of the error as Node names it: `EIO`, `ENOSPC`, `EMFILE`, … */
+  /** The Node.js error code: `EIO`, `ENOSPC`, `EMFILE`, … */
   readonly code: string
-  /** Only calls on files and directories whose path ends with this fail. Default: all. */
+  /** Only calls whose path ends with this fail. Default: all paths. */
   readonly pathEnd?: string
   /** How many matching calls succeed first. Default 0. */
   readonly after?: number
@@ -32,18 +32,18 @@ export interface Fault {
 interface PendingFault {
   readonly fault: Fault
   skipCount: number
-  leftCount: number
+  remainingCount: number
 }
 
-/** The failures to come, in the order in which they were ordered. */
+/** The injected faults, in the order in which they were added. */
 export class FaultQueue {
   #pending: PendingFault[] = []
 
   add(fault: Fault): void {
-    this.#pending.push({ fault, skipCount: fault.after ?? 0, leftCount: fault.times ?? 1 })
+    this.#pending.push({ fault, skipCount: fault.after ?? 0, remainingCount: fault.times ?? 1 })
   }
 
-  /** Returns the failure that this call has to have, and counts it. Undefined: the call succeeds. */
+  /** Counts a call, and returns the fault that applies to it. Undefined if the call should succeed. */
   take(operation: FileOperation, path: string): Fault | undefined {
     const due = this.#pending.find(({ fault }) => fault.operation === operation && path.endsWith(fault.pathEnd ?? ''))
     if (due === undefined) return undefined
@@ -51,8 +51,8 @@ export class FaultQueue {
       due.skipCount--
       return undefined
     }
-    due.leftCount--
-    if (due.leftCount === 0) this.#pending = this.#pending.filter((one) => one !== due)
+    due.remainingCount--
+    if (due.remainingCount === 0) this.#pending = this.#pending.filter((one) => one !== due)
     return due.fault
   }
 }

@@ -1,12 +1,15 @@
 /**
- * Files in memory: for tests of users and of tidemark itself.
+ * An in-memory implementation of `Files`, for `tidemark/testing` and for tidemark's own tests.
  *
- * Fault model. A write, truncation or datasync may fail with any code (`inject`); a disk may be full (`capacityBytes`), and then takes the
- * first part of a write. What a datasync that failed should have made durable is given up, as by kernels: no later one does. `crash` pulls
- * the plug: it returns the files as the next process would find them. What was not synced is lost: bytes of files without `datasync`, names
- * without `syncDirectory`. With a `keep` function a crash is less regular, as real ones are: it decides for every unsynced sector of 512
- * bytes and for every directory whether it reached the disk after all. `kill` ends only the process. The old files are dead from then on:
- * calls on them never settle.
+ * The fault model:
+ * - `inject` makes a write, truncation or datasync fail with any error code.
+ * - When the disk is full (`capacityBytes`), a write stores only the prefix that fits.
+ * - After a failed datasync, the affected writes are never made durable by a later one, as in real kernels.
+ * - `crash` simulates a power loss: file content without `datasync` and directory entries without `syncDirectory` are lost. Its `keep`
+ *   function can let individual unsynced 512-byte sectors and directories survive, as on real disks.
+ * - `kill` simulates a process crash, which keeps unsynced data.
+ *
+ * `crash` and `kill` return the files as the next process would find them. The old instance is then dead: calls on it never settle.
  */
 import { createHash } from 'node:crypto'
 import type { DirectoryLock, FileHandle, Files, FileStat, OpenMode } from '../runtime/runtime.ts'
@@ -17,7 +20,7 @@ import { MemoryDirectory, MemoryFile, type MemoryNode, partsOf, type Survival } 
 export interface MemoryFilesOptions {
   /** Default: no limit. */
   readonly capacityBytes?: number
-  /** Each call waits until this settles, so that calls overlap as they do on a disk. Default: the next microtask. */
+  /** Each call waits for this promise, so that calls overlap as they do on a disk. Default: the next microtask. */
   readonly pause?: (operation: FileOperation) => Promise<void>
 }
 
@@ -25,7 +28,7 @@ const UNLIMITED = Number.MAX_SAFE_INTEGER
 
 export class MemoryFiles implements Files {
   capacityBytes: number
-  /** How many calls there were of each operation. */
+  /** The number of calls of each operation. */
   readonly counts: Map<FileOperation, number> = new Map()
   readonly #pause: (operation: FileOperation) => Promise<void>
   #root = new MemoryDirectory()
@@ -39,12 +42,11 @@ export class MemoryFiles implements Files {
     this.#pause = options.pause ?? (() => Promise.resolve())
   }
 
-  /** True after a crash or a kill. Not for users. */
+  /** True after `crash` or `kill`. Internal. */
   get isDead(): boolean {
     return this.#isDead
   }
 
-  /** How many files are open. */
   get openHandleCount(): number {
     return this.#openHandleCount
   }
@@ -53,23 +55,26 @@ export class MemoryFiles implements Files {
     return this.#root.usedBytes()
   }
 
-  /** Makes a coming call fail. */
+  /** Makes a future call fail. */
   inject(fault: Fault): void {
     this.#faults.add(fault)
   }
 
-  /** Cuts the power. Returns the files as the next process finds them. `keep` decides which unsynced changes survive. Default: none. */
+  /**
+   * Simulates a power loss, and returns the files as the next process finds them. `keep` decides which unsynced changes survive. Default:
+   * none.
+   */
   crash(keep: () => boolean = () => false): MemoryFiles {
     this.#isDead = true
     return this.imageAfterCrash({ keep })
   }
 
-  /** The files as they would be found if the power were cut now. These files go on. Not for users. */
+  /** A snapshot of the files after a power loss at this moment. This instance remains usable. Internal. */
   imageAfterCrash(survival: Survival, pause: MemoryFilesOptions['pause'] = this.#pause): MemoryFiles {
     return this.#with(this.#root.afterCrash(survival), pause)
   }
 
-  /** A digest of all names and bytes. Not for users. */
+  /** A digest of all file names and contents. Internal. */
   digest(): string {
     const hash = createHash('sha1')
     this.#root.addTo(hash)
@@ -77,8 +82,8 @@ export class MemoryFiles implements Files {
   }
 
   /**
-   * Kills the process, but not the kernel. Returns the files as the next process finds them: all bytes are there, and what was not synced
-   * still is not.
+   * Simulates a process crash, and returns the files as the next process finds them: all data is present, and unsynced data is still
+   * unsynced.
    */
   kill(): MemoryFiles {
     this.#isDead = true
@@ -86,7 +91,7 @@ export class MemoryFiles implements Files {
     return this.#with(this.#root)
   }
 
-  /** The files as a backup of this moment has them. */
+  /** A snapshot of the current files, like a backup. */
   copy(): MemoryFiles {
     return this.imageAfterCrash({ keep: () => true })
   }
@@ -183,25 +188,25 @@ export class MemoryFiles implements Files {
     }
   }
 
-  /** Begins a call: counts it, waits as long as it takes, and throws the fault that is due. Not for users. */
+  /** Starts a call: counts it, waits for its simulated latency, and throws an injected fault if one applies. Internal. */
   async enter(operation: FileOperation, path: string): Promise<void> {
     const fault = this.takeFault(operation, path)
     await this.#settle(operation)
     if (fault !== undefined) throw failure(fault.code, path)
   }
 
-  /** The fault that this call has to have. Not for users. */
+  /** Counts a call, and returns the injected fault that applies to it. Internal. */
   takeFault(operation: FileOperation, path: string): Fault | undefined {
     this.counts.set(operation, (this.counts.get(operation) ?? 0) + 1)
     return this.#faults.take(operation, path)
   }
 
-  /** Ends a call. In dead files a call never ends. Not for users. */
+  /** Waits for a call's simulated latency. Never resolves on a dead instance. Internal. */
   async settle(operation: FileOperation): Promise<void> {
     await this.#settle(operation)
   }
 
-  /** Not for users. */
+  /** The free space in bytes. Internal. */
   roomBytes(): number {
     return this.capacityBytes === UNLIMITED ? UNLIMITED : Math.max(0, this.capacityBytes - this.usedBytes)
   }
@@ -236,13 +241,13 @@ export class MemoryFiles implements Files {
   }
 
   #parentOf(path: string): { parent: MemoryDirectory; name: string }
-  #parentOf(path: string, isAbsenceFine: true): { parent: MemoryDirectory | undefined; name: string }
-  #parentOf(path: string, isAbsenceFine = false): { parent: MemoryDirectory | undefined; name: string } {
+  #parentOf(path: string, allowMissing: true): { parent: MemoryDirectory | undefined; name: string }
+  #parentOf(path: string, allowMissing = false): { parent: MemoryDirectory | undefined; name: string } {
     const parts = partsOf(path)
     const name = parts.pop() ?? ''
     const parent = this.#find(parts.join('/'))
     if (parent instanceof MemoryDirectory) return { parent, name }
-    if (isAbsenceFine) return { parent: undefined, name }
+    if (allowMissing) return { parent: undefined, name }
     throw failure(parent === undefined ? 'ENOENT' : 'ENOTDIR', path)
   }
 }

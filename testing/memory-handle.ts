@@ -3,14 +3,11 @@ import type { FileHandle, FileStat } from '../runtime/runtime.ts'
 import { type Fault, failure, type FileOperation } from './memory-faults.ts'
 import type { MemoryFile } from './memory-tree.ts'
 
-/** The files to which a handle belongs. */
+/** The part of `MemoryFiles` that a handle uses. The methods are documented there. */
 interface Owner {
   readonly isDead: boolean
-  /** Begins a call: counts it, waits as long as it takes, and throws the fault that is due. */
   enter(operation: FileOperation, path: string): Promise<void>
-  /** The fault that this call has to have. */
   takeFault(operation: FileOperation, path: string): Fault | undefined
-  /** Ends a call. In dead files a call never ends. */
   settle(operation: FileOperation): Promise<void>
   roomBytes(): number
 }
@@ -20,15 +17,15 @@ export class MemoryHandle implements FileHandle {
   readonly #files: Owner
   readonly #file: MemoryFile
   readonly #isWritable: boolean
-  readonly #closed: () => void
+  readonly #onClose: () => void
   #isOpen = true
 
-  constructor(files: Owner, path: string, file: MemoryFile, isWritable: boolean, closed: () => void) {
+  constructor(files: Owner, path: string, file: MemoryFile, isWritable: boolean, onClose: () => void) {
     this.#files = files
     this.path = path
     this.#file = file
     this.#isWritable = isWritable
-    this.#closed = closed
+    this.#onClose = onClose
   }
 
   async read(buffer: Buffer, offset: number, length: number, position: number): Promise<number> {
@@ -85,7 +82,7 @@ export class MemoryHandle implements FileHandle {
   async close(): Promise<void> {
     this.#check(false)
     this.#isOpen = false
-    this.#closed()
+    this.#onClose()
     await this.#files.settle('read')
   }
 

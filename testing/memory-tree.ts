@@ -1,8 +1,7 @@
 /**
- * The files and directories behind `MemoryFiles`: what they have now, and what a crash would leave of it.
+ * The files and directories behind `MemoryFiles`: their current state, and the state that would survive a crash.
  *
- * A file keeps each change that is not synced yet, with the bytes that were there before. A directory keeps the names that were synced, and
- * the changes since.
+ * A file keeps an undo record for each unsynced change. A directory keeps its synced entries and the changes since the last sync.
  */
 
 import type { Hash } from 'node:crypto'
@@ -11,48 +10,48 @@ const SECTOR_BYTES = 512
 
 export type MemoryNode = MemoryDirectory | MemoryFile
 
-/** Splits a path into its names. */
+/** Splits a path into its components. */
 export function partsOf(path: string): string[] {
   return path.split('/').filter((part) => part !== '' && part !== '.')
 }
 
 /** Decides which unsynced changes reach the disk in a crash. */
 export interface Survival {
-  /** Called for each sector of 512 bytes, each truncation, and each directory with changed names. True: the change survives. */
+  /** Called for each 512-byte sector, each truncation, and each directory with changed entries. Returns true if the change survives. */
   readonly keep: () => boolean
   /**
-   * Called for a file that has grown by writes whose bytes are lost. True: it keeps its size, and the missing bytes read as zeros. Default:
-   * false.
+   * Called for a file that was extended by writes whose data is lost. If it returns true, the file keeps its size and the lost bytes read
+   * as zeros. Default: false.
    */
   readonly keepSize?: () => boolean
-  /** How many of the first `count` changes of names in a directory survive. Default: all or none, as `keep` says. */
+  /** How many of a directory's `count` unsynced changes survive, oldest first. Default: all or none, as decided by `keep`. */
   readonly keepNames?: (count: number) => number
 }
 
 const ALL: Survival = { keep: () => true }
 
-/** A name, and what it means from now on. Undefined: nothing has this name any more. */
-type Naming = readonly [name: string, node: MemoryNode | undefined]
+/** Sets a directory entry, or removes it if `node` is undefined. */
+type EntryChange = readonly [name: string, node: MemoryNode | undefined]
 
 export class MemoryDirectory {
   readonly #entries = new Map<string, MemoryNode>()
-  /** The names that survive any crash. */
+  /** The entries that survive any crash. */
   readonly #synced = new Map<string, MemoryNode>()
-  /** The changes since the last sync. They are kept one by one, and not as copies of all names, because a directory may have thousands. */
-  #changes: (readonly Naming[])[] = []
+  /** The changes since the last sync. They are stored as deltas and not as snapshots, because a directory may have thousands of entries. */
+  #changes: (readonly EntryChange[])[] = []
 
   get entries(): ReadonlyMap<string, MemoryNode> {
     return this.#entries
   }
 
-  /** Adds and removes names. A crash keeps all of these changes or none. */
-  change(...namings: readonly Naming[]): void {
-    apply(namings, this.#entries)
-    this.#changes.push(namings)
+  /** Adds and removes entries. The changes of one call are atomic in a crash. */
+  change(...entryChanges: readonly EntryChange[]): void {
+    apply(entryChanges, this.#entries)
+    this.#changes.push(entryChanges)
   }
 
   sync(): void {
-    for (const namings of this.#changes) apply(namings, this.#synced)
+    for (const entryChanges of this.#changes) apply(entryChanges, this.#synced)
     this.#changes = []
   }
 
@@ -80,34 +79,34 @@ export class MemoryDirectory {
     const changeCount = this.#changes.length
     const kept = survival.keepNames?.(changeCount) ?? (survival.keep() ? changeCount : 0)
     const names = new Map(this.#synced)
-    for (const namings of this.#changes.slice(0, kept)) apply(namings, names)
+    for (const entryChanges of this.#changes.slice(0, kept)) apply(entryChanges, names)
     for (const [name, node] of names) survivor.change([name, node.afterCrash(survival)])
     survivor.sync()
     return survivor
   }
 }
 
-function apply(namings: readonly Naming[], names: Map<string, MemoryNode>): void {
-  for (const [name, node] of namings) {
+function apply(entryChanges: readonly EntryChange[], names: Map<string, MemoryNode>): void {
+  for (const [name, node] of entryChanges) {
     if (node === undefined) names.delete(name)
     else names.set(name, node)
   }
 }
 
-/** A change of a file that is not synced yet, and how to undo it. */
+/** An unsynced change to a file, with the data to undo it. */
 export interface Change {
   readonly kind: 'write' | 'truncate'
   readonly position: number
   readonly length: number
   readonly oldSizeBytes: number
-  /** The bytes at `position` before. */
+  /** The previous bytes at `position`. */
   readonly oldBytes: Buffer
   /** The bytes that were written there. */
   newBytes: Buffer
   isSettled: boolean
   isDurable: boolean
-  /** A sync of this change has failed. The kernel takes it for clean from then on, so no later sync writes it. */
-  isGivenUp: boolean
+  /** A sync of this change has failed. The kernel then marks its pages clean, so no later sync writes them. */
+  hasSyncFailed: boolean
 }
 
 export class MemoryFile {
@@ -120,29 +119,29 @@ export class MemoryFile {
     return this.#bytes.copy(buffer, offset, Math.min(position, this.sizeBytes), Math.min(position + length, this.sizeBytes))
   }
 
-  /** `lengthMax` cuts off a write that fails half way. `roomBytes` is how much the file may grow. */
+  /** `lengthMax` truncates a write that fails partway. `roomBytes` is how much the file may grow. */
   write(buffers: readonly Buffer[], position: number, roomBytes: number, lengthMax: number): { change: Change; isComplete: boolean } {
-    const wanted = buffers.reduce((sum, buffer) => sum + buffer.length, 0)
-    const growth = Math.max(0, position + wanted - this.sizeBytes)
-    const fitting = growth > roomBytes ? Math.max(0, wanted - (growth - roomBytes)) : wanted
+    const requestedBytes = buffers.reduce((sum, buffer) => sum + buffer.length, 0)
+    const growth = Math.max(0, position + requestedBytes - this.sizeBytes)
+    const fitting = growth > roomBytes ? Math.max(0, requestedBytes - (growth - roomBytes)) : requestedBytes
     const length = Math.min(fitting, lengthMax)
-    const change = this.#note('write', position, length)
+    const change = this.#recordChange('write', position, length)
     this.#resize(Math.max(this.sizeBytes, position + length))
     let at = position
     for (const buffer of buffers) at += buffer.copy(this.#bytes, at, 0, Math.max(0, Math.min(buffer.length, position + length - at)))
     change.newBytes = Buffer.from(this.#bytes.subarray(position, position + length))
-    return { change, isComplete: length === wanted }
+    return { change, isComplete: length === requestedBytes }
   }
 
   truncate(sizeBytes: number): Change {
-    const change = this.#note('truncate', sizeBytes, Math.max(0, this.sizeBytes - sizeBytes))
+    const change = this.#recordChange('truncate', sizeBytes, Math.max(0, this.sizeBytes - sizeBytes))
     this.#resize(sizeBytes)
     return change
   }
 
-  /** Begins a sync, which covers the changes up to now. It ends by making them durable, or by giving them up. */
+  /** Starts a sync of the changes that have settled so far. `end` makes them durable, and `fail` marks them as failed. */
   beginSync(): { end(): void; fail(): void } {
-    const covered = this.#changes.filter((change) => change.isSettled && !change.isGivenUp)
+    const covered = this.#changes.filter((change) => change.isSettled && !change.hasSyncFailed)
     return {
       end: () => {
         for (const change of covered) change.isDurable = true
@@ -150,7 +149,7 @@ export class MemoryFile {
         this.#changes.splice(0, firstVolatile < 0 ? this.#changes.length : firstVolatile)
       },
       fail: () => {
-        for (const change of covered) change.isGivenUp = true
+        for (const change of covered) change.hasSyncFailed = true
       },
     }
   }
@@ -192,7 +191,7 @@ export class MemoryFile {
     if (this.sizeBytes < end && keepSize?.() === true) this.#resize(end)
   }
 
-  #note(kind: Change['kind'], position: number, length: number): Change {
+  #recordChange(kind: Change['kind'], position: number, length: number): Change {
     const oldBytes = Buffer.from(this.#bytes.subarray(Math.min(position, this.sizeBytes), Math.min(position + length, this.sizeBytes)))
     const change: Change = {
       kind,
@@ -203,7 +202,7 @@ export class MemoryFile {
       newBytes: Buffer.alloc(0),
       isSettled: false,
       isDurable: false,
-      isGivenUp: false,
+      hasSyncFailed: false,
     }
     this.#changes.push(change)
     return change

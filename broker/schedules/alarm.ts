@@ -1,36 +1,36 @@
-/** Calls back at a point in time, although clocks are put right. */
+/** A timer for a wall-clock time that tolerates clock adjustments. */
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 
-/** The clock may be put right meanwhile. */
+/** Limits each wait, because the clock may be adjusted during it. */
 const TIMER_MAX_MS = 60_000
 
 export class Alarm {
   readonly #timers: Timers
   readonly #nowMs: () => number
-  readonly #ring: () => void
-  #set: { readonly atMs: number; readonly timer: Timer } | undefined
+  readonly #callback: () => void
+  #scheduled: { readonly atMs: number; readonly timer: Timer } | undefined
 
-  /** `ring` looks itself whether it is time: it may be called early, and sets the alarm again. */
-  constructor(timers: Timers, nowMs: () => number, ring: () => void) {
+  /** `callback` may be called early. It must check the time, and set the alarm again if necessary. */
+  constructor(timers: Timers, nowMs: () => number, callback: () => void) {
     this.#timers = timers
     this.#nowMs = nowMs
-    this.#ring = ring
+    this.#callback = callback
   }
 
-  /** An alarm that is set for an earlier time stays. */
+  /** Does nothing if the alarm is already set for the same or an earlier time. */
   set(atMs: number): void {
-    if (this.#set !== undefined && this.#set.atMs <= atMs) return
+    if (this.#scheduled !== undefined && this.#scheduled.atMs <= atMs) return
     this.cancel()
     const waitMs = Math.min(TIMER_MAX_MS, Math.max(0, atMs - this.#nowMs()))
     const timer = this.#timers.after(waitMs, () => {
-      this.#set = undefined
-      this.#ring()
+      this.#scheduled = undefined
+      this.#callback()
     })
-    this.#set = { atMs, timer }
+    this.#scheduled = { atMs, timer }
   }
 
   cancel(): void {
-    this.#set?.timer.cancel()
-    this.#set = undefined
+    this.#scheduled?.timer.cancel()
+    this.#scheduled = undefined
   }
 }

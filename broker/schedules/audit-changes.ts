@@ -1,7 +1,8 @@
-/** The audit record for cancelling delayed records (see `audited.ts`). */
+/** Audit records for changes to schedules and delayed records. */
 import { isoOf } from '../../protocol/times.ts'
 import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from './delayed-requests.ts'
 import type { ChangeDescriber } from '../access/audit/audited.ts'
+import type { ScheduleChange } from './recurring.ts'
 
 /** The key of a filter is record data, and is never recorded. */
 export const DELAYED_CANCELLATION: ChangeDescriber<CancelDelayedRecordsRequest, CancelDelayedRecordsResponse> = {
@@ -22,4 +23,14 @@ function selectionOf({ ids, filter = {}, all }: CancelDelayedRecordsRequest): st
     ...(dueFromMs === undefined ? [] : [`due from ${isoOf(dueFromMs)}`]),
     ...(dueBeforeMs === undefined ? [] : [`due before ${isoOf(dueBeforeMs)}`]),
   ].join(', ')
+}
+
+/** The key, value and headers of the scheduled record are never recorded. */
+export const SCHEDULE_CHANGE: ChangeDescriber<ScheduleChange, unknown> = {
+  requested(change) {
+    const { kind: action, name } = change
+    if (change.kind !== 'create') return { action, type: 'schedule', name }
+    const { topic, cron, zone } = change.definition
+    return { action, type: 'schedule', name, details: `${cron} (${zone || 'UTC'}) to ${topic}` }
+  },
 }

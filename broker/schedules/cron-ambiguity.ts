@@ -1,6 +1,6 @@
 /**
- * Detects cron expressions and time zones that parse, but may mean another time than their author intended. New schedules with them are
- * rejected. Stored ones keep their meaning. Pure.
+ * Detects cron expressions and time zones that parse, but may mean a different time than their author intended. New schedules with them are
+ * rejected, and existing schedules keep their meaning. Pure.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 
@@ -9,7 +9,10 @@ interface Timing {
   readonly zone: string
 }
 
-/** `Intl` maps each three-letter abbreviation to one zone, such as BST to Dhaka and EST to Panama. For these, that is the only reading. */
+/**
+ * `Intl` maps each three-letter abbreviation to one zone, such as BST to Dhaka and EST to Panama. The abbreviations in this list have no
+ * other meaning, so they are accepted.
+ */
 const UNIQUE_ABBREVIATIONS = ['GMT', 'UCT', 'CET', 'EET', 'MET', 'WET', 'HST', 'JST']
 
 /** The cron library reads any text with a colon as a single date. */
@@ -21,7 +24,7 @@ export function checkUnambiguous(timing: Timing): void {
   if (reason !== undefined) throw new TidemarkError('INVALID_SCHEDULE', reason, { outcome: 'failed' })
 }
 
-/** Describes the ambiguity and how to resolve it. Undefined: there is none. */
+/** Describes the ambiguity and how to resolve it. Undefined if there is none. */
 export function ambiguityOf({ cron, zone }: Timing): string | undefined {
   if (/^[a-z]{2}t$/i.test(zone) && !UNIQUE_ABBREVIATIONS.includes(zone.toUpperCase()))
     return `the time zone abbreviation ${JSON.stringify(zone)} is ambiguous: use an IANA name such as Europe/London or America/New_York`

@@ -1,9 +1,10 @@
 /**
- * Computes the run times of a cron expression. The cron library is loaded with this file, by the first schedule.
+ * Computes the run times of a cron expression. This file and the cron library are loaded on first use.
  *
- * An expression that matches every hour is an interval, and keeps running through a daylight-saving change. Any other expression names local
- * times: one that is skipped runs when the clocks change, and one that occurs twice runs the first time. The library's `fixedTimeRule` does
- * not cover steps (`0 0-12/2 * * *`) or a gap that ends at midnight, so the library only enumerates local times, and they are converted here.
+ * An expression that matches every hour is an interval, and keeps running through a daylight-saving change. Any other expression specifies
+ * local times: a skipped time runs when the clocks change, and a repeated time runs on its first occurrence. The library's `fixedTimeRule`
+ * does not cover steps (`0 0-12/2 * * *`) or a gap that ends at midnight, so the library only enumerates local times, and this file
+ * converts them.
  */
 import { Cron, CronPattern } from 'croner'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -13,7 +14,7 @@ const DAY_MS = 86_400_000
 /** A zone's offset from UTC at an instant, in milliseconds. */
 type OffsetAt = (ms: number) => number
 
-/** The first run after `afterMs`. Undefined: there is none. Throws `INVALID_SCHEDULE` for an invalid expression or zone. */
+/** The first run after `afterMs`, or undefined if there is none. Throws `INVALID_SCHEDULE` for an invalid expression or zone. */
 export function nextRun(cron: string, zone: string, afterMs: number): number | undefined {
   const offsetAt = offsetsOf(zone)
   try {
@@ -28,7 +29,10 @@ export function nextRun(cron: string, zone: string, afterMs: number): number | u
     return undefined
   } catch (error) {
     const reason = (error as Error).message.replace(/^Cron\w+: /, '')
-    throw new TidemarkError('INVALID_SCHEDULE', `${JSON.stringify(cron)} is no cron line: ${reason}`, { cause: error, outcome: 'failed' })
+    throw new TidemarkError('INVALID_SCHEDULE', `invalid cron expression ${JSON.stringify(cron)}: ${reason}`, {
+      cause: error,
+      outcome: 'failed',
+    })
   }
 }
 
@@ -59,7 +63,7 @@ function offsetFormat(zone: string): Intl.DateTimeFormat {
   try {
     return new Intl.DateTimeFormat('en', { timeZone: zone, timeZoneName: 'longOffset' })
   } catch (error) {
-    const message = `${JSON.stringify(zone)} is no time zone: write one such as Europe/Berlin`
+    const message = `unknown time zone ${JSON.stringify(zone)}: use an IANA name such as Europe/Berlin`
     throw new TidemarkError('INVALID_SCHEDULE', message, { cause: error, outcome: 'failed' })
   }
 }

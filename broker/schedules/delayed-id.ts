@@ -24,7 +24,7 @@ export function compareIds(a: DelayedId, b: DelayedId): number {
   return a.dueMs - b.dueMs || a.shard - b.shard || a.offset - b.offset
 }
 
-/** The position in `shard` after which its records follow `id` in a listing. */
+/** Converts the cursor `id` to a position in `shard`: the shard's records after that position are those that follow `id` in a listing. */
 export function positionIn(shard: number, id: DelayedId): Position {
   return shard === id.shard ? id : { dueMs: id.dueMs, offset: shard < id.shard ? Number.POSITIVE_INFINITY : -1 }
 }

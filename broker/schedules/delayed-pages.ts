@@ -27,7 +27,7 @@ export class PageBuilder {
     return true
   }
 
-  /** The page, for when more records follow its last one. */
+  /** Returns the page with a cursor after its last record, for use when more records follow. */
   truncated(): ListDelayedRecordsResponse {
     return { records: this.records, nextCursor: this.records.at(-1)?.id ?? '' }
   }

@@ -15,7 +15,7 @@ export interface DelayedRecordFilter {
 
 interface FilteredRequest extends TopicRequest {
   readonly filter: DelayedRecordFilter | undefined
-  /** Empty: from the first record. */
+  /** If empty, starts at the first record. */
   readonly cursor: string
 }
 
@@ -33,7 +33,7 @@ export interface CountDelayedRecordsResponse {
 }
 
 export interface ListDelayedRecordsRequest extends FilteredRequest {
-  /** 0: the default. */
+  /** 0 selects the default. */
   readonly limit: number
 }
 
@@ -46,7 +46,7 @@ export interface PendingRecord {
 
 export interface ListDelayedRecordsResponse {
   readonly records: PendingRecord[]
-  /** Empty: no record follows. */
+  /** Empty on the last page. */
   readonly nextCursor: string
 }
 
@@ -59,7 +59,7 @@ export interface CancelDelayedRecordsRequest extends FilteredRequest {
 export interface CancelDelayedRecordsResponse {
   readonly cancelled: number
   readonly delivering: number
-  /** Empty: the cancellation is complete. */
+  /** Empty if the cancellation is complete. */
   readonly nextCursor: string
   readonly lowerBound: boolean
 }

@@ -1,21 +1,21 @@
-/** Assigns the due records of one shard to the lanes of their partitions, in due order. */
+/** Assigns the due records of one shard, in due order, to the `PartitionMover` of their target partition. */
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
-import { ledPartition, partitionOf } from '../records/new-records.ts'
+import { pickAvailablePartition, partitionOf } from '../records/new-records.ts'
 import { Alarm } from './alarm.ts'
-import { type DueRecord, Lane, type LaneHost } from './lane.ts'
+import { type DueRecord, PartitionMover, type MoverHost } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
 import type { Move } from './schedule-records.ts'
+import type { LaneDeps } from './partition-mover.ts'
 
-/** Records that are read and assigned together. */
+/** The maximum number of records that are read and assigned together. */
 const DISPATCH_MAX = 1000
 
-/** Beyond this number of lanes, idle ones are dropped. */
-const IDLE_LANES_MAX = 1000
+/** When there are this many movers, the idle ones are dropped. */
+const IDLE_MOVERS_MAX = 1000
 
 /** The retry interval for records that their topic rejects. Its settings may be changed to accept them. */
-const REFUSED_RETRY_MS = 60_000
+const REJECTED_RETRY_MS = 60_000
 
 /** The retry interval while the controller cannot confirm whether a topic exists. */
 const UNKNOWN_TOPIC_RETRY_MS = 1000
@@ -26,26 +26,26 @@ interface Retry {
   readonly offsets: number[]
 }
 
-type Host = LaneHost & { nowMs(): number }
+type Host = MoverHost & { nowMs(): number }
 
 export class Dispatcher {
-  readonly #broker: Broker
+  readonly #broker: LaneDeps
   readonly #host: Host
   readonly #pending: PendingRecords
   readonly #onError: (error: TidemarkError) => void
   readonly #alarm: Alarm
-  readonly #lanes = new Map<string, Lane>()
-  #refused: Retry | undefined
+  readonly #movers = new Map<string, PartitionMover>()
+  #rejected: Retry | undefined
   /** Later records of these topics are held too, even if the topic has become known, so that they do not overtake. */
   #held: (Retry & { readonly topicIds: Set<string> }) | undefined
-  /** Records whose retry time has come. They are dispatched before any other. */
+  /** Records whose retry is due. They are dispatched before any others. */
   #retrying: number[] = []
   #isDispatching = false
-  /** Spreads the records without a key. */
-  #turn = 0
+  /** Round-robin counter for records without a key. */
+  #roundRobin = 0
 
-  /** `onError`: the log could not be read. */
-  constructor(broker: Broker, host: Host, pending: PendingRecords, onError: (error: TidemarkError) => void) {
+  /** `onError` is called if the log cannot be read. */
+  constructor(broker: LaneDeps, host: Host, pending: PendingRecords, onError: (error: TidemarkError) => void) {
     this.#broker = broker
     this.#host = host
     this.#pending = pending
@@ -57,16 +57,16 @@ export class Dispatcher {
     )
   }
 
-  /** Repeats the open moves of the previous leader before any new one. */
+  /** Repeats the previous leader's unfinished moves before it starts new ones. */
   start(moves: ReadonlyMap<number, Move>): void {
-    for (const [offset, move] of moves) this.#lane(move.topicId, move.partition).resume(offset, move)
+    for (const [offset, move] of moves) this.#mover(move.topicId, move.partition).resume(offset, move)
     this.wake()
   }
 
   /** Dispatches the records that are due, or sets the alarm for the next one. */
   wake(): void {
     if (this.#isDispatching || this.#host.isClosed) return
-    const times = [this.#pending.nextDueMs, this.#refused?.atMs, this.#held?.atMs].filter((ms) => ms !== undefined)
+    const times = [this.#pending.nextDueMs, this.#rejected?.atMs, this.#held?.atMs].filter((ms) => ms !== undefined)
     const nextMs = this.#retrying.length > 0 ? 0 : Math.min(...times)
     if (nextMs > this.#host.nowMs()) {
       if (times.length > 0) this.#alarm.set(nextMs)
@@ -83,7 +83,7 @@ export class Dispatcher {
 
   close(): void {
     this.#alarm.cancel()
-    this.#lanes.clear()
+    this.#movers.clear()
   }
 
   #nextOffsets(): number[] {
@@ -92,9 +92,9 @@ export class Dispatcher {
       this.#retrying = this.#held.offsets.concat(this.#retrying)
       this.#held = undefined
     }
-    if (this.#refused !== undefined && this.#refused.atMs <= nowMs) {
-      this.#retrying = this.#retrying.concat(this.#refused.offsets)
-      this.#refused = undefined
+    if (this.#rejected !== undefined && this.#rejected.atMs <= nowMs) {
+      this.#retrying = this.#retrying.concat(this.#rejected.offsets)
+      this.#rejected = undefined
     }
     return this.#retrying.length > 0 ? this.#retrying.splice(0, DISPATCH_MAX) : this.#pending.takeDue(nowMs, DISPATCH_MAX)
   }
@@ -109,9 +109,9 @@ export class Dispatcher {
 
   async #assign(records: readonly DueRecord[]): Promise<void> {
     const { view, catchUp } = this.#broker
-    const turn = ++this.#turn
+    const roundRobin = ++this.#roundRobin
     // The metadata of a new leader may not have the topic yet.
-    const isCurrent = records.every(({ topicId }) => view.image.topicNamesById.has(topicId)) || (await catchUp.present())
+    const isCurrent = records.every(({ topicId }) => view.image.topicNamesById.has(topicId)) || (await catchUp.sync())
     const assigned = new Map<string, { readonly topicId: string; readonly partition: number; readonly offsets: number[] }>()
     for (const record of records) {
       const { topicId, offset } = record
@@ -120,13 +120,13 @@ export class Dispatcher {
         this.#hold(record)
         continue
       }
-      // Any lane drops the records of a deleted topic.
-      const partition = topic === undefined ? 0 : partitionOf(topic, record, () => ledPartition(topic, turn))
-      const group = assigned.get(laneName(topicId, partition))
-      if (group === undefined) assigned.set(laneName(topicId, partition), { topicId, partition, offsets: [offset] })
+      // For a deleted topic the partition does not matter: the mover drops the records.
+      const partition = topic === undefined ? 0 : partitionOf(topic, record, () => pickAvailablePartition(topic, roundRobin))
+      const group = assigned.get(moverKey(topicId, partition))
+      if (group === undefined) assigned.set(moverKey(topicId, partition), { topicId, partition, offsets: [offset] })
       else group.offsets.push(offset)
     }
-    for (const group of assigned.values()) this.#lane(group.topicId, group.partition).add(group.offsets)
+    for (const group of assigned.values()) this.#mover(group.topicId, group.partition).add(group.offsets)
   }
 
   #hold({ topicId, offset }: DueRecord): void {
@@ -135,24 +135,24 @@ export class Dispatcher {
     this.#held.topicIds.add(topicId)
   }
 
-  #retryRefused(offset: number): void {
-    this.#refused ??= { atMs: this.#host.nowMs() + REFUSED_RETRY_MS, offsets: [] }
-    this.#refused.offsets.push(offset)
+  #retryRejected(offset: number): void {
+    this.#rejected ??= { atMs: this.#host.nowMs() + REJECTED_RETRY_MS, offsets: [] }
+    this.#rejected.offsets.push(offset)
     this.wake()
   }
 
-  #lane(topicId: string, partition: number): Lane {
-    const name = laneName(topicId, partition)
-    let lane = this.#lanes.get(name)
-    if (lane === undefined) {
-      if (this.#lanes.size >= IDLE_LANES_MAX) for (const [other, { isIdle }] of this.#lanes) if (isIdle) this.#lanes.delete(other)
-      lane = new Lane(this.#broker, this.#host, { topicId, partition }, (offset) => this.#retryRefused(offset))
-      this.#lanes.set(name, lane)
+  #mover(topicId: string, partition: number): PartitionMover {
+    const name = moverKey(topicId, partition)
+    let mover = this.#movers.get(name)
+    if (mover === undefined) {
+      if (this.#movers.size >= IDLE_MOVERS_MAX) for (const [other, { isIdle }] of this.#movers) if (isIdle) this.#movers.delete(other)
+      mover = new PartitionMover(this.#broker, this.#host, { topicId, partition }, (offset) => this.#retryRejected(offset))
+      this.#movers.set(name, mover)
     }
-    return lane
+    return mover
   }
 }
 
-function laneName(topicId: string, partition: number): string {
+function moverKey(topicId: string, partition: number): string {
   return `${topicId} ${partition}`
 }

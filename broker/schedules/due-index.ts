@@ -63,7 +63,7 @@ class Chunk {
     this.size -= count
   }
 
-  /** Moves the entries of `source` from index `from` on to the end of this chunk. */
+  /** Appends the entries of `source` from index `from` to this chunk, and removes them from `source`. */
   takeTail(source: Chunk, from: number): void {
     this.data.set(source.data.subarray(from * STRIDE, source.size * STRIDE), this.size * STRIDE)
     this.size += source.size - from
@@ -72,7 +72,7 @@ class Chunk {
 }
 
 export class DueIndex {
-  /** None is empty. */
+  /** Invariant: no chunk is empty. */
   readonly #chunks: Chunk[] = []
   #size = 0
 
@@ -80,7 +80,7 @@ export class DueIndex {
     return this.#size
   }
 
-  /** The earliest due time. Undefined: the index is empty. */
+  /** The earliest due time. Undefined if the index is empty. */
   get firstMs(): number | undefined {
     return this.#chunks[0]?.data[0]
   }
@@ -109,7 +109,7 @@ export class DueIndex {
     return at >= 0 && chunk?.compare(at, position) === 0 ? chunk.entry(at) : undefined
   }
 
-  /** Returns the removed entry. Undefined: there was none. */
+  /** Returns the removed entry, or undefined if there was none. */
   remove(position: Position): IndexEntry | undefined {
     const index = this.#chunkOf(position)
     const chunk = this.#chunks[index]
@@ -152,7 +152,7 @@ export class DueIndex {
     return Math.max(0, countLeading(this.#chunks.length, (index) => (this.#chunks[index] as Chunk).compare(0, position) <= 0) - 1)
   }
 
-  /** Merges sparse neighbours, so that memory follows the number of entries. */
+  /** Merges sparse neighbouring chunks, so that memory use stays proportional to the number of entries. */
   #delete(index: number, at: number, count: number): void {
     const chunk = this.#chunks[index] as Chunk
     chunk.delete(at, count)
@@ -172,11 +172,11 @@ export class DueIndex {
 }
 
 /** Binary search: the length of the prefix of `0 … length - 1` for which `holds` is true. */
-function countLeading(length: number, holds: (index: number) => boolean): number {
+function countLeading(length: number, predicate: (index: number) => boolean): number {
   let from = 0
   for (let to = length; from < to; ) {
     const middle = (from + to) >> 1
-    if (holds(middle)) from = middle + 1
+    if (predicate(middle)) from = middle + 1
     else to = middle
   }
   return from

@@ -9,13 +9,14 @@
  */
 import { crc32c } from '../../protocol/crc32c.ts'
 import { comparePositions, DueIndex, type IndexEntry, type IndexRange, type Position, WHOLE_INDEX } from './due-index.ts'
-import type { Move, WaitingRecord } from './schedule-records.ts'
+import type { Move } from './schedule-records.ts'
+import type { WaitingRecord } from './waiting-record.ts'
 import type { WaitingSummary } from './waiting-summary.ts'
 
 /** The tag of an index entry is `slot * KEY_HASHES + hash`: the slot of its topic and the hash of its key. */
 const KEY_HASHES = 2 ** 32
 
-/** A delay that began further in the future than this came from a wrong clock. Later records are not postponed to stay behind it. */
+/** A delay start that is further in the future than this came from a wrong clock. Later records are not postponed to stay after it. */
 const CLOCK_SKEW_MAX_MS = 60_000
 
 export interface PendingCounts {
@@ -40,7 +41,7 @@ export class PendingRecords {
   /** Only topics that have pending records. */
   readonly #topics = new Map<string, TopicState>()
   readonly #slots: (TopicState | undefined)[] = []
-  /** The open moves by their offset, and the offsets of their records. */
+  /** The open moves, keyed by their offset. `#moving` holds the offsets of their records. */
   readonly #moves = new Map<number, Move>()
   readonly #moving = new Set<number>()
 
@@ -57,7 +58,7 @@ export class PendingRecords {
     return this.#waiting.firstMs
   }
 
-  /** By topic id. */
+  /** Keyed by topic id. */
   get counts(): ReadonlyMap<string, PendingCounts> {
     return this.#topics
   }

@@ -1,17 +1,17 @@
-/** What becomes of a schedule when somebody changes it and when its time comes. Pure. */
+/** The state transitions of a schedule: changes by users, and runs. Pure. */
 import { isDeepStrictEqual } from 'node:util'
 import type { HeaderEntry } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { ANONYMOUS } from '../access/access.ts'
 import { checkUnambiguous } from './cron-ambiguity.ts'
 import { SCHEDULE_HEADER, withoutReservedHeaders } from './reserved-headers.ts'
-import type { WaitingRecord } from './schedule-records.ts'
+import type { WaitingRecord } from './waiting-record.ts'
 
-/** What is written when. */
+/** The record that a schedule writes, and its cron expression. */
 export interface ScheduleDefinition {
   readonly name: string
   readonly topic: string
-  /** Undefined: the key picks it. */
+  /** Undefined if the key selects the partition. */
   readonly partition: number | undefined
   readonly key: Buffer | null
   readonly value: Buffer | null
@@ -31,21 +31,21 @@ export interface ScheduleOwner {
 
 export interface Schedule extends ScheduleDefinition {
   readonly isPaused: boolean
-  /** Undefined: it is paused, or no time is left. */
+  /** The time of the next run. Undefined if the schedule is paused or has no future runs. */
   readonly nextMs: number | undefined
-  /** For which time a record was written last. */
+  /** The scheduled time of the last run. */
   readonly lastMs: number | undefined
-  /** Of the last request that wrote its record beside its times. */
+  /** The idempotency key of the last run-now request. */
   readonly changeId: number
-  /** Undefined: it was created before all nodes supported owners. */
+  /** Undefined if the schedule was created before all nodes supported owners. */
   readonly owner: ScheduleOwner | undefined
 }
 
 /** A schedule as it is returned to clients and other nodes. */
 export interface ScheduleDescription extends Omit<Schedule, 'changeId' | 'owner'> {
-  /** The principal. Empty: there is no owner. */
+  /** The owner's principal. Empty if there is no owner. */
   readonly owner: string
-  /** Why its runs are skipped. Empty: they are not. */
+  /** The reason why runs are skipped. Empty if the schedule is not blocked. */
   readonly blocked: string
   /** Key, value and headers are omitted. */
   readonly isRecordHidden: boolean
@@ -56,57 +56,57 @@ export type ScheduleChange =
   | { readonly kind: 'pause' | 'resume' | 'delete' | 'adopt'; readonly name: string }
   | { readonly kind: 'run-now'; readonly name: string; readonly changeId: number }
 
-/** The first time after `afterMs`; undefined: there is none. See `cron.ts`. */
+/** The first run after `afterMs`, or undefined if there is none. See `cron.ts`. */
 export type NextRun = (cron: string, zone: string, afterMs: number) => number | undefined
 
-/** The schedule from now on, and the time for which its record is written, if it is. */
+/** The new state of a schedule. `runMs` is set if the transition also writes the record, and is the time of that run. */
 export interface ScheduleStep {
-  /** Undefined: it is deleted. */
+  /** Undefined if the schedule is deleted. */
   readonly schedule: Schedule | undefined
   readonly runMs?: number
 }
 
-/** Undefined: everything is as it should be already. Throws what speaks against the change. `caller`: undefined while owners are not supported. */
+/** Returns undefined if the change has no effect, and throws if it is invalid. `caller` is undefined until all nodes support owners. */
 export function afterChange(
-  present: Schedule | undefined,
+  current: Schedule | undefined,
   change: ScheduleChange,
   nowMs: number,
   nextRun: NextRun,
   caller?: ScheduleOwner,
 ): ScheduleStep | undefined {
-  if (change.kind === 'create') return created(present, change.definition, nowMs, nextRun, caller)
-  if (present === undefined)
+  if (change.kind === 'create') return created(current, change.definition, nowMs, nextRun, caller)
+  if (current === undefined)
     throw new TidemarkError('UNKNOWN_SCHEDULE', `no schedule named ${JSON.stringify(change.name)}`, { outcome: 'failed' })
   switch (change.kind) {
     case 'delete':
       return { schedule: undefined }
     case 'adopt':
-      return adopted(present, caller)
+      return adopted(current, caller)
     case 'pause':
-      return present.isPaused ? undefined : { schedule: { ...present, isPaused: true, nextMs: undefined } }
+      return current.isPaused ? undefined : { schedule: { ...current, isPaused: true, nextMs: undefined } }
     case 'resume':
-      return present.isPaused
-        ? { schedule: { ...present, isPaused: false, nextMs: nextRun(present.cron, present.zone, nowMs) } }
+      return current.isPaused
+        ? { schedule: { ...current, isPaused: false, nextMs: nextRun(current.cron, current.zone, nowMs) } }
         : undefined
     case 'run-now':
-      return present.changeId === change.changeId
+      return current.changeId === change.changeId
         ? undefined
-        : { schedule: { ...present, lastMs: nowMs, changeId: change.changeId }, runMs: nowMs }
+        : { schedule: { ...current, lastMs: nowMs, changeId: change.changeId }, runMs: nowMs }
   }
 }
 
-/** Its time has come. Times that were missed since are made up by this one record. */
-export function afterRun(present: Schedule, nowMs: number, nextRun: NextRun): ScheduleStep {
-  const runMs = present.nextMs ?? nowMs
-  return { schedule: { ...present, lastMs: runMs, nextMs: nextRun(present.cron, present.zone, Math.max(nowMs, runMs)) }, runMs }
+/** The transition for a run that is due. This one run also stands in for any later runs that were missed. */
+export function afterRun(current: Schedule, nowMs: number, nextRun: NextRun): ScheduleStep {
+  const runMs = current.nextMs ?? nowMs
+  return { schedule: { ...current, lastMs: runMs, nextMs: nextRun(current.cron, current.zone, Math.max(nowMs, runMs)) }, runMs }
 }
 
-/** Its time has come, but the owner may not write. The run is not made up later. */
-export function afterSkip(present: Schedule, nowMs: number, nextRun: NextRun): ScheduleStep {
-  return { schedule: { ...present, nextMs: nextRun(present.cron, present.zone, Math.max(nowMs, present.nextMs ?? nowMs)) } }
+/** The transition for a run that is due, but that the owner is not authorized to write. The run is not repeated later. */
+export function afterSkip(current: Schedule, nowMs: number, nextRun: NextRun): ScheduleStep {
+  return { schedule: { ...current, nextMs: nextRun(current.cron, current.zone, Math.max(nowMs, current.nextMs ?? nowMs)) } }
 }
 
-/** What is written into the topic. */
+/** The record that a run writes to the topic. */
 export function recordOf({ name, partition, key, value, headers }: ScheduleDefinition, topicId: string, runMs: number): WaitingRecord {
   return {
     topicId,
@@ -118,28 +118,35 @@ export function recordOf({ name, partition, key, value, headers }: ScheduleDefin
   }
 }
 
-function adopted(present: Schedule, owner: ScheduleOwner | undefined): ScheduleStep | undefined {
-  return owner === undefined || isDeepStrictEqual(present.owner, owner) ? undefined : { schedule: { ...present, owner } }
+function adopted(current: Schedule, owner: ScheduleOwner | undefined): ScheduleStep | undefined {
+  return owner === undefined || isDeepStrictEqual(current.owner, owner) ? undefined : { schedule: { ...current, owner } }
 }
 
 function created(
-  present: Schedule | undefined,
+  current: Schedule | undefined,
   definition: ScheduleDefinition,
   nowMs: number,
   nextRun: NextRun,
   caller: ScheduleOwner | undefined,
 ): ScheduleStep | undefined {
   // An application may still create an ambiguous schedule that is already stored, as it does at every start.
-  if (present === undefined) checkUnambiguous(definition)
+  if (current === undefined) checkUnambiguous(definition)
   const nextMs = nextRun(definition.cron, definition.zone, nowMs)
   if (nextMs === undefined)
-    throw new TidemarkError('INVALID_SCHEDULE', `${JSON.stringify(definition.cron)} never comes: look at the day and the month`, {
-      outcome: 'failed',
-    })
-  if (present === undefined) return { schedule: { ...definition, isPaused: false, nextMs, lastMs: undefined, changeId: 0, owner: caller } }
-  const { isPaused: _paused, nextMs: _next, lastMs: _last, changeId: _change, owner, ...its } = present
-  // An application that creates its schedules at startup thereby moves them to its current credential. It never takes another user's.
+    throw new TidemarkError(
+      'INVALID_SCHEDULE',
+      `the cron expression ${JSON.stringify(definition.cron)} never matches: check the day and the month`,
+      {
+        outcome: 'failed',
+      },
+    )
+  if (current === undefined) return { schedule: { ...definition, isPaused: false, nextMs, lastMs: undefined, changeId: 0, owner: caller } }
+  const { isPaused: _paused, nextMs: _next, lastMs: _last, changeId: _change, owner, ...currentDefinition } = current
+  // An application that creates its schedules at startup thereby switches them to its current credential. It does not take over another
+  // user's schedule.
   const mayAdopt = owner === undefined || owner.principal === ANONYMOUS || owner.principal === caller?.principal
-  if (isDeepStrictEqual(its, definition)) return mayAdopt ? adopted(present, caller) : undefined
-  throw new TidemarkError('SCHEDULE_ALREADY_EXISTS', `schedule ${definition.name} exists, and is not the same`, { outcome: 'failed' })
+  if (isDeepStrictEqual(currentDefinition, definition)) return mayAdopt ? adopted(current, caller) : undefined
+  throw new TidemarkError('SCHEDULE_ALREADY_EXISTS', `schedule ${definition.name} already exists with different settings`, {
+    outcome: 'failed',
+  })
 }

@@ -1,6 +1,6 @@
 /**
- * Authorization of schedules. A schedule may write what its owner could still write with the credential that was used to create or adopt
- * it, except that it outlives the expiry of that credential.
+ * Authorization of schedules. A run is allowed if the owner could still write to the topic with the credential that created or adopted the
+ * schedule. The expiry of that credential is ignored.
  */
 import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { accessKey } from '../../controller/metadata/access.ts'
@@ -9,12 +9,12 @@ import type { Access } from '../access/access.ts'
 import { credentialDigest } from '../access/forwarded-caller.ts'
 import { ownerAccess } from '../access/owner-access.ts'
 import { indirectRefusal } from '../access/topic-visibility.ts'
-import type { Broker } from '../broker.ts'
 import type { Schedule, ScheduleChange, ScheduleDescription, ScheduleOwner } from './recurring.ts'
+import type { AccessServices } from '../access/services.ts'
 
-type Node = Pick<Broker, 'guard' | 'view'>
+type Node = Pick<AccessServices, 'guard' | 'view'>
 
-/** An `Access` remembers its refusals, so a blocked schedule is audited once per change of the ACLs and not once per run. */
+/** An `Access` caches its denials, so a blocked schedule is audited once per ACL change and not once per run. */
 const accesses = new WeakMap<ScheduleOwner, Access>()
 
 /**
@@ -34,27 +34,27 @@ export function ownerFor({ view }: Node, { kind }: ScheduleChange, { principal, 
 }
 
 /** Throws unless the caller may write to the schedule's topic. The error names the topic only if the caller may describe it. */
-export function authorizeChange(access: Access, change: ScheduleChange, present: Pick<Schedule, 'topic'> | undefined): void {
+export function authorizeChange(access: Access, change: ScheduleChange, current: Pick<Schedule, 'topic'> | undefined): void {
   if (change.kind === 'create') {
     access.check('write', 'topic', change.definition.topic)
     return
   }
   const alias = `the topic of schedule ${JSON.stringify(change.name)}`
-  const refusal = present && indirectRefusal(access, 'write', present.topic, alias)
+  const refusal = current && indirectRefusal(access, 'write', current.topic, alias)
   if (refusal !== undefined) throw refusal
-  // The same error as for a schedule that exists.
-  if (present === undefined && !access.allowsSome('write', 'topic'))
+  // The same error as for an existing schedule, so that it does not reveal which schedules exist.
+  if (current === undefined && !access.allowsSome('write', 'topic'))
     throw new TidemarkError('TOPIC_AUTHORIZATION_FAILED', `${access.principal} may not write ${alias}`, { outcome: 'failed' })
 }
 
-/** Whether a run that is due may be written. A missing permission is audited, also where ACLs are not enforced yet. */
+/** Whether a run that is due may be written. A missing permission is audited even while ACLs are not enforced. */
 export function authorizeRun(node: Node, schedule: Schedule): boolean {
   const { owner, topic } = schedule
   return owner === undefined || (!isRevoked(node, owner) && accessOf(node, owner).refusal('write', 'topic', topic) === undefined)
 }
 
-/** Why the schedule's runs are skipped. Undefined: they are not. */
-export function whyBlocked(node: Node, { owner, topic }: Schedule): string | undefined {
+/** The reason why the schedule's runs are skipped. Undefined if it is not blocked. */
+export function blockedReason(node: Node, { owner, topic }: Schedule): string | undefined {
   if (owner === undefined) return undefined
   if (isRevoked(node, owner)) return `its owner ${owner.principal} was deleted, or the password or token it was set up with was revoked`
   return accessOf(node, owner).allows('write', 'topic', topic) ? undefined : `its owner ${owner.principal} may not write to topic ${topic}`
@@ -62,7 +62,7 @@ export function whyBlocked(node: Node, { owner, topic }: Schedule): string | und
 
 export function describeSchedule(node: Node, schedule: Schedule): ScheduleDescription {
   const { changeId: _changeId, owner, ...described } = schedule
-  return { ...described, owner: owner?.principal ?? '', blocked: whyBlocked(node, schedule) ?? '', isRecordHidden: false }
+  return { ...described, owner: owner?.principal ?? '', blocked: blockedReason(node, schedule) ?? '', isRecordHidden: false }
 }
 
 /** Removes key, value and headers unless the caller may read the topic. */

@@ -1,12 +1,12 @@
 /**
- * The records of `__scheduled`: what waits, what is being moved, and schedules. The key of the first two holds their own offset, so that
- * whoever ends them needs no index. Pure.
+ * The record formats of `__scheduled`: delayed ("waiting") records, moves and schedules. The key of a delayed record or a move contains its
+ * own offset, so its tombstone can be written without a key lookup. Pure.
  *
  * ```
  * waiting   key = uint64 offset, uint64 due (ms since 1970)    value = WaitingRecordValue
  * move      key = uint64 offset                                value = MoveValue
  * schedule  key = eight bytes 0xff, name                       value = ScheduleValue
- * ended     key of what has ended                              no value
+ * tombstone key of the entry to remove                         no value
  * ```
  * All big-endian. The bytes of a key must never change: compaction compares them.
  */
@@ -14,40 +14,31 @@ import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { MoveValue, ScheduleValue, WaitingRecordValue } from '../../protocol/gen/tidemark/v1/schedule_records.ts'
 import type { Schedule as ScheduleMessage } from '../../protocol/gen/tidemark/v1/schedules.ts'
-import { fromRecordMessage, type RecordContent, toRecordMessage } from '../../protocol/record-message.ts'
+import { fromRecordMessage, toRecordMessage } from '../../protocol/record-message.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import type { Position } from './due-index.ts'
 import type { Schedule, ScheduleDescription } from './recurring.ts'
+import type { WaitingRecord } from './waiting-record.ts'
 
 const MOVE_KEY_BYTES = 8
 const WAITING_KEY_BYTES = 16
 
-/** No offset is as large. */
+/** Larger than any offset, so it cannot collide with the other keys. */
 const SCHEDULE_PREFIX = Buffer.alloc(8, 0xff)
 
 /** The fields of a description that are computed for each response, and not stored with it. */
 export const NO_STATUS = { owner: '', blocked: '', isRecordHidden: false } as const
 
-/** A record on its way into its topic. */
-export interface WaitingRecord extends RecordContent {
-  readonly topicId: string
-  /** Undefined: the key picks it. */
-  readonly partition: number | undefined
-  /** When its delay began. Undefined: it was sent with a delivery time. */
-  readonly delayStartMs?: number | undefined
-}
-
-/** Which records are written into which partition, under which sequence. */
+/** A batch of due records that is being written to a target partition, with the producer id and sequence that deduplicate it. */
 export interface Move {
   readonly topicId: string
   readonly partition: number
   readonly producerId: number
   readonly baseSequence: number
-  /** In the order in which they are written. */
+  /** The offsets of the records in `__scheduled`, in the order in which they are written. */
   readonly offsets: readonly number[]
 }
 
-/** What a key stands for. */
 export type ScheduledKey =
   | { readonly kind: 'waiting'; readonly offset: number; readonly dueMs: number }
   | { readonly kind: 'move'; readonly offset: number }
@@ -69,7 +60,7 @@ export function waitingKey({ dueMs, offset }: Position): Buffer {
   return key
 }
 
-/** Undefined: it is deleted. */
+/** An undefined `schedule` produces a tombstone. */
 export function encodeSchedule(name: string, schedule: Schedule | undefined): EncodedRecord {
   const key = Buffer.concat([SCHEDULE_PREFIX, Buffer.from(name)])
   if (schedule === undefined) return { key, value: null }
@@ -88,18 +79,18 @@ export function moveKey(offset: number): Buffer {
   return key
 }
 
-/** Throws `CORRUPT_LOG` for what no version of this code can have written, as do the next three. */
+/** Like the other decoders here, throws `CORRUPT_LOG` for data that no version of tidemark can have written. */
 export function decodeKey(key: Buffer | null): ScheduledKey {
   if (key !== null && key.length > SCHEDULE_PREFIX.length && key.subarray(0, SCHEDULE_PREFIX.length).equals(SCHEDULE_PREFIX))
     return { kind: 'schedule', name: key.toString('utf8', SCHEDULE_PREFIX.length) }
   if (key?.length === WAITING_KEY_BYTES) return { kind: 'waiting', offset: numberAt(key, 0), dueMs: numberAt(key, 8) }
   if (key?.length === MOVE_KEY_BYTES) return { kind: 'move', offset: numberAt(key, 0) }
-  throw unreadable(`a key of ${key?.length ?? 0} bytes`)
+  throw corruptEntry(`its key has the invalid length ${key?.length ?? 0}`)
 }
 
 export function decodeWaiting(value: Buffer | null): WaitingRecord {
   const { topicId, partition, delayStartMs, record } = decoded(() => WaitingRecordValue.decode(value ?? Buffer.alloc(0)))
-  if (record === undefined) throw unreadable('nothing waits in it')
+  if (record === undefined) throw corruptEntry('the entry contains no record')
   return { topicId, partition, delayStartMs, ...fromRecordMessage(record) }
 }
 
@@ -109,7 +100,7 @@ export function decodeMove(value: Buffer): Move {
 
 export function decodeSchedule(value: Buffer): Schedule {
   const { schedule, changeId, owner } = decoded(() => ScheduleValue.decode(value))
-  if (schedule === undefined) throw unreadable('a schedule without content')
+  if (schedule === undefined) throw corruptEntry('the entry contains no schedule')
   const { blocked: _blocked, isRecordHidden: _hidden, ...stored } = fromScheduleMessage(schedule)
   return { ...stored, changeId, owner }
 }
@@ -137,11 +128,11 @@ function decoded<Message>(decode: () => Message): Message {
   try {
     return decode()
   } catch (error) {
-    throw unreadable(String(error), error)
+    throw corruptEntry(String(error), error)
   }
 }
 
-function unreadable(problem: string, cause?: unknown): TidemarkError {
+function corruptEntry(problem: string, cause?: unknown): TidemarkError {
   return new TidemarkError('CORRUPT_LOG', `a delayed record cannot be read: ${problem}`, { cause })
 }
 

@@ -11,15 +11,15 @@ export class ScheduleReplay {
 
   /** Throws `CORRUPT_LOG`. */
   apply(key: Buffer | null, value: Buffer | null): void {
-    const known = decodeKey(key)
-    if (known.kind === 'schedule') {
-      if (value === null) this.#schedules.delete(known.name)
-      else this.#schedules.set(known.name, decodeSchedule(value))
-    } else if (known.kind === 'move') {
-      if (value === null) this.#moves.delete(known.offset)
-      else this.#moves.set(known.offset, decodeMove(value))
-    } else if (value === null) this.#pending.remove(known)
-    else this.#pending.add(this.#pending.register(summarizeWaiting(value), known.dueMs, known.offset))
+    const entry = decodeKey(key)
+    if (entry.kind === 'schedule') {
+      if (value === null) this.#schedules.delete(entry.name)
+      else this.#schedules.set(entry.name, decodeSchedule(value))
+    } else if (entry.kind === 'move') {
+      if (value === null) this.#moves.delete(entry.offset)
+      else this.#moves.set(entry.offset, decodeMove(value))
+    } else if (value === null) this.#pending.remove(entry)
+    else this.#pending.add(this.#pending.register(summarizeWaiting(value), entry.dueMs, entry.offset))
   }
 
   /** Call once, at the end of the log. */

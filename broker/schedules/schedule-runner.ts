@@ -1,11 +1,12 @@
 /**
- * The schedules of one partition of `__scheduled`. When the time of one has come, its record is kept as a delayed one that is due, in the same
- * batch as the next time: so no time is lost or comes twice, whatever fails. Times that were missed while nobody led are made up once.
- * A run that the owner is not permitted to write is skipped.
+ * Runs the schedules of one partition of `__scheduled`. A run is stored as a delayed record that is already due, in the same batch as the
+ * schedule's next run time, so a failure can neither lose nor duplicate it.
+ *
+ * Runs that were missed while the partition had no leader are replaced by a single run. A run that the owner is not authorized to write is
+ * skipped.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
-import type { Broker } from '../broker.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import { Alarm } from './alarm.ts'
 import { ambiguityOf } from './cron-ambiguity.ts'
@@ -20,13 +21,17 @@ import {
   type ScheduleDescription,
   type ScheduleStep,
 } from './recurring.ts'
-import { authorizeChange, authorizeRun, describeSchedule, ownerFor, whyBlocked } from './schedule-access.ts'
-import { encodeSchedule, type WaitingRecord } from './schedule-records.ts'
+import { authorizeChange, authorizeRun, describeSchedule, ownerFor, blockedReason } from './schedule-access.ts'
+import { encodeSchedule } from './schedule-records.ts'
+import type { WaitingRecord } from './waiting-record.ts'
+import type { AccessServices } from '../access/services.ts'
 
-/** In one partition of `__scheduled`. */
+export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'view'>
+
+/** Per partition of `__scheduled`. */
 const SCHEDULES_MAX = 10_000
 
-/** Before records that could not be kept are tried again. */
+/** Backoff before runs that could not be stored are retried. */
 const RETRY_MS = 200
 
 export interface RunnerHost {
@@ -35,23 +40,23 @@ export interface RunnerHost {
   /** Throws while the log is being read, and after the shard is closed. */
   checkActive(): void
   /**
-   * Writes a record about a schedule, in one batch with one that is due at `run.dueMs`. Throws, and then writes nothing; resolves when both are
-   * committed.
+   * Appends the schedule's new state and, if there is a `run`, its delayed record in the same batch. If it throws synchronously, nothing
+   * was appended. Resolves when the batch is committed.
    */
   writeSchedule(state: EncodedRecord, run: (WaitingRecord & { readonly dueMs: number }) | undefined): Promise<void>
 }
 
 export class ScheduleRunner {
-  readonly #broker: Broker
+  readonly #broker: ScheduleRunnerDeps
   readonly #host: RunnerHost
   readonly #alarm: Alarm
   #schedules = new Map<string, Schedule>()
   /** The names of the schedules that were logged as blocked. */
   readonly #blocked = new Set<string>()
   readonly #unsubscribe: () => void
-  #isAtWork = false
+  #isRunning = false
 
-  constructor(broker: Broker, host: RunnerHost) {
+  constructor(broker: ScheduleRunnerDeps, host: RunnerHost) {
     this.#broker = broker
     this.#host = host
     this.#alarm = new Alarm(
@@ -64,8 +69,8 @@ export class ScheduleRunner {
     })
   }
 
-  /** What the log has. */
-  begin(schedules: Map<string, Schedule>): void {
+  /** Starts with the schedules that were replayed from the log. */
+  start(schedules: Map<string, Schedule>): void {
     this.#schedules = schedules
     for (const schedule of schedules.values()) {
       this.#logStatus(schedule)
@@ -75,30 +80,34 @@ export class ScheduleRunner {
     const count = [...schedules.values()].filter(({ owner }) => owner === undefined).length
     if (count > 0 && this.#broker.guard !== undefined)
       this.#broker.runtime.log.warn('schedules.without-owner', { count, hint: '`tidemark schedule list`, `tidemark schedule adopt`' })
-    this.#lookAhead()
+    this.#setAlarm()
   }
 
   /** Throws while the log is being read. */
-  present(): Iterable<ScheduleDescription> {
+  list(): Iterable<ScheduleDescription> {
     this.#host.checkActive()
     return this.#schedules.values().map((schedule) => describeSchedule(this.#broker, schedule))
   }
 
-  /** Resolves with the schedule as it is when that is committed; undefined: it is deleted. */
+  /** Resolves when the change is committed, with the new schedule, or undefined if it was deleted. */
   async change(change: ScheduleChange, access: Access): Promise<ScheduleDescription | undefined> {
     const { nextRun } = await loadCron()
     this.#host.checkActive()
-    const present = this.#schedules.get(change.name)
-    authorizeChange(access, change, present)
-    const step = afterChange(present, change, this.#host.nowMs(), nextRun, ownerFor(this.#broker, change, access))
-    if (step === undefined) return present && describeSchedule(this.#broker, present)
-    if (present === undefined && this.#schedules.size >= SCHEDULES_MAX)
-      throw new TidemarkError('LIMIT_EXCEEDED', `there are ${this.#schedules.size} schedules beside this one, no more are kept`, {
-        outcome: 'failed',
-      })
-    if (step.runMs !== undefined && this.#topicIdOf(present) === undefined)
-      throw new TidemarkError('UNKNOWN_TOPIC', `topic ${present?.topic} of the schedule does not exist`, { outcome: 'failed' })
-    await this.#take(change.name, step)
+    const current = this.#schedules.get(change.name)
+    authorizeChange(access, change, current)
+    const step = afterChange(current, change, this.#host.nowMs(), nextRun, ownerFor(this.#broker, change, access))
+    if (step === undefined) return current && describeSchedule(this.#broker, current)
+    if (current === undefined && this.#schedules.size >= SCHEDULES_MAX)
+      throw new TidemarkError(
+        'LIMIT_EXCEEDED',
+        `cannot create the schedule: its partition of __scheduled has reached the limit of ${this.#schedules.size} schedules`,
+        {
+          outcome: 'failed',
+        },
+      )
+    if (step.runMs !== undefined && this.#topicIdOf(current) === undefined)
+      throw new TidemarkError('UNKNOWN_TOPIC', `the schedule's topic ${current?.topic} does not exist`, { outcome: 'failed' })
+    await this.#applyStep(change.name, step)
     return step.schedule && describeSchedule(this.#broker, step.schedule)
   }
 
@@ -109,8 +118,8 @@ export class ScheduleRunner {
 
   /** Never rejects. */
   async #runDue(): Promise<void> {
-    if (this.#isAtWork) return
-    this.#isAtWork = true
+    if (this.#isRunning) return
+    this.#isRunning = true
     try {
       const { nextRun } = await loadCron()
       const nowMs = this.#host.nowMs()
@@ -120,20 +129,20 @@ export class ScheduleRunner {
       const { code, message } = TidemarkError.from(error)
       if (!this.#host.isClosed) this.#broker.runtime.log.warn('schedule.held-up', { code, error: message })
     }
-    this.#isAtWork = false
-    this.#lookAhead(RETRY_MS)
+    this.#isRunning = false
+    this.#setAlarm(RETRY_MS)
   }
 
-  /** Async, so that one that cannot be written keeps no other from being written. */
+  /** Async, so that a synchronous error for one schedule does not prevent the other runs. */
   async #run(schedule: Schedule, nowMs: number, nextRun: NextRun): Promise<void> {
     const { name, topic } = schedule
     if (this.#topicIdOf(schedule) === undefined) this.#broker.runtime.log.warn('schedule.no-topic', { schedule: name, topic })
-    const after = authorizeRun(this.#broker, schedule) ? afterRun : afterSkip
-    await this.#take(name, after(schedule, nowMs, nextRun))
+    const transition = authorizeRun(this.#broker, schedule) ? afterRun : afterSkip
+    await this.#applyStep(name, transition(schedule, nowMs, nextRun))
   }
 
   /** Resolves when the step is committed. */
-  async #take(name: string, { schedule, runMs }: ScheduleStep): Promise<void> {
+  async #applyStep(name: string, { schedule, runMs }: ScheduleStep): Promise<void> {
     const topicId = this.#topicIdOf(schedule)
     const run =
       schedule === undefined || runMs === undefined || topicId === undefined
@@ -147,7 +156,7 @@ export class ScheduleRunner {
       this.#schedules.set(name, schedule)
       this.#logStatus(schedule)
     }
-    this.#lookAhead()
+    this.#setAlarm()
     await committed
   }
 
@@ -155,7 +164,7 @@ export class ScheduleRunner {
   #logStatus(schedule: Schedule): void {
     const { log } = this.#broker.runtime
     const { name, topic, owner } = schedule
-    const reason = whyBlocked(this.#broker, schedule)
+    const reason = blockedReason(this.#broker, schedule)
     if (reason === undefined) {
       if (this.#blocked.delete(name)) log.info('schedule.unblocked', { schedule: name, topic, owner: owner?.principal })
     } else if (!this.#blocked.has(name)) {
@@ -168,12 +177,12 @@ export class ScheduleRunner {
     return schedule && this.#broker.view.image.topics.get(schedule.topic)?.topicId
   }
 
-  /** Waits for the next time of any schedule, and at least for `pauseMs`. */
-  #lookAhead(pauseMs = 0): void {
-    if (this.#isAtWork || this.#host.isClosed) return
+  /** Sets the alarm for the earliest next run, but at least `minDelayMs` from now. */
+  #setAlarm(minDelayMs = 0): void {
+    if (this.#isRunning || this.#host.isClosed) return
     let nextMs = Number.POSITIVE_INFINITY
     for (const schedule of this.#schedules.values()) nextMs = Math.min(nextMs, schedule.nextMs ?? nextMs)
-    if (nextMs < Number.POSITIVE_INFINITY) this.#alarm.set(Math.max(nextMs, this.#host.nowMs() + pauseMs))
+    if (nextMs < Number.POSITIVE_INFINITY) this.#alarm.set(Math.max(nextMs, this.#host.nowMs() + minDelayMs))
   }
 }
 

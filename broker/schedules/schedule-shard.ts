@@ -1,21 +1,20 @@
 /**
- * The delayed records and schedules of one partition of `__scheduled`, while this node leads it in one epoch: appends records,
- * cancellations and moves to its log. `dispatcher.ts` delivers the records that are due.
+ * The delayed records and schedules of one partition of `__scheduled`, for one leader epoch on this node. Appends records, cancellations
+ * and moves to the partition's log. `dispatcher.ts` delivers the records that are due.
  *
- * Only an index is in memory (`pending-records.ts`). When it is in doubt what the log has, as after a write that was taken back, the shard
- * is given up and another one reads the log.
+ * Only an index is in memory (`pending-records.ts`). If the index may differ from the log, for example after a write was rolled back, the
+ * shard is closed and a new one replays the log.
  */
 import type { ProducerStamp } from '../../protocol/batch-builder.ts'
 import { sequenceAfter } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
 import { type EncodedRecord, PartitionShardLog } from '../coordinator/shard-log.ts'
 import type { Partition } from '../partitions/partition.ts'
-import { type Found, RecordReader } from '../queues/record-reader.ts'
+import { type FoundRecords, RecordReader } from '../queues/record-reader.ts'
 import { WINDOW_BYTES } from '../records/decode-records.ts'
 import { Dispatcher } from './dispatcher.ts'
 import type { IndexEntry, Position } from './due-index.ts'
-import type { DueRecord, FirstRecords, LaneHost } from './lane.ts'
+import type { DueRecord, FirstRecords, MoverHost } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
 import {
   decodeKey,
@@ -24,48 +23,59 @@ import {
   encodeWaiting,
   type Move,
   moveKey,
-  type WaitingRecord,
   waitingKey,
 } from './schedule-records.ts'
+import type { WaitingRecord } from './waiting-record.ts'
 import { ScheduleReplay } from './schedule-replay.ts'
 import { type RunnerHost, ScheduleRunner } from './schedule-runner.ts'
+import type { ScheduleRunnerDeps } from './schedule-runner.ts'
+import type { LaneDeps } from './partition-mover.ts'
+import type { NodeServices } from '../membership/services.ts'
 
-/** Undelivered records in one partition. Their index takes 240 MB if they arrive in due order, and about 350 MB in random order. */
+export type ScheduleShardDeps = Pick<NodeServices, 'readMemory'> & ScheduleRunnerDeps & LaneDeps
+
+/**
+ * The maximum number of undelivered records per partition. Their index takes 240 MB if they arrive in due order, and about 350 MB in random
+ * order.
+ */
 const PENDING_MAX = 10_000_000
 
-/** Whoever reads one record reads its whole batch, so batches are small. A request has no more of them than a log recognises. */
+/**
+ * Reading one record reads its whole batch, so batches are small. They must still be large enough that the log can deduplicate all batches
+ * of one request.
+ */
 export const BATCH_RECORDS = 64
 
-/** Between two attempts to write what has been done. */
-const END_PAUSE_MS = 100
+/** Backoff between attempts to append the end of a move. */
+const END_BACKOFF_MS = 100
 
-export interface KeptRecord extends WaitingRecord {
+export interface TimedRecord extends WaitingRecord {
   readonly dueMs: number
 }
 
-export class ScheduleShard implements LaneHost, RunnerHost {
+export class ScheduleShard implements MoverHost, RunnerHost {
   readonly partition: Partition
   readonly leaderEpoch: number
-  /** Resolves when the log is read, or with why it cannot be read. */
+  /** Resolves when the log has been replayed, or with the error that prevented it. */
   readonly loaded: Promise<TidemarkError | undefined>
   readonly recurring: ScheduleRunner
-  /** Since 1970. */
+  /** The time in milliseconds since 1970. */
   readonly nowMs: () => number
-  readonly #broker: Broker
-  readonly #broken: (error: TidemarkError) => void
+  readonly #broker: ScheduleShardDeps
+  readonly #onFailure: (error: TidemarkError) => void
   readonly #log: PartitionShardLog
   /** Undefined while the log is being read, and after the shard is closed. */
   #active: { readonly pending: PendingRecords; readonly dispatcher: Dispatcher } | undefined
-  readonly #pauses = new Set<() => void>()
+  readonly #sleepers = new Set<() => void>()
   #closed: TidemarkError | undefined
 
-  /** `nowMs`: since 1970. `broken`: the log has to be read again; closes the shard. */
-  constructor(broker: Broker, partition: Partition, nowMs: () => number, broken: (error: TidemarkError) => void) {
+  /** `nowMs` returns milliseconds since 1970. `onFailure` is called when the log must be replayed again, and has to close the shard. */
+  constructor(broker: ScheduleShardDeps, partition: Partition, nowMs: () => number, onFailure: (error: TidemarkError) => void) {
     this.partition = partition
     this.leaderEpoch = partition.leaderEpoch
     this.#broker = broker
     this.nowMs = nowMs
-    this.#broken = broken
+    this.#onFailure = onFailure
     this.#log = new PartitionShardLog(partition, broker.runtime, broker.time)
     this.recurring = new ScheduleRunner(broker, this)
     this.loaded = this.#load().then(
@@ -88,14 +98,18 @@ export class ScheduleShard implements LaneHost, RunnerHost {
     return this.#active?.pending.dueCount ?? 0
   }
 
-  /** Resolves with the due times when the records are committed. With a producer, records that it has sent before are not kept twice. */
-  async keep(records: readonly KeptRecord[], producer: ProducerStamp | undefined): Promise<number[]> {
+  /** Stores records, and resolves with their due times when they are committed. With a `producer`, retries are deduplicated. */
+  async store(records: readonly TimedRecord[], producer: ProducerStamp | undefined): Promise<number[]> {
     const pending = this.checkActive()
     const count = pending.waitingCount + pending.dueCount
     if (count + records.length > PENDING_MAX)
-      throw new TidemarkError('LIMIT_EXCEEDED', `${count} delayed records wait in ${this.partition.name}, no more are kept`, {
-        outcome: 'failed',
-      })
+      throw new TidemarkError(
+        'LIMIT_EXCEEDED',
+        `cannot store more delayed records: ${this.partition.name} is full, with ${count} undelivered records`,
+        {
+          outcome: 'failed',
+        },
+      )
     const ordered = pending.inSendOrder(records, this.nowMs())
     const added: IndexEntry[] = []
     const dueTimes: number[] = []
@@ -110,8 +124,8 @@ export class ScheduleShard implements LaneHost, RunnerHost {
           stamp,
         )
       } catch (error) {
-        // The part before is in the log, and nobody would look at it.
-        if (added.length > 0) this.#giveUp(TidemarkError.from(error))
+        // The earlier batches are in the log but would never be added to the index, so the log must be replayed.
+        if (added.length > 0) this.#fail(TidemarkError.from(error))
         throw error
       }
       const isDuplicate = endOffset !== baseOffset + batch.length
@@ -126,13 +140,17 @@ export class ScheduleShard implements LaneHost, RunnerHost {
   checkActive(): PendingRecords {
     if (this.#closed !== undefined) throw this.#closed
     if (this.#active !== undefined) return this.#active.pending
-    throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', 'this node is still reading the delayed records it has taken over', {
-      retryAfterMs: 50,
-      outcome: 'failed',
-    })
+    throw new TidemarkError(
+      'COORDINATOR_LOAD_IN_PROGRESS',
+      'this node is still loading the delayed records and schedules of a partition that it now leads',
+      {
+        retryAfterMs: 50,
+        outcome: 'failed',
+      },
+    )
   }
 
-  writeSchedule(state: EncodedRecord, run: KeptRecord | undefined): Promise<void> {
+  writeSchedule(state: EncodedRecord, run: TimedRecord | undefined): Promise<void> {
     const pending = this.checkActive()
     const offset = this.partition.log.logEndOffset
     if (run === undefined) return this.#committed(this.#log.append([state]))
@@ -141,8 +159,9 @@ export class ScheduleShard implements LaneHost, RunnerHost {
   }
 
   /**
-   * Cancels records that are pending and in no move. Cancellations and moves are decided synchronously and appended to the same log, so
-   * every later leader agrees on which came first. Resolves when all cancellations are committed, including those of an earlier attempt.
+   * Cancels records that are pending and not part of a move. Cancellations and moves are decided synchronously and appended to the same
+   * log, so every later leader agrees on which came first. Resolves when all cancellations are committed, including those of an earlier
+   * attempt.
    */
   async cancel(records: readonly Position[]): Promise<void> {
     const pending = this.checkActive()
@@ -170,7 +189,7 @@ export class ScheduleShard implements LaneHost, RunnerHost {
   }
 
   /** Waits for read memory as long as necessary. */
-  async #find(offsets: readonly number[]): Promise<Found> {
+  async #find(offsets: readonly number[]): Promise<FoundRecords> {
     const reader = new RecordReader(this.partition, this.#broker.readMemory)
     for (;;) {
       try {
@@ -183,7 +202,7 @@ export class ScheduleShard implements LaneHost, RunnerHost {
     }
   }
 
-  #dueRecords(offsets: readonly number[], found: Found['records']): DueRecord[] {
+  #dueRecords(offsets: readonly number[], found: FoundRecords['records']): DueRecord[] {
     return offsets.flatMap((offset) => {
       const record = found.get(offset)
       const key = record && decodeKey(record.key)
@@ -205,29 +224,29 @@ export class ScheduleShard implements LaneHost, RunnerHost {
   }
 
   async end(moveOffset: number, records: readonly DueRecord[]): Promise<void> {
-    const ended: EncodedRecord[] = [moveKey(moveOffset), ...records.map(waitingKey)].map((key) => ({ key, value: null }))
+    const tombstones: EncodedRecord[] = [moveKey(moveOffset), ...records.map(waitingKey)].map((key) => ({ key, value: null }))
     while (!this.isClosed) {
       try {
-        // Nobody waits for the commit. If it fails, whoever reads the log repeats the move.
-        this.#committed(this.#log.append(ended)).catch(() => {})
+        // The commit is not awaited. If it fails, the move is repeated after the next replay.
+        this.#committed(this.#log.append(tombstones)).catch(() => {})
         this.#active?.pending.endMove(moveOffset, records)
         return
       } catch (error) {
-        if (!TidemarkError.from(error).retriable) this.#giveUp(TidemarkError.from(error))
-        await this.pause(END_PAUSE_MS)
+        if (!TidemarkError.from(error).retriable) this.#fail(TidemarkError.from(error))
+        await this.pause(END_BACKOFF_MS)
       }
     }
   }
 
   pause(ms: number): Promise<void> {
     return new Promise((resolve) => {
-      const over = (): void => {
-        this.#pauses.delete(over)
+      const wake = (): void => {
+        this.#sleepers.delete(wake)
         timer.cancel()
         resolve()
       }
-      const timer = this.#broker.runtime.timers.after(this.isClosed ? 0 : ms, over)
-      this.#pauses.add(over)
+      const timer = this.#broker.runtime.timers.after(this.isClosed ? 0 : ms, wake)
+      this.#sleepers.add(wake)
     })
   }
 
@@ -235,7 +254,7 @@ export class ScheduleShard implements LaneHost, RunnerHost {
     this.#closed ??= reason
     this.#active?.dispatcher.close()
     this.recurring.close()
-    for (const over of [...this.#pauses]) over()
+    for (const wake of [...this.#sleepers]) wake()
     this.#active = undefined
   }
 
@@ -247,9 +266,9 @@ export class ScheduleShard implements LaneHost, RunnerHost {
     )
     if (this.isClosed) return
     const { pending, moves, schedules } = replay.finish()
-    const dispatcher = new Dispatcher(this.#broker, this, pending, (error) => this.#giveUp(error))
+    const dispatcher = new Dispatcher(this.#broker, this, pending, (error) => this.#fail(error))
     this.#active = { pending, dispatcher }
-    this.recurring.begin(schedules)
+    this.recurring.start(schedules)
     dispatcher.start(moves)
   }
 
@@ -264,14 +283,14 @@ export class ScheduleShard implements LaneHost, RunnerHost {
       this.#log.whenCommitted(endOffset, (error) => {
         if (error === undefined) resolve()
         else {
-          this.#giveUp(error)
+          this.#fail(error)
           reject(error)
         }
       })
     })
   }
 
-  #giveUp(error: TidemarkError): void {
-    if (!this.isClosed) this.#broken(error)
+  #fail(error: TidemarkError): void {
+    if (!this.isClosed) this.#onFailure(error)
   }
 }

@@ -1,75 +1,98 @@
 /**
- * Delayed records and schedules. They are kept in the internal topic `__scheduled`: whoever leads one of its partitions keeps the records
- * there and moves them into their topics when they are due (`schedule-shard.ts`).
+ * The coordinator for delayed records and schedules, which are stored in the internal topic `__scheduled`. Each partition of that topic is
+ * a shard (`schedule-shard.ts`): its leader stores the records and moves them to their topics when they are due. This class routes requests
+ * to the shards, and opens and closes the local ones.
  */
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
-import type { Broker } from '../broker.ts'
-import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
+import { replicationSettings, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Partition } from '../partitions/partition.ts'
-import type { RemoteNode } from '../records/remote-node.ts'
 import { type Caller, type RetriedCall, THIS_NODE } from '../records/router.ts'
 import { isPlacedByTopic } from './delay-feature.ts'
 import type { ScheduleChange, ScheduleDescription } from './recurring.ts'
 import { authorizeChange } from './schedule-access.ts'
-import { type KeptRecord, ScheduleShard } from './schedule-shard.ts'
+import { type TimedRecord, ScheduleShard } from './schedule-shard.ts'
+import type {
+  CancelDelayedRecordsRequest,
+  CancelDelayedRecordsResponse,
+  CountDelayedRecordsRequest,
+  CountDelayedRecordsResponse,
+  ListDelayedRecordsRequest,
+  ListDelayedRecordsResponse,
+} from './delayed-requests.ts'
+import type { Router } from '../records/router.ts'
+import type { ScheduleShardDeps } from './schedule-shard.ts'
+import type { NodeServices } from '../membership/services.ts'
 
-/** Made with the first delayed record; fixed from then on. Topics are spread over their leaders. */
+export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller'> & ScheduleShardDeps
+
+/** The schedule and delayed record operations of another node. */
+export interface RemoteSchedules {
+  /** Resolves with the due times. */
+  delayRecords(request: DelayRequest): Promise<number[]>
+  countDelayedRecords(request: CountDelayedRecordsRequest): Promise<CountDelayedRecordsResponse>
+  listDelayedRecords(request: ListDelayedRecordsRequest): Promise<ListDelayedRecordsResponse>
+  cancelDelayedRecords(request: CancelDelayedRecordsRequest): Promise<CancelDelayedRecordsResponse>
+  changeSchedule(change: ScheduleChange): Promise<ScheduleDescription | undefined>
+  /** The schedules that the node coordinates. */
+  listSchedules(): Promise<readonly ScheduleDescription[]>
+}
+
+/** The partition count of `__scheduled`, which is created on first use and never resized. Topics are distributed over its partitions. */
 const PARTITIONS = 8
 
-/** When a log could not be read or written, it is read again after this time. */
+/** Backoff before a shard is reloaded after a read or write error. */
 const RELOAD_AFTER_MS = 200
 
-/** How long another node may take to commit the records. */
 const FORWARD_TIMEOUT_MS = 12_000
 
-/** Memory of a decoded record or header besides its content. */
+/** The memory overhead of a decoded record or header. */
 const OBJECT_BYTES = 256
 
 /** Records for one topic. */
 export interface DelayRequest {
   readonly topic: string
   readonly topicId: string
-  /** Undefined: repeated records are not recognised. */
+  /** If undefined, retries are not deduplicated. */
   readonly producer: ProducerStamp | undefined
-  readonly records: readonly KeptRecord[]
+  readonly records: readonly TimedRecord[]
 }
 
 export interface ShardCall<Result> extends Pick<RetriedCall<Result>, 'kind' | 'permissions' | 'onIndeterminate'> {
   local(shard: ScheduleShard): Result | Promise<Result>
-  remote(node: RemoteNode): Promise<Result>
+  remote(node: RemoteSchedules): Promise<Result>
 }
 
 export class Schedules {
   readonly topic: InternalTopic
-  readonly #broker: Broker
-  /** By partition number. */
+  readonly #broker: SchedulesDeps
+  /** Keyed by partition number. */
   readonly #shards = new Map<number, ScheduleShard>()
   readonly #unsubscribe: () => void
   readonly #reloads = new Set<Timer>()
   readonly #clientBudget: ByteBudget
   /** Separate, so that two nodes whose budgets are full of requests for each other still make progress. */
   readonly #forwardedBudget: ByteBudget
-  #turn = 0
+  #roundRobin = 0
   #isClosed = false
 
-  constructor(broker: Broker) {
+  constructor(broker: SchedulesDeps) {
     const { config, view, controller, runtime } = broker
     this.#broker = broker
-    const budget = (what: string): ByteBudget => new ByteBudget(what, config.limits.produceInflightBytesMax, runtime.clock, runtime.log)
+    const budget = (label: string): ByteBudget => new ByteBudget(label, config.limits.produceInflightBytesMax, runtime.clock, runtime.log)
     this.#clientBudget = budget('bytes of delayed records in flight')
     this.#forwardedBudget = budget('bytes of forwarded delayed records in flight')
-    this.topic = new InternalTopic({ name: SCHEDULED_TOPIC, view, controller, partitions: PARTITIONS, ...copiesWanted(config) })
+    this.topic = new InternalTopic({ name: SCHEDULED_TOPIC, view, controller, partitions: PARTITIONS, ...replicationSettings(config) })
     this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics }) => {
-      if ([...changedTopics, ...removedTopics].some(({ name }) => name === SCHEDULED_TOPIC)) this.#reviewWhenOpen()
+      if ([...changedTopics, ...removedTopics].some(({ name }) => name === SCHEDULED_TOPIC)) this.#reconcileWhenOpen()
     })
-    this.#reviewWhenOpen()
+    this.#reconcileWhenOpen()
   }
 
-  /** The records in the partitions that this node leads: those that are not due yet, and those that are and are not written yet. */
+  /** The numbers of undelivered records in the partitions that this node leads: not yet due, and due. */
   get counts(): { readonly waiting: number; readonly due: number } {
     const shards = [...this.#shards.values()]
     return {
@@ -78,7 +101,7 @@ export class Schedules {
     }
   }
 
-  /** In milliseconds since 1970: by the clock of this node, as long as those of the others do not contradict. */
+  /** This node's clock in milliseconds since 1970, clamped to the bounds of the cluster time. */
   nowMs(): number {
     const { time, runtime } = this.#broker
     const ownMs = runtime.clock.now()
@@ -89,17 +112,17 @@ export class Schedules {
    * Resolves with the due times of the records when they are committed, here or on the leader of their shard. Rejects with `BUSY` while too
    * many bytes of delayed records are in flight.
    */
-  async keep(request: DelayRequest, caller: Caller): Promise<number[]> {
+  async store(request: DelayRequest, caller: Caller): Promise<number[]> {
     const budget = caller.isForwarded === true ? this.#forwardedBudget : this.#clientBudget
     const bytes = memoryOf(request.records)
     if (!budget.fits(bytes)) throw budget.refuse(bytes)
     budget.take(bytes)
     try {
       await this.#ensureTopic()
-      return await this.atShard(caller, this.#placeFor(request), {
+      return await this.atShard(caller, this.#shardFor(request), {
         kind: 'write',
         permissions: [['write', 'topic', request.topic]],
-        local: (shard) => shard.keep(request.records, request.producer),
+        local: (shard) => shard.store(request.records, request.producer),
         remote: (node) => node.delayRecords(request),
       })
     } finally {
@@ -107,7 +130,7 @@ export class Schedules {
     }
   }
 
-  /** Resolves with the schedule as it is then; undefined: it is deleted. */
+  /** Resolves with the new schedule, or undefined if it was deleted. */
   async change(change: ScheduleChange, caller: Caller): Promise<ScheduleDescription | undefined> {
     await (change.kind === 'create' ? this.#ensureTopic() : this.shardCount())
     const partition = this.topic.partitionOf(change.name)?.number
@@ -122,12 +145,12 @@ export class Schedules {
     })
   }
 
-  /** All schedules, whatever the caller may see. `isOwn`: those that this node keeps. */
-  async list(isOwn: boolean): Promise<readonly ScheduleDescription[]> {
+  /** Lists schedules without checking permissions. With `isLocalOnly`, lists only those in the shards that this node leads. */
+  async list(isLocalOnly: boolean): Promise<readonly ScheduleDescription[]> {
     const { router } = this.#broker
-    if (!isOwn) return router.retry(THIS_NODE, router.failoverMs, () => this.#listAll())
+    if (!isLocalOnly) return router.retry(THIS_NODE, router.failoverMs, () => this.#listAll())
     await this.#catchUp()
-    return this.#own()
+    return this.#listLocal()
   }
 
   /** The number of partitions of `__scheduled`. It is 0 only if the controller confirms that the topic does not exist. */
@@ -155,14 +178,14 @@ export class Schedules {
   async #ensureTopic(): Promise<void> {
     if (!(await this.topic.ensure())) return
     await this.#broker.partitions.opened([SCHEDULED_TOPIC])
-    this.#review()
+    this.#reconcile()
     await Promise.all(this.#shards.values().map(({ loaded }) => loaded))
   }
 
-  #own(): readonly ScheduleDescription[] {
+  #listLocal(): readonly ScheduleDescription[] {
     const { nodeId } = this.#broker.config
     const partitions = this.topic.metadata?.partitions ?? []
-    return partitions.flatMap(({ leader }, place) => (leader === nodeId ? [...this.#shardOf(place).recurring.present()] : []))
+    return partitions.flatMap(({ leader }, number) => (leader === nodeId ? [...this.#shardOf(number).recurring.list()] : []))
   }
 
   /**
@@ -178,7 +201,7 @@ export class Schedules {
       router.toNode(THIS_NODE, nodeId, {
         kind: 'read',
         timeoutMs: FORWARD_TIMEOUT_MS,
-        local: () => this.#own(),
+        local: () => this.#listLocal(),
         remote: (node) => node.listSchedules(),
       })
     const lists = await Promise.all(router.leadersOf(SCHEDULED_TOPIC).map(listAt))
@@ -188,7 +211,7 @@ export class Schedules {
   }
 
   async #catchUp(): Promise<void> {
-    if (await this.#broker.catchUp.present()) return
+    if (await this.#broker.catchUp.sync()) return
     const message = `this node cannot reach the controller to look up the leaders of ${SCHEDULED_TOPIC}`
     throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', message, { retryAfterMs: 100, outcome: 'failed' })
   }
@@ -197,79 +220,79 @@ export class Schedules {
    * All delayed records of a topic go to one shard, whose log defines their order and detects repeated requests. During a rolling upgrade
    * the choice has to match that of older nodes: by producer id, or else any shard, preferably a local one.
    */
-  #placeFor({ topic, producer }: DelayRequest): number {
+  #shardFor({ topic, producer }: DelayRequest): number {
     if (isPlacedByTopic(this.#broker.view.image)) return this.topic.partitionOf(topic)?.number ?? 0
     const count = this.topic.metadata?.partitions.length ?? 1
     if (producer !== undefined) return producer.id % count
-    const turn = this.#turn++
-    const own = [...this.#shards.keys()]
-    return own[turn % own.length] ?? turn % count
+    const roundRobin = this.#roundRobin++
+    const localShards = [...this.#shards.keys()]
+    return localShards[roundRobin % localShards.length] ?? roundRobin % count
   }
 
-  #shardOf(place: number): ScheduleShard {
-    this.#review()
-    const shard = this.#shards.get(place)
+  #shardOf(number: number): ScheduleShard {
+    this.#reconcile()
+    const shard = this.#shards.get(number)
     if (shard !== undefined) return shard
-    throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node is about to lead ${SCHEDULED_TOPIC}-${place}`, {
+    throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node has not opened ${SCHEDULED_TOPIC}-${number} as leader yet`, {
       retryAfterMs: 50,
       outcome: 'failed',
     })
   }
 
-  #reviewWhenOpen(): void {
-    // The partitions follow the metadata in this turn.
+  #reconcileWhenOpen(): void {
+    // Deferred, because the local partitions apply the same metadata change during the current event-loop turn.
     this.#broker.runtime.timers.nextTurn(() => {
-      this.#review()
-      void this.#broker.partitions.opened([SCHEDULED_TOPIC]).then(() => this.#review())
+      this.#reconcile()
+      void this.#broker.partitions.opened([SCHEDULED_TOPIC]).then(() => this.#reconcile())
     })
   }
 
-  /** Closes the shards of partitions that are not led any more, and opens those of partitions that are. */
-  #review(): void {
+  /** Closes the shards of partitions that this node no longer leads, and opens those of partitions that it now leads. */
+  #reconcile(): void {
     if (this.#isClosed) return
     const { view, partitions } = this.#broker
     const topic = view.image.topics.get(SCHEDULED_TOPIC)
     for (const [number, shard] of this.#shards) {
-      const present = topic && partitions.peekById(topic.topicId, number)
-      if (present === shard.partition && isLed(present) && present.leaderEpoch === shard.leaderEpoch) continue
+      const partition = topic && partitions.peekById(topic.topicId, number)
+      if (partition === shard.partition && isActiveLeader(partition) && partition.leaderEpoch === shard.leaderEpoch) continue
       this.#shards.delete(number)
       shard.close(new TidemarkError('NOT_COORDINATOR', `this node no longer leads ${shard.partition.name}`, { outcome: 'failed' }))
     }
     for (const number of topic?.partitions.keys() ?? []) {
-      const present = partitions.peekById((topic as { topicId: string }).topicId, number)
-      if (present !== undefined && isLed(present) && !this.#shards.has(number)) this.#open(number, present)
+      const partition = partitions.peekById((topic as { topicId: string }).topicId, number)
+      if (partition !== undefined && isActiveLeader(partition) && !this.#shards.has(number)) this.#open(number, partition)
     }
   }
 
   #open(number: number, partition: Partition): void {
     const { log } = this.#broker.runtime
-    const broken = (error: TidemarkError): void => {
+    const onFailure = (error: TidemarkError): void => {
       if (shard.isClosed) return
-      log[isLed(partition) ? 'warn' : 'debug']('schedules.broken', { partition: number, code: error.code, error: error.message })
-      const message = `this node has to read its delayed records again: ${error.message}`
+      log[isActiveLeader(partition) ? 'warn' : 'debug']('schedules.broken', { partition: number, code: error.code, error: error.message })
+      const message = `this node has to reload its delayed records: ${error.message}`
       shard.close(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', message, { retryAfterMs: 100 }))
       const timer = this.#broker.runtime.timers.after(RELOAD_AFTER_MS, () => {
         this.#reloads.delete(timer)
         if (this.#shards.get(number) === shard) this.#shards.delete(number)
-        this.#review()
+        this.#reconcile()
       })
       this.#reloads.add(timer)
     }
-    const shard = new ScheduleShard(this.#broker, partition, () => this.nowMs(), broken)
+    const shard = new ScheduleShard(this.#broker, partition, () => this.nowMs(), onFailure)
     this.#shards.set(number, shard)
     void shard.loaded.then((error) => {
-      if (error !== undefined) broken(error)
+      if (error !== undefined) onFailure(error)
       else log.info('schedules.loaded', { partition: number, leaderEpoch: shard.leaderEpoch, waitingCount: shard.waitingCount })
     })
   }
 }
 
-function isLed({ isLeader, isRetired }: Partition): boolean {
+function isActiveLeader({ isLeader, isRetired }: Partition): boolean {
   return isLeader && !isRetired
 }
 
 /** Until they are committed, records are in memory twice: in the request, and in a batch. */
-function memoryOf(records: readonly KeptRecord[]): number {
+function memoryOf(records: readonly TimedRecord[]): number {
   return records.reduce(
     (sum, { key, value, headers }) => sum + 2 * BatchBuilder.sizeBoundBytes(key, value, headers) + OBJECT_BYTES * (1 + headers.length),
     0,

@@ -4,10 +4,10 @@ import { type DelayedId, formatId, positionIn } from './delayed-id.ts'
 import { PageBuilder } from './delayed-pages.ts'
 import type { CancelDelayedRecordsResponse, DelayedRecordFilter, ListDelayedRecordsResponse, PendingRecord } from './delayed-requests.ts'
 import { comparePositions, type Position } from './due-index.ts'
-import type { DueRecord } from './lane.ts'
+import type { DueRecord } from './partition-mover.ts'
 import { BATCH_RECORDS, type ScheduleShard } from './schedule-shard.ts'
 
-/** Records that one request cancels by filter in one shard. */
+/** The maximum number of records that one request cancels by filter in one shard. */
 const CANCEL_STEP_MAX = 5000
 
 export interface ShardQuery {
@@ -15,7 +15,7 @@ export interface ShardQuery {
   readonly shard: number
   readonly topicId: string
   readonly filter: DelayedRecordFilter
-  /** Undefined: from the first record. */
+  /** If undefined, starts at the first record. */
   readonly cursor: DelayedId | undefined
 }
 

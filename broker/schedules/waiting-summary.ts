@@ -3,7 +3,7 @@
  * generated decoder would take most of its loading time. Pure.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { WaitingRecord } from './schedule-records.ts'
+import type { WaitingRecord } from './waiting-record.ts'
 
 export type WaitingSummary = Pick<WaitingRecord, 'topicId' | 'key' | 'delayStartMs'>
 

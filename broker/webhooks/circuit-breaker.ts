@@ -4,6 +4,9 @@
  * A status code does not show whether the record or the endpoint is at fault, so every failure counts the same. Consecutive failures open the
  * circuit. Only probes are sent then, and any success closes it. A probe is the record that is least likely to share a fault with those that
  * failed: one that has not been attempted, from the far end of the backlog.
+ *
+ * This does not use a library such as `cockatiel`: its half-open probe is whichever call comes next. This breaker has to choose the record
+ * to probe with, because a bad record looks like a failing endpoint.
  */
 
 /** Consecutive failures that open the circuit, unless the concurrency is higher. */
@@ -16,10 +19,10 @@ const THRESHOLD_DOUBLINGS_MAX = 6
 const BACKOFF_MIN_MS = 1000
 const BACKOFF_MAX_MS = 300_000
 
-/** The longest that a new record waits for a probe. Such a probe is cheap: it costs each record one attempt at most. */
+/** The longest that a new record waits for a probe. Such a probe is cheap: it costs each record at most one attempt. */
 const FRESH_BACKOFF_MAX_MS = 15_000
 
-/** Every so many probes, a random record replaces the newest, in case the newest records are the bad ones. */
+/** Every nth probe uses a random record instead of the newest, in case the newest records are the bad ones. */
 const RANDOM_PROBE_EVERY = 3
 
 /** `fresh`: the first attempt of a record. `retry`: a later attempt. */
@@ -29,7 +32,7 @@ export type ProbeKind = 'fresh' | 'retry'
 export type RequestKind = 'regular' | 'bypass' | ProbeKind
 
 export interface Candidate {
-  /** 1 for the first. */
+  /** Starts at 1. */
   readonly attempt: number
   readonly record: { readonly timestampMs: number }
 }
@@ -82,8 +85,11 @@ export class CircuitBreaker {
     return (dueTimes.find((dueMs) => dueMs !== undefined && dueMs > nowMs) ?? nowMs) - nowMs
   }
 
-  /** Picks a probe, whose result the caller must report. `jobs` are in queue order, `chance` is in [0, 1). Undefined: none is due. */
-  startProbe<Job extends Candidate>(jobs: readonly Job[], nowMs: number, chance: number): Probe<Job> | undefined {
+  /**
+   * Picks a probe, whose result the caller must report. `jobs` are in queue order, and `random` is in [0, 1). Returns undefined if no probe
+   * is due.
+   */
+  startProbe<Job extends Candidate>(jobs: readonly Job[], nowMs: number, random: number): Probe<Job> | undefined {
     const probes = this.#probes
     if (probes === undefined || this.waitMs(nowMs) > 0) return undefined
     const fewestAttempts = jobs.reduce((fewest, { attempt }) => Math.min(fewest, attempt), Number.POSITIVE_INFINITY)
@@ -93,7 +99,7 @@ export class CircuitBreaker {
       .filter(({ attempt }) => attempt === fewestAttempts)
       .sort((a, b) => a.record.timestampMs - b.record.timestampMs)
       .reverse()
-    const index = ++this.#probeCount % RANDOM_PROBE_EVERY === 0 ? Math.floor(chance * newestFirst.length) : 0
+    const index = ++this.#probeCount % RANDOM_PROBE_EVERY === 0 ? Math.floor(random * newestFirst.length) : 0
     const [job] = newestFirst.splice(index, 1) as [Job]
     probes[kind].isInFlight = true
     return { kind, job, bypass: kind === 'fresh' && this.#falseAlarms > 0 ? newestFirst : [] }
@@ -122,7 +128,7 @@ export class CircuitBreaker {
     if (this.#probes !== undefined && (kind === 'fresh' || kind === 'retry')) this.#probes[kind].isInFlight = false
   }
 
-  /** Suspends all requests, probes included, because the endpoint asked for it. */
+  /** Suspends all requests, including probes, at the endpoint's request. */
   hold(nowMs: number, durationMs: number): void {
     this.#heldUntilMs = Math.max(this.#heldUntilMs, nowMs + Math.min(BACKOFF_MAX_MS, durationMs))
   }

@@ -1,11 +1,16 @@
-/** Exact comparison of JSON numbers, without converting them to doubles or expanding their exponents. */
+/**
+ * Exact comparison of JSON numbers, without converting them to doubles or expanding their exponents.
+ *
+ * This does not use a library such as `big.js`: it stores the exponent as a double, so it finds `1e9007199254740993` equal to
+ * `1e9007199254740992`. Filters need only equality, not arithmetic.
+ */
 
 const JSON_NUMBER = /^(-?)(0|[1-9]\d*)(?:\.(\d+))?(?:[eE]([+-]?)(\d+))?$/
 
 /**
- * Returns a text that is the same for two JSON numbers exactly if their values are equal: `1.50`, `15e-1` and `0.15E1` all give `15e-1`.
- * Undefined if the text is not a JSON number, or if a nonzero number has an exponent of more than `exponentDigitsMax` digits, which would be
- * expensive to compute with.
+ * Returns a string that is the same for two JSON numbers if and only if their values are equal: `1.50`, `15e-1` and `0.15E1` all give
+ * `15e-1`. Undefined if the text is not a JSON number, or if a nonzero number has an exponent of more than `exponentDigitsMax` digits,
+ * which would be expensive to compute with.
  */
 export function canonicalDecimal(text: string, exponentDigitsMax: number): string | undefined {
   const parts = JSON_NUMBER.exec(text)

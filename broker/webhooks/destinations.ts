@@ -1,71 +1,73 @@
 /**
- * Where push subscriptions may send: to public addresses by https, and to what `push.allow` names. Whoever may make a subscription would reach
- * the network of the nodes otherwise, and what is only protected by being in it.
+ * The allowlist for webhook URLs: public IP addresses over HTTPS, and the entries of `push.allow`. It prevents server-side request forgery:
+ * without it, any user who can create a webhook could reach services on the nodes' private network.
  */
 import ipaddr from 'ipaddr.js'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 /** One entry of `push.allow`. */
-interface Allowed {
-  /** As in `hooks.internal`, or `.internal` for all names that end so. Undefined: a network. */
+interface AllowlistEntry {
+  /** A host name such as `hooks.internal`, or a suffix such as `.internal`. Undefined if the entry is a network. */
   readonly host: string | undefined
   readonly network: ReturnType<typeof ipaddr.parseCIDR> | undefined
-  /** Undefined: any. */
+  /** Undefined matches any port. */
   readonly port: string | undefined
 }
 
 export class Destinations {
-  readonly #allowed: readonly Allowed[]
+  readonly #allowlist: readonly AllowlistEntry[]
 
   constructor(allow: readonly string[]) {
-    this.#allowed = allow.map(allowedOf)
+    this.#allowlist = allow.map(parseAllowlistEntry)
   }
 
-  /** The address, if requests may go there. Throws `INVALID_REQUEST`, also for a name that could only stand for what is not allowed. */
+  /** Parses the URL. Throws `INVALID_REQUEST` if it is invalid, or is not allowed whatever its host name resolves to. */
   check(text: string): URL {
     const url = URL.parse(text)
     if (url === null || !/^https?:$/.test(url.protocol))
-      throw wrong(`${JSON.stringify(text.slice(0, 200))} is no address such as https://example.com/hooks`)
+      throw invalidRequest(`invalid webhook URL ${JSON.stringify(text.slice(0, 200))}: expected a URL such as https://example.com/hooks`)
     if (url.username !== '' || url.password !== '')
-      throw wrong('user and password do not belong into the address, where everybody sees them: send them in a header')
-    const address = literalOf(url)
+      throw invalidRequest(
+        'a webhook URL must not contain a user name or password, because other users can see it: send credentials in a header',
+      )
+    const address = ipLiteralOf(url)
     const isPossible = address === undefined ? this.#mayBeAllowed(url) : this.allows(url, address)
-    if (!isPossible) throw wrong(refusalOf(url, address))
+    if (!isPossible) throw invalidRequest(notAllowedMessage(url, address))
     return url
   }
 
-  /** Whether a connection for `url` may be made to `address`, which is what its name stands for. */
+  /** Whether a connection for `url` is allowed, given the IP `address` that its host resolves to. */
   allows(url: URL, address: string): boolean {
-    // An IPv4 address may come in the form of IPv6.
+    // `process` converts IPv4-mapped IPv6 addresses to IPv4.
     const parsed = ipaddr.process(address)
-    const isNamed = this.#entriesFor(url).some(({ network }) => network === undefined || isWithin(parsed, network))
-    return isNamed || (url.protocol === 'https:' && parsed.range() === 'unicast')
+    const isListed = this.#entriesFor(url).some(({ network }) => network === undefined || isWithin(parsed, network))
+    return isListed || (url.protocol === 'https:' && parsed.range() === 'unicast')
   }
 
   #mayBeAllowed(url: URL): boolean {
     return url.protocol === 'https:' || this.#entriesFor(url).length > 0
   }
 
-  /** Those that name the host, or a network in which it may be. */
-  #entriesFor(url: URL): readonly Allowed[] {
+  /** The entries for the URL's port that match its host name or are networks. */
+  #entriesFor(url: URL): readonly AllowlistEntry[] {
     const port = url.port || (url.protocol === 'https:' ? '443' : '80')
-    const name = nameOf(url)
-    return this.#allowed.filter(
-      ({ host, port: its }) =>
-        (its ?? port) === port && (host === undefined || (host.startsWith('.') ? name.endsWith(host) : name === host)),
+    const name = hostnameOf(url)
+    return this.#allowlist.filter(
+      ({ host, port: entryPort }) =>
+        (entryPort ?? port) === port && (host === undefined || (host.startsWith('.') ? name.endsWith(host) : name === host)),
     )
   }
 }
 
-/** Why a connection is not made, for people. */
-export function refusalOf(url: URL, address: string | undefined): string {
-  const what = address === undefined || address === nameOf(url) ? url.host : `${url.host} (${address})`
+/** The error message for a destination that is not allowed. */
+export function notAllowedMessage(url: URL, address: string | undefined): string {
+  const destination = address === undefined || address === hostnameOf(url) ? url.host : `${url.host} (${address})`
   return url.protocol === 'http:'
-    ? `${what} is asked for without TLS: use https, or name it in \`push.allow\` of the nodes`
-    : `${what} is no public address: \`push.allow\` of the nodes has to name it`
+    ? `plain HTTP to ${destination} is not allowed: use https, or add the host to \`push.allow\` on every node`
+    : `${destination} is not a public address: add it to \`push.allow\` on every node`
 }
 
-function allowedOf(text: string): Allowed {
+function parseAllowlistEntry(text: string): AllowlistEntry {
   if (text.includes('/')) return { host: undefined, network: ipaddr.parseCIDR(text), port: undefined }
   const [, host = '', port] = /^(\[.*\]|[^:]*)(?::(\d+))?$/.exec(text) ?? []
   return {
@@ -82,16 +84,16 @@ function isWithin(address: ReturnType<typeof ipaddr.process>, [network, bits]: R
   return address.kind() === network.kind() && address.match(network, bits)
 }
 
-function nameOf({ hostname }: URL): string {
+function hostnameOf({ hostname }: URL): string {
   return hostname.replace(/^\[|\]$/g, '').replace(/\.$/, '')
 }
 
-/** The host where it is an address and no name. */
-function literalOf(url: URL): string | undefined {
-  const name = nameOf(url)
+/** The URL's host if it is an IP address. */
+function ipLiteralOf(url: URL): string | undefined {
+  const name = hostnameOf(url)
   return ipaddr.isValid(name) ? name : undefined
 }
 
-function wrong(problem: string): TidemarkError {
+function invalidRequest(problem: string): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }

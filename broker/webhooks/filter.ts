@@ -1,4 +1,4 @@
-/** Which records a push subscription sends. */
+/** Webhook filters: conditions on a record's key, headers and value that select the records to deliver. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isJson, scalarsAt } from '../records/json-check.ts'
@@ -8,16 +8,16 @@ import { canonicalDecimal } from './decimal.ts'
 const CONDITIONS_MAX = 50
 const LENGTH_MAX = 1000
 
-/** A larger value is searched without parsing it, which is slower but takes no memory. */
+/** A larger value is scanned instead of parsed, which is slower but does not build the document in memory. */
 const PARSED_BYTES_MAX = 1024 * 1024
 
 type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
 
-/** Parts of a text that follow on each other, with anything between them. */
+/** The literal parts of a wildcard pattern, split at each `*`. */
 type Pattern = readonly string[]
 
 interface Condition {
-  /** `key`, `value`, or `header.` and its name, or `value.` and the way to a field of it. */
+  /** `key`, `value`, `header.NAME` or `value.PATH`. */
   readonly field: string
   readonly pattern: Pattern
   /** The canonical form of the pattern, if the pattern is a JSON number. */
@@ -33,15 +33,15 @@ interface Candidate {
 }
 
 export class Filter {
-  /** By field: of each, one pattern has to match. */
+  /** The conditions grouped by field. For every field, at least one condition must match. */
   readonly #fields: readonly (readonly [field: string, conditions: readonly Condition[]])[]
   readonly #readsJson: boolean
 
   /** Throws `INVALID_REQUEST`. */
   constructor(conditions: readonly string[]) {
     if (conditions.length > CONDITIONS_MAX)
-      throw wrong(`a filter of ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
-    this.#fields = [...Map.groupBy(conditions.map(conditionOf), ({ field }) => field)]
+      throw invalidRequest(`the filter has ${conditions.length} conditions, at most ${CONDITIONS_MAX} are allowed`)
+    this.#fields = [...Map.groupBy(conditions.map(parseCondition), ({ field }) => field)]
     this.#readsJson = this.#fields.some(([field]) => field.startsWith('value.'))
   }
 
@@ -60,18 +60,20 @@ export class Filter {
 }
 
 function satisfies({ text, decimal }: Candidate, condition: Condition): boolean {
-  return (decimal !== undefined && decimal === condition.decimal) || isLike(text, condition.pattern)
+  return (decimal !== undefined && decimal === condition.decimal) || matchesPattern(text, condition.pattern)
 }
 
-function conditionOf(text: string): Condition {
-  const divider = text.indexOf('=')
-  const field = text.slice(0, divider)
-  if (text.length > LENGTH_MAX) throw wrong(`a condition of ${text.length} characters, at most ${LENGTH_MAX} are allowed`)
-  if (divider < 0 || !/^(key|value|header\..+|value\..+)$/s.test(field))
-    throw wrong(`${JSON.stringify(text)} is no condition: write header.NAME=…, key=…, value=… or value.FIELD=…, with * for any text`)
-  if (/[\s!<>~]$/.test(field) || /^\s/.test(text.slice(divider + 1)))
-    throw wrong(`${JSON.stringify(text)} has more than a = between field and text: there is neither space nor != in a condition`)
-  const operand = text.slice(divider + 1)
+function parseCondition(text: string): Condition {
+  const separator = text.indexOf('=')
+  const field = text.slice(0, separator)
+  if (text.length > LENGTH_MAX) throw invalidRequest(`a filter condition has ${text.length} characters, at most ${LENGTH_MAX} are allowed`)
+  if (separator < 0 || !/^(key|value|header\..+|value\..+)$/s.test(field))
+    throw invalidRequest(
+      `invalid filter condition ${JSON.stringify(text)}: expected header.NAME=…, key=…, value=… or value.FIELD=…, where * matches any text`,
+    )
+  if (/[\s!<>~]$/.test(field) || /^\s/.test(text.slice(separator + 1)))
+    throw invalidRequest(`invalid filter condition ${JSON.stringify(text)}: the only operator is =, without spaces around it`)
+  const operand = text.slice(separator + 1)
   return { field, pattern: operand.split('*'), decimal: decimalOf(operand) }
 }
 
@@ -80,7 +82,7 @@ function decimalOf(text: string): string | undefined {
   return canonicalDecimal(text, LENGTH_MAX)
 }
 
-/** What a record has in a field: nothing, one text, or those of a list. */
+/** The record's values for a field: none, one, or several for a JSON array or a repeated header. */
 function candidatesOf({ key, value, headers }: Content, json: Fields | undefined, field: string): Iterable<Candidate> {
   const text = (bytes: Buffer | null): Candidate[] => (bytes === null ? [] : [{ text: bytes.toString() }])
   if (field === 'key') return text(key)
@@ -151,8 +153,8 @@ function valuesAt(json: unknown, path: readonly string[]): readonly unknown[] {
   return Array.isArray(found) ? found : [found]
 }
 
-/** Takes time as the text is long, whatever the pattern. */
-function isLike(text: string, [first = '', ...others]: Pattern): boolean {
+/** Does not backtrack, so the time is linear in the length of the text for any pattern. */
+function matchesPattern(text: string, [first = '', ...others]: Pattern): boolean {
   const last = others.pop()
   if (last === undefined) return text === first
   if (text.length < first.length + last.length || !text.startsWith(first) || !text.endsWith(last)) return false
@@ -166,6 +168,6 @@ function isLike(text: string, [first = '', ...others]: Pattern): boolean {
   return true
 }
 
-function wrong(problem: string): TidemarkError {
+function invalidRequest(problem: string): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }

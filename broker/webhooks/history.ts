@@ -1,38 +1,37 @@
-/** What a node has sent for one push subscription, for people. */
+/** The counters and recent requests of one webhook on one node, for status output and metrics. */
 
-/** Requests that are remembered. */
+/** The number of recent requests that are kept. */
 const ATTEMPTS_MAX = 20
 
-/** One request, and what became of it. */
-export interface PushAttempt {
-  /** When it was sent, in milliseconds since 1970. */
+/** The result of one webhook request. */
+export interface WebhookAttempt {
+  /** When the request was sent, in milliseconds since 1970. */
   readonly timeMs: number
   readonly partition: number
   readonly offset: number
-  /** Which one for this record: 1 for the first. */
+  /** The attempt number for this record, starting at 1. */
   readonly attempt: number
-  /** 0: there was no answer. */
+  /** The HTTP status. 0 if there was no response. */
   readonly status: number
   readonly tookMs: number
-  /** Why it failed; empty: it did not. */
+  /** The reason for the failure. Empty if the request succeeded. */
   readonly problem: string
 }
 
-export class PushHistory {
-  readonly #attempts: PushAttempt[] = []
+export class WebhookHistory {
+  readonly #attempts: WebhookAttempt[] = []
   delivered = 0
   failed = 0
-  /** Records that are dead letters now. */
-  givenUp = 0
-  /** Records that did not meet the filter. */
-  passedOver = 0
+  deadLettered = 0
+  /** Records that did not match the filter. */
+  filteredOut = 0
 
-  /** The newest first. */
-  get attempts(): readonly PushAttempt[] {
+  /** Newest first. */
+  get attempts(): readonly WebhookAttempt[] {
     return this.#attempts.toReversed()
   }
 
-  add(attempt: PushAttempt): void {
+  add(attempt: WebhookAttempt): void {
     if (attempt.problem === '') this.delivered++
     else this.failed++
     this.#attempts.push(attempt)

@@ -5,12 +5,15 @@
  */
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 import type { ReceivedJob } from '../queues/operations/jobs.ts'
-import type { Settlement } from '../queues/work.ts'
+import type { Settlement } from '../queues/round.ts'
 
 const LEASE_MIN_MS = 5000
 const LEASE_MAX_MS = 30_000
 
-/** Fractions of the lease duration: how often leases are checked, the age at which one is extended, and how early one counts as lost. */
+/**
+ * Fractions of the lease duration: the check interval, the age at which a lease is extended, and how long before its expiry it counts as
+ * lost.
+ */
 const CHECK_SHARE = 1 / 20
 const EXTEND_SHARE = 1 / 6
 const MARGIN_SHARE = 1 / 10
@@ -24,30 +27,30 @@ export interface LeaseKeeperParts {
   readonly clock: Clock
   readonly timers: Timers
   readonly leaseMs: number
-  /** Resolves with the extensions that the queue refused. Rejects if the result is unknown. */
+  /** Resolves with the extensions that the queue rejected. Rejects if the result is unknown. */
   readonly extend: (partition: number, extensions: readonly Settlement[]) => Promise<readonly Settlement[]>
 }
 
 interface Lease {
-  /** The earliest time (monotonic) at which it can expire. */
+  /** The earliest time (monotonic) at which the lease can expire. */
   expiresMs: number
   isExtending: boolean
   lost?: AbortController
 }
 
 export class LeaseKeeper {
-  readonly #parts: LeaseKeeperParts
+  readonly #options: LeaseKeeperParts
   readonly #leases = new Map<ReceivedJob, Lease>()
   /** Runs only while there are leases. */
   #timer: Timer | undefined
 
-  constructor(parts: LeaseKeeperParts) {
-    this.#parts = parts
+  constructor(options: LeaseKeeperParts) {
+    this.#options = options
   }
 
   /** Extends the leases of jobs that have just been received, until `release`. */
   keep(jobs: readonly ReceivedJob[]): void {
-    const { clock, timers, leaseMs } = this.#parts
+    const { clock, timers, leaseMs } = this.#options
     const nowMs = clock.monotonic()
     for (const job of jobs) this.#leases.set(job, { expiresMs: nowMs + job.leaseMs, isExtending: false })
     if (jobs.length > 0) this.#timer ??= timers.every(leaseMs * CHECK_SHARE, () => this.#check())
@@ -69,11 +72,11 @@ export class LeaseKeeper {
   }
 
   #isExpiring({ expiresMs }: Lease): boolean {
-    return expiresMs - this.#parts.clock.monotonic() <= this.#parts.leaseMs * MARGIN_SHARE
+    return expiresMs - this.#options.clock.monotonic() <= this.#options.leaseMs * MARGIN_SHARE
   }
 
   #check(): void {
-    const { clock, leaseMs } = this.#parts
+    const { clock, leaseMs } = this.#options
     const extendBeforeMs = clock.monotonic() + leaseMs * (1 - EXTEND_SHARE)
     for (const [job, lease] of this.#leases) if (this.#isExpiring(lease)) this.#lose(job)
     const due = [...this.#leases].filter(([, { expiresMs, isExtending }]) => !isExtending && expiresMs <= extendBeforeMs)
@@ -81,7 +84,7 @@ export class LeaseKeeper {
   }
 
   async #extend(partition: number, leases: readonly (readonly [ReceivedJob, Lease])[]): Promise<void> {
-    const { clock, leaseMs, extend } = this.#parts
+    const { clock, leaseMs, extend } = this.#options
     const sentMs = clock.monotonic()
     for (const [, lease] of leases) lease.isExtending = true
     const outcome = { kind: 'extend', leaseMs } as const

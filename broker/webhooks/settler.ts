@@ -1,49 +1,49 @@
 /**
- * Tells the queue what became of records that were sent. What comes while a request of the same partition is under way goes together with the
- * next: each request waits for a disk.
+ * Sends settlements to the queue, with one request in flight per partition. Each request waits for a disk write, so the settlements that
+ * arrive meanwhile are batched into the next request.
  */
-import type { Settlement } from '../queues/work.ts'
+import type { Settlement } from '../queues/round.ts'
 
-interface Waiting {
+interface Batch {
   readonly settlements: Settlement[]
   readonly settled: PromiseWithResolvers<void>
 }
 
 export class Settler {
   readonly #send: (partition: number, settlements: readonly Settlement[]) => Promise<void>
-  /** By partition: what waits for the request before it. A partition without a request under way is missing. */
-  readonly #waiting = new Map<number, Waiting>()
+  /** The next batch of each partition. A partition has an entry only while it has a request in flight. */
+  readonly #nextBatches = new Map<number, Batch>()
 
   /** `send` never rejects. */
   constructor(send: (partition: number, settlements: readonly Settlement[]) => Promise<void>) {
     this.#send = send
   }
 
-  /** Resolves when it is told. */
+  /** Resolves when the request that carries these settlements has completed. */
   async settle(partition: number, settlements: readonly Settlement[]): Promise<void> {
-    const waiting = this.#waiting.get(partition)
-    if (waiting !== undefined) {
-      waiting.settlements.push(...settlements)
-      return waiting.settled.promise
+    const nextBatch = this.#nextBatches.get(partition)
+    if (nextBatch !== undefined) {
+      nextBatch.settlements.push(...settlements)
+      return nextBatch.settled.promise
     }
-    this.#renew(partition)
+    this.#startBatch(partition)
     await this.#send(partition, settlements)
-    void this.#goOn(partition)
+    void this.#drain(partition)
     return undefined
   }
 
-  async #goOn(partition: number): Promise<void> {
+  async #drain(partition: number): Promise<void> {
     for (;;) {
-      const { settlements, settled } = this.#waiting.get(partition) as Waiting
+      const { settlements, settled } = this.#nextBatches.get(partition) as Batch
       if (settlements.length === 0) break
-      this.#renew(partition)
+      this.#startBatch(partition)
       await this.#send(partition, settlements)
       settled.resolve()
     }
-    this.#waiting.delete(partition)
+    this.#nextBatches.delete(partition)
   }
 
-  #renew(partition: number): void {
-    this.#waiting.set(partition, { settlements: [], settled: Promise.withResolvers() })
+  #startBatch(partition: number): void {
+    this.#nextBatches.set(partition, { settlements: [], settled: Promise.withResolvers() })
   }
 }

@@ -1,75 +1,78 @@
 /**
- * The push subscriptions of a node. Each node sends the records of the partitions that it leads, so that nothing has to be agreed upon: when a
- * partition gets another leader, the subscriptions go with it.
+ * Runs the webhook deliveries of a node. Each node delivers the partitions that it leads, so no coordination is needed: when leadership
+ * moves, delivery moves with it.
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { StoredSubscription } from '../../controller/metadata/push.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
-import { Delivery, type PushProgress } from './delivery.ts'
+import { Delivery, type WebhookProgress } from './delivery.ts'
 import { Destinations } from './destinations.ts'
 import { Endpoint } from './endpoint.ts'
-import { type PushAttempt, PushHistory } from './history.ts'
+import { type WebhookAttempt, WebhookHistory } from './history.ts'
 import { testMessage } from './message.ts'
+import type { DeliveryDeps } from './delivery.ts'
 
-/** How long a node that stops tries to tell the queues what became of the last records. */
+/** How long a node that is shutting down waits for the last records to be settled. */
 const SETTLE_MAX_MS = 1000
 
 export interface NamedProgress {
-  /** Of the subscription. */
+  /** The name of the webhook. */
   readonly name: string
   readonly topic: string
-  readonly progress: PushProgress
+  readonly progress: WebhookProgress
 }
 
-export class Pushes {
-  readonly #broker: Broker
+export class Webhooks {
+  readonly #broker: DeliveryDeps
   readonly #destinations: Destinations
-  /** By the name of the subscription. */
+  /** Keyed by webhook name. */
   readonly #deliveries = new Map<string, Delivery>()
-  /** By the name of the subscription. Outlives changes of it and of leaders. */
-  readonly #histories = new Map<string, PushHistory>()
-  /** Those that were stopped, until nothing of theirs is under way. */
-  readonly #ending = new Map<Delivery, Promise<void>>()
+  /** Keyed by webhook name. A history survives webhook updates and leader changes. */
+  readonly #histories = new Map<string, WebhookHistory>()
+  /** Stopped deliveries that still have unsettled records. */
+  readonly #draining = new Map<Delivery, Promise<void>>()
   readonly #unsubscribe: () => void
 
-  constructor(broker: Broker) {
+  constructor(broker: DeliveryDeps) {
     this.#broker = broker
     this.#destinations = new Destinations(broker.config.pushAllow)
-    let seen: MetadataImage['pushes'] | undefined
+    let lastWebhooks: MetadataImage['pushes'] | undefined
     this.#unsubscribe = broker.view.subscribe((image, { changedPartitions, removedTopics }) => {
-      if (image.pushes === seen && changedPartitions.length === 0 && removedTopics.length === 0) return
-      seen = image.pushes
-      this.#review(image)
+      if (image.pushes === lastWebhooks && changedPartitions.length === 0 && removedTopics.length === 0) return
+      lastWebhooks = image.pushes
+      this.#reconcile(image)
     })
-    this.#review(broker.view.image)
+    this.#reconcile(broker.view.image)
   }
 
-  /** What this node has sent for the subscriptions whose topics it leads partitions of. */
+  /** This node's statistics for each webhook that it is delivering. */
   get progress(): readonly NamedProgress[] {
-    return [...this.#deliveries].map(([name, { subscription, progress }]) => ({ name, topic: subscription.topic, progress }))
+    return [...this.#deliveries].map(([name, { webhook, progress }]) => ({ name, topic: webhook.topic, progress }))
   }
 
-  /** Sends a request without a record. */
-  async test(subscription: StoredSubscription): Promise<PushAttempt> {
-    const endpoint = this.#endpointOf(subscription)
+  /** Sends a test request without a record. */
+  async test(webhook: StoredSubscription): Promise<WebhookAttempt> {
+    const endpoint = this.#endpointOf(webhook)
     const timeMs = this.#broker.runtime.clock.now()
-    const { retryAfter: _, ...posted } = await endpoint.post(testMessage(subscription, timeMs))
+    const { retryAfter: _, ...result } = await endpoint.post(testMessage(webhook, timeMs))
     endpoint.close()
-    return { timeMs, partition: 0, offset: 0, attempt: 0, ...posted }
+    return { timeMs, partition: 0, offset: 0, attempt: 0, ...result }
   }
 
-  /** Takes no more records. Addresses may answer what is under way until `graceMs` are over. Resolves when all of it is settled. */
+  /**
+   * Graceful shutdown: stops leasing records, gives requests in flight `graceMs` to complete, then aborts the rest and waits for them to be
+   * settled.
+   */
   async finish(graceMs: number): Promise<void> {
     this.#stopAll()
-    await this.#ended(graceMs)
-    for (const delivery of this.#ending.keys()) delivery.giveUp()
-    await this.#ended(SETTLE_MAX_MS)
+    await this.#awaitDrained(graceMs)
+    for (const delivery of this.#draining.keys()) delivery.abort()
+    await this.#awaitDrained(SETTLE_MAX_MS)
   }
 
   close(): void {
     this.#stopAll()
-    for (const delivery of this.#ending.keys()) delivery.giveUp()
+    for (const delivery of this.#draining.keys()) delivery.abort()
   }
 
   #stopAll(): void {
@@ -77,38 +80,38 @@ export class Pushes {
     for (const name of [...this.#deliveries.keys()]) this.#stop(name)
   }
 
-  /** Resolves when nothing is under way any more, or after `maxMs`. */
-  async #ended(maxMs: number): Promise<void> {
+  /** Resolves when all stopped deliveries have finished, or after `maxMs`. */
+  async #awaitDrained(maxMs: number): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     const timer = this.#broker.runtime.timers.after(maxMs, resolve)
-    await Promise.race([Promise.all(this.#ending.values()), promise])
+    await Promise.race([Promise.all(this.#draining.values()), promise])
     timer.cancel()
   }
 
-  #review({ pushes, topics }: MetadataImage): void {
+  #reconcile({ pushes, topics }: MetadataImage): void {
     const { nodeId } = this.#broker.config
     for (const name of [...this.#deliveries.keys()]) if (!pushes.has(name)) this.#stop(name)
     for (const name of this.#histories.keys()) if (!pushes.has(name)) this.#histories.delete(name)
-    for (const subscription of pushes.values()) {
-      const { name, topic } = subscription
-      const led = (topics.get(topic)?.partitions ?? []).flatMap(({ leader }, number) => (leader === nodeId ? [number] : []))
-      const present = this.#deliveries.get(name)
-      if (present?.subscription === subscription && isSame(present.partitions, led)) continue
-      if (present !== undefined) this.#stop(name)
-      if (led.length > 0) this.#start(subscription, led)
+    for (const webhook of pushes.values()) {
+      const { name, topic } = webhook
+      const ledPartitions = (topics.get(topic)?.partitions ?? []).flatMap(({ leader }, number) => (leader === nodeId ? [number] : []))
+      const current = this.#deliveries.get(name)
+      if (current?.webhook === webhook && samePartitions(current.partitions, ledPartitions)) continue
+      if (current !== undefined) this.#stop(name)
+      if (ledPartitions.length > 0) this.#start(webhook, ledPartitions)
     }
   }
 
-  #start(subscription: StoredSubscription, partitions: readonly number[]): void {
-    const { name } = subscription
-    const history = this.#histories.get(name) ?? new PushHistory()
+  #start(webhook: StoredSubscription, partitions: readonly number[]): void {
+    const { name } = webhook
+    const history = this.#histories.get(name) ?? new WebhookHistory()
     this.#histories.set(name, history)
     const { log } = this.#broker.runtime
     try {
-      const endpoint = this.#endpointOf(subscription)
-      this.#deliveries.set(name, new Delivery(this.#broker, { subscription, partitions, endpoint, history }))
+      const endpoint = this.#endpointOf(webhook)
+      this.#deliveries.set(name, new Delivery(this.#broker, { webhook, partitions, endpoint, history }))
     } catch (error) {
-      // A newer version may have taken what this one does not understand.
+      // A newer version may have accepted settings that this version does not support.
       log.warn('push.not-started', { subscription: name, error: TidemarkError.from(error) })
     }
   }
@@ -122,11 +125,11 @@ export class Pushes {
     const delivery = this.#deliveries.get(name) as Delivery
     this.#deliveries.delete(name)
     delivery.stop()
-    const ending = delivery.finished().then(() => void this.#ending.delete(delivery))
-    this.#ending.set(delivery, ending)
+    const drained = delivery.finished().then(() => void this.#draining.delete(delivery))
+    this.#draining.set(delivery, drained)
   }
 }
 
-function isSame(one: readonly number[], other: readonly number[]): boolean {
+function samePartitions(one: readonly number[], other: readonly number[]): boolean {
   return one.length === other.length && one.every((number, at) => number === other[at])
 }

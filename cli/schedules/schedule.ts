@@ -1,4 +1,4 @@
-/** `tidemark schedule …`: records that are written again and again. */
+/** `tidemark schedule …`: manage cron schedules. */
 import type { Command } from 'commander'
 import type { ScheduleAdmin, ScheduleDescription } from '../../client/index.ts'
 import { collect, headersOf, wholeNumber } from '../terminal/arguments.ts'
@@ -15,42 +15,44 @@ interface CreateFlags {
   readonly partition?: string
 }
 
-/** What is done to one schedule. */
+/** The subcommands that take only a schedule name. */
 const CHANGES: readonly (readonly [name: string, description: string, method: 'pause' | 'resume' | 'delete' | 'runNow' | 'adopt'])[] = [
-  ['pause', 'write nothing until it is resumed', 'pause'],
-  ['resume', 'go on with the next time from now on', 'resume'],
+  ['pause', 'pause a schedule', 'pause'],
+  ['resume', 'resume a schedule at its next run; runs missed while it was paused are skipped', 'resume'],
   ['delete', 'delete a schedule', 'delete'],
-  ['run-now', 'write the record now, besides its times', 'runNow'],
+  ['run-now', 'write the record now, in addition to the scheduled runs', 'runNow'],
   ['adopt', 'become the owner, so that the schedule writes with your permissions', 'adopt'],
 ]
 
 const NO_OWNER = 'has no owner and writes without a permission check'
 
 export function addSchedule(program: Command): void {
-  const schedule = program.command('schedule').description('write a record again and again')
+  const schedule = program.command('schedule').description('manage cron schedules')
   schedule
     .command('create <name>')
-    .description('make a schedule; it is no error when there is the very same already')
+    .description('create a schedule; succeeds if an identical one exists')
     .requiredOption(
       '--cron <line>',
-      "minute, hour, day, month, day of the week: '0 3 * * *' is every day at three; or @hourly, @daily and so on",
+      "cron expression (minute, hour, day of month, month, day of week), such as '0 3 * * *' for 03:00 every day; or @hourly, @daily, etc.",
     )
-    .option('--zone <zone>', 'the time zone of these times, such as Europe/Berlin (default: UTC)')
-    .requiredOption('--to <topic>', 'the topic that gets the records')
-    .option('-k, --key <key>', 'the key of the records')
-    .requiredOption('--value <value>', 'the value of the records')
-    .option('-H, --header <name=value>', 'a header of the records; may be repeated', collect)
-    .option('-p, --partition <number>', 'the partition of the records, whatever their key')
+    .option('--zone <zone>', 'the time zone of the cron expression, such as Europe/Berlin (default: UTC)')
+    .requiredOption('--to <topic>', 'the topic to write to')
+    .option('-k, --key <key>', 'the record key')
+    .requiredOption('--value <value>', 'the record value')
+    .option('-H, --header <name=value>', 'a record header; may be repeated', collect)
+    .option('-p, --partition <number>', 'the partition to write to (default: chosen from the key)')
     .action((name: string, flags: CreateFlags, command: Command) => create(name, flags, command.optsWithGlobals()))
   schedule
     .command('list')
-    .description('all schedules, and when they come next')
+    .description('list schedules with their next and last run')
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
   for (const [name, description, method] of CHANGES)
     schedule
       .command(`${name} <name>`)
       .description(description)
-      .action((of: string, _flags: object, command: Command) => change(command.optsWithGlobals(), (schedules) => schedules[method](of)))
+      .action((scheduleName: string, _flags: object, command: Command) =>
+        change(command.optsWithGlobals(), (schedules) => schedules[method](scheduleName)),
+      )
 }
 
 function create(name: string, { to, cron, zone, key, value, header, partition }: CreateFlags, options: GlobalOptions): Promise<void> {
@@ -61,8 +63,8 @@ function create(name: string, { to, cron, zone, key, value, header, partition }:
     ...(partition !== undefined && { partition: wholeNumber(partition, '--partition') }),
   }
   return withClient(options, async ({ admin }) => {
-    const made = await admin.schedules.create(name, { to, cron, ...(zone !== undefined && { zone }), ...record })
-    await printRows([rowOf(made, options)], options.output)
+    const created = await admin.schedules.create(name, { to, cron, ...(zone !== undefined && { zone }), ...record })
+    await printRows([rowOf(created, options)], options.output)
   })
 }
 
@@ -70,7 +72,7 @@ function list(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const schedules = await admin.schedules.list()
     await printRows(
-      schedules.map((one) => rowOf(one, options)),
+      schedules.map((schedule) => rowOf(schedule, options)),
       options.output,
     )
     if (options.output !== 'table') return
@@ -82,11 +84,11 @@ function list(options: GlobalOptions): Promise<void> {
   })
 }
 
-function change(options: GlobalOptions, make: (schedules: ScheduleAdmin) => Promise<void>): Promise<void> {
-  return withClient(options, ({ admin }) => make(admin.schedules))
+function change(options: GlobalOptions, apply: (schedules: ScheduleAdmin) => Promise<void>): Promise<void> {
+  return withClient(options, ({ admin }) => apply(admin.schedules))
 }
 
-/** A table shows times as people read them, in the zone of the schedule. */
+/** Tables show local times in the schedule's time zone. The other formats keep milliseconds. */
 function rowOf(
   { name, topic, cron, zone, paused, next, last, raw, owner, blocked, recordHidden }: ScheduleDescription,
   { output }: GlobalOptions,

@@ -1,4 +1,4 @@
-/** `tidemark push …`: records that the cluster sends to an address, also called webhooks. */
+/** `tidemark webhook …` and its alias `tidemark push …`: manage webhooks. */
 import type { Command } from 'commander'
 import type { PushDescription, PushSettings } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -29,62 +29,74 @@ interface UpdateFlags extends SettingFlags {
   readonly to?: string
 }
 
+export function addWebhook(program: Command): void {
+  addSubcommands(program.command('webhook').description('manage webhooks, which POST the records of a topic to a URL (alias: push)'))
+}
+
+/** A hidden command instead of a commander alias, so that lazy loading, shell completion and usage lines work under this name too. */
 export function addPush(program: Command): void {
-  const push = program.command('push').description('webhooks: send the records of a topic to an address')
-  withSettings(push.command('create <name>'))
-    .description('send what is written from now on; prints the secret by which requests are signed, this one time')
-    .requiredOption('--topic <topic>', 'whose records to send')
-    .requiredOption('--to <url>', 'the address that gets them, by POST')
-    .option('--secret-stdin', 'sign with the secret that comes by standard input (whsec_…)')
-    .option('--from-start', 'also send what was written before')
+  addSubcommands(program.command('push', { hidden: true }).description('manage webhooks (alias of `tidemark webhook`)'))
+}
+
+function addSubcommands(parent: Command): void {
+  withSettings(parent.command('create <name>'))
+    .description('create a webhook for new records and print its signing secret, which cannot be shown again')
+    .requiredOption('--topic <topic>', 'the topic whose records are delivered')
+    .requiredOption('--to <url>', 'the URL that receives the records as POST requests')
+    .option('--secret-stdin', 'read the signing secret (whsec_…) from standard input instead of generating one')
+    .option('--from-start', 'also deliver the records that are already in the topic')
     .action((name: string, flags: CreateFlags, command: Command) => create(name, flags, command.optsWithGlobals()))
-  push
+  parent
     .command('list')
-    .description('all subscriptions, and how they get on')
+    .description('list webhooks with their state and delivery counts')
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
-  push
+  parent
     .command('describe <name>')
-    .description('the settings of a subscription, and its latest requests')
+    .description('show the settings and the most recent requests of a webhook')
     .action((name: string, _flags: object, command: Command) => describe(name, command.optsWithGlobals()))
-  withSettings(push.command('update <name>'))
-    .description('change what is named; a header with an empty value is taken away')
-    .option('--to <url>', 'the address that gets the records')
+  withSettings(parent.command('update <name>'))
+    .description('change the given settings; an empty header value removes the header')
+    .option('--to <url>', 'the URL that receives the records')
     .action((name: string, flags: UpdateFlags, command: Command) => update(name, flags, command.optsWithGlobals()))
-  push
+  parent
     .command('rotate-secret <name>')
-    .description('sign with a new secret, which is printed, and for a day with the old one too')
+    .description('generate and print a new signing secret; requests are also signed with the old one for 24 hours')
     .action((name: string, _flags: object, command: Command) => rotateSecret(name, command.optsWithGlobals()))
-  push
+  parent
     .command('test <name>')
-    .description('send a request without a record, and print the answer')
+    .description('send a test request without a record and print the response status')
     .action((name: string, _flags: object, command: Command) => test(name, command.optsWithGlobals()))
-  push
+  parent
     .command('pause <name>')
-    .description('send nothing until it is resumed')
+    .description('pause delivery')
     .action((name: string, _flags: object, command: Command) => pause(name, command.optsWithGlobals()))
-  push
+  parent
     .command('resume <name>')
-    .description('send again, and at once: also what waits for its next attempt')
+    .description('resume delivery and retry failed records immediately')
     .action((name: string, _flags: object, command: Command) => resume(name, command.optsWithGlobals()))
-  push
+  parent
     .command('delete <name>')
-    .description('send nothing more; one of the same name goes on where this one was')
+    .description('delete a webhook; a new webhook with the same name continues from its position')
     .action((name: string, _flags: object, command: Command) => remove(name, command.optsWithGlobals()))
 }
 
 function withSettings(command: Command): Command {
   return command
-    .option('--filter <condition>', 'only records such as header.type=order.*, key=c1 or value.country=DE; may be repeated', collect)
-    .option('-H, --header <name=value>', 'a header that is added to each request; may be repeated', collect)
-    .option('--concurrency <count>', 'requests under way at the same time, from each node (default: 10)')
-    .option('--attempts <count>', 'how often a record is sent before it is a dead letter (default: 10)')
-    .option('--answer-within <duration>', 'how long the address may take (default: 15s)')
-    .option('--backoff <duration>', 'the pause before the second attempt; each further one is three times as long (default: 5s)')
+    .option(
+      '--filter <condition>',
+      'deliver only matching records, such as header.type=order.*, key=c1 or value.country=DE; may be repeated',
+      collect,
+    )
+    .option('-H, --header <name=value>', 'add a header to every request; may be repeated', collect)
+    .option('--concurrency <count>', 'maximum number of requests in flight per node (default: 10)')
+    .option('--attempts <count>', 'number of attempts before a record is dead-lettered (default: 10)')
+    .option('--answer-within <duration>', 'request timeout (default: 15s)')
+    .option('--backoff <duration>', 'delay before the first retry; it triples with each further attempt (default: 5s)')
 }
 
 function settingsOf({ filter, header, concurrency, attempts, answerWithin, backoff }: SettingFlags): PushSettings {
   return {
-    // `--filter ''` takes the filter away.
+    // `--filter ''` removes the filter.
     ...(filter !== undefined && { filter: filter.filter((condition) => condition !== '') }),
     ...(header !== undefined && { headers: headersOf(header) }),
     ...(concurrency !== undefined && { concurrency: wholeNumber(concurrency, '--concurrency') }),
@@ -99,12 +111,14 @@ async function create(name: string, flags: CreateFlags, options: GlobalOptions):
   const secret = secretStdin ? await readSecretStdin('--secret-stdin') : undefined
   const start = fromStart ? 'earliest' : 'latest'
   await withClient(options, async ({ admin }) => {
-    const made = await admin.push.create(name, { topic, url, start, ...(secret !== undefined && { secret }), ...settingsOf(flags) })
-    if (made.secret === undefined) note(`${name} was there already, as it is wanted`)
-    else if (secret === undefined) await printSecret(name, made.secret, options)
+    const created = await admin.push.create(name, { topic, url, start, ...(secret !== undefined && { secret }), ...settingsOf(flags) })
+    if (created.secret === undefined) note(`webhook ${name} already exists with the same settings`)
+    else if (secret === undefined) await printSecret(name, created.secret, options)
     const waiting = (await admin.queues.describe({ topic, group: name })).reduce((sum, { ready, delayed }) => sum + ready + delayed, 0)
-    if (made.secret !== undefined && start === 'latest' && waiting > 0)
-      note(`${plural(waiting, 'record')} waited for the group ${name} already, and will be sent: \`tidemark queue purge\` leaves them out`)
+    if (created.secret !== undefined && start === 'latest' && waiting > 0)
+      note(
+        `group ${name} already has a backlog of ${plural(waiting, 'record')}, which will be delivered; to skip it, use \`tidemark queue purge\``,
+      )
   })
 }
 
@@ -115,24 +129,24 @@ function rotateSecret(name: string, options: GlobalOptions): Promise<void> {
 async function printSecret(name: string, secret: string, { output }: GlobalOptions): Promise<void> {
   if (output === 'table') await write(`${secret}\n`)
   else await printOne({ name, secret }, output)
-  note(`the secret by which requests of ${name} are signed; nobody can print it again`)
+  note(`this is the signing secret of webhook ${name}; it cannot be shown again`)
 }
 
 function list(options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const rows = (await admin.push.list()).map((one) => (options.output === 'table' ? rowOf(one) : { ...one }))
+    const rows = (await admin.push.list()).map((webhook) => (options.output === 'table' ? rowOf(webhook) : { ...webhook }))
     await printRows(rows, options.output)
   })
 }
 
 function describe(name: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
-    const found = await admin.push.describe(name)
+    const webhook = await admin.push.describe(name)
     if (options.output !== 'table') {
-      await printOne({ ...found }, options.output)
+      await printOne({ ...webhook }, options.output)
       return
     }
-    const { filter, headers, concurrency, attempts, timeoutMs, backoffMs, owner, recent } = found
+    const { filter, headers, concurrency, attempts, timeoutMs, backoffMs, owner, recent } = webhook
     const answerWithin = roughly(timeoutMs)
     const settings = {
       filter: filter.join(', '),
@@ -142,7 +156,7 @@ function describe(name: string, options: GlobalOptions): Promise<void> {
       answerWithin,
       backoff: roughly(backoffMs),
     }
-    await printOne({ ...rowOf(found), ...settings, owner }, 'table')
+    await printOne({ ...rowOf(webhook), ...settings, owner }, 'table')
     if (recent.length === 0) return
     await write('\n')
     await printRows(
@@ -163,11 +177,11 @@ function describe(name: string, options: GlobalOptions): Promise<void> {
 async function update(name: string, { to, ...flags }: UpdateFlags, options: GlobalOptions): Promise<void> {
   const settings = { ...(to !== undefined && { url: to }), ...settingsOf(flags) }
   if (Object.keys(settings).length === 0)
-    throw new TidemarkError('USAGE', `say what to change of ${name}, as in --to https://example.com/hooks`)
+    throw new TidemarkError('USAGE', `no settings to change for webhook ${name}: pass an option such as --to https://example.com/hooks`)
   await withClient(options, async ({ admin }) => {
     await admin.push.update(name, settings)
     const { paused } = await admin.push.describe(name)
-    note(paused ? `${name} changed, and is paused, until: tidemark push resume ${name}` : `${name} changed`)
+    note(paused ? `${name} updated, but it is paused; to resume it, run: tidemark webhook resume ${name}` : `${name} updated`)
   })
 }
 
@@ -175,43 +189,44 @@ function test(name: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     const { status, tookMs, problem } = await admin.push.test(name)
     if (options.output !== 'table') await printOne({ name, status, tookMs, problem }, options.output)
-    if (problem !== undefined) throw new TidemarkError('UNAVAILABLE', `the address has not taken it: ${problem}`, { retriable: false })
-    note(`the address answered ${status} after ${roughly(tookMs)}`)
+    if (problem !== undefined)
+      throw new TidemarkError('UNAVAILABLE', `the test request of webhook ${name} failed: ${problem}`, { retriable: false })
+    note(`the endpoint responded with status ${status} after ${roughly(tookMs)}`)
   })
 }
 
 function pause(name: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     await admin.push.pause(name)
-    note(`${name} is paused, until: tidemark push resume ${name}`)
+    note(`${name} paused; to resume it, run: tidemark webhook resume ${name}`)
   })
 }
 
 function resume(name: string, options: GlobalOptions): Promise<void> {
   return withClient(options, async ({ admin }) => {
     await admin.push.resume(name)
-    note(`${name} goes on`)
+    note(`${name} resumed`)
   })
 }
 
 async function remove(name: string, options: GlobalOptions): Promise<void> {
-  await confirm(`Send nothing more for ${name}, and forget its secret`, options)
+  await confirm(`Delete webhook ${name} and its signing secret`, options)
   await withClient(options, async ({ admin }) => {
     await admin.push.delete(name)
     note(`${name} deleted`)
   })
 }
 
-function rowOf(one: PushDescription): Row {
-  const { name, topic, url, delivered, failed, givenUp, passedOver } = one
-  const rare = { ...(givenUp > 0 && { givenUp }), ...(passedOver > 0 && { passedOver }) }
-  return { name, topic, to: url, state: stateOf(one), delivered, failed, ...rare }
+function rowOf(webhook: PushDescription): Row {
+  const { name, topic, url, delivered, failed, givenUp, passedOver } = webhook
+  const nonZeroCounts = { ...(givenUp > 0 && { givenUp }), ...(passedOver > 0 && { passedOver }) }
+  return { name, topic, to: url, state: stateOf(webhook), delivered, failed, ...nonZeroCounts }
 }
 
-/** What a person wants to know first. */
+/** The STATE column: the most important condition of the webhook. */
 function stateOf({ paused, heldUntil, trouble, recent }: PushDescription): string {
-  if (paused) return recent[0]?.status === 410 ? 'paused, because it answered 410' : 'paused'
+  if (paused) return recent[0]?.status === 410 ? 'paused, because the endpoint responded with 410' : 'paused'
   if (trouble !== undefined) return `sends nothing: ${trouble}`
-  if (heldUntil !== undefined) return `fails, left alone for ${roughly(Math.max(0, heldUntil - Date.now()))}: ${recent[0]?.problem ?? ''}`
+  if (heldUntil !== undefined) return `fails, backing off for ${roughly(Math.max(0, heldUntil - Date.now()))}: ${recent[0]?.problem ?? ''}`
   return recent[0]?.problem === undefined ? 'sends' : `fails: ${recent[0].problem}`
 }

@@ -11,7 +11,7 @@ import { checkKnown } from '../known-options.ts'
 import { encodeField } from '../serialization.ts'
 import { nameOf, refOf, type TopicName, type WrittenTopic } from '../topic.ts'
 
-/** The most records in a page, and the most ids in a request, that a node accepts. */
+/** The maximum number of records per page, and of ids per request, that a node accepts. */
 const REQUEST_RECORDS_MAX = 1000
 
 /** The undelivered delayed records of a topic. */
@@ -41,13 +41,13 @@ export interface DelayedRecord {
   readonly deliverAt: number
   /** The timestamp that the record was sent with. */
   readonly timestamp: number
-  /** Undefined: the key selects the partition when the record is due. */
+  /** The target partition. Undefined if the key selects the partition when the record is due. */
   readonly partition: number | undefined
   /** The bytes of the key. */
   readonly rawKey: Buffer | null
   /** The bytes of the value. */
   readonly raw: Buffer | null
-  /** Headers by name. Of headers with the same name, this has the last. */
+  /** Headers by name. If a name is repeated, the last value is used. */
   readonly headers: ReadonlyMap<string, Buffer | null>
   /** The record as `tidemark delayed list -o jsonl` prints it. `JSON.stringify` calls this. */
   toJSON(): RecordJson & Pick<DelayedRecord, 'id' | 'deliverAt' | 'timestamp' | 'partition'>
@@ -57,13 +57,13 @@ export interface DelayedRecord {
 export interface DelayedListOptions<K = string | Buffer> extends DelayedFilter<K>, AdminCall {
   /** The maximum number of records. Default: no limit. */
   readonly limit?: number | undefined
-  /** Continues after the record with this id, even if that record is gone. */
+  /** Continues after the record with this id, even if that record no longer exists. */
   readonly after?: string | undefined
 }
 
 /** The options of `DelayedAdmin.cancel`. Select the records with exactly one of `ids`, a filter, and `all`. */
 export interface DelayedCancelOptions<K = string | Buffer> extends DelayedFilter<K>, AdminCall {
-  /** Ids from `list`. Those of records that were already delivered or cancelled are not counted. */
+  /** Ids from `list`. Records that were already delivered or cancelled are not counted. */
   readonly ids?: readonly string[] | undefined
   /** Selects all delayed records of the topic. */
   readonly all?: boolean | undefined
@@ -112,15 +112,15 @@ export class DelayedAdmin {
     if (limit !== undefined && !(Number.isSafeInteger(limit) && limit > 0))
       throw usage(`limit is ${limit}, expected a whole number above 0`)
     const filter = await this.#encodeFilter(topic, options)
-    let left = limit ?? Number.POSITIVE_INFINITY
+    let remaining = limit ?? Number.POSITIVE_INFINITY
     let cursor = after ?? ''
     do {
-      const request = { topic: nameOf(topic), filter, cursor, limit: Math.min(left, REQUEST_RECORDS_MAX) }
+      const request = { topic: nameOf(topic), filter, cursor, limit: Math.min(remaining, REQUEST_RECORDS_MAX) }
       const { records, nextCursor } = await this.#client.call('listDelayedRecords', request, { signal })
       yield* records.map(recordOf)
-      left -= records.length
+      remaining -= records.length
       cursor = nextCursor
-    } while (cursor !== '' && left > 0)
+    } while (cursor !== '' && remaining > 0)
   }
 
   /**
@@ -168,7 +168,7 @@ export class DelayedAdmin {
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (request.dryRun) throw error
-      throw wasRetried() ? withOutcome(error, 'indeterminate') : attempts.lost(error)
+      throw wasRetried() ? withOutcome(error, 'indeterminate') : attempts.noResponseError(error)
     }
   }
 

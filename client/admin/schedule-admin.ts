@@ -1,4 +1,4 @@
-/** Administration of schedules: records that nodes write again and again, at the times of a cron line. */
+/** Administration of cron schedules. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Schedule, ScheduleAction } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { toRecordMessage } from '../../protocol/record-message.ts'
@@ -9,16 +9,16 @@ import { encodeRecord } from '../producer/record-encoding.ts'
 import { refOf, type WrittenTopic } from '../topic.ts'
 import type { OutgoingRecord } from '../types.ts'
 
-/** What is written when. */
+/** The options of `ScheduleAdmin.create`: the record to write, and when to write it. */
 export interface ScheduleOptions<K, V> extends Pick<OutgoingRecord<K, V>, 'key' | 'value' | 'headers' | 'partition'>, AdminCall {
   /**
-   * Minute, hour, day of the month, month and day of the week: `0 3 * * *` is every day at three. Before them there may be seconds. Also
-   * `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly`.
+   * A cron expression: minute, hour, day of month, month and day of week, optionally preceded by seconds. `0 3 * * *` is 03:00 every day.
+   * `@hourly`, `@daily`, `@weekly`, `@monthly` and `@yearly` are also accepted.
    */
   readonly cron: string
   /** An IANA time zone such as `Europe/Berlin`. Ambiguous abbreviations such as `BST` are rejected. Default: UTC. */
   readonly zone?: string
-  /** The topic that gets the records. */
+  /** The topic to write to. */
   readonly to: WrittenTopic<K, V>
 }
 
@@ -29,9 +29,9 @@ export interface ScheduleDescription {
   readonly cron: string
   readonly zone: string
   readonly paused: boolean
-  /** When the next record is due. Undefined: it is paused, or no time is left. */
+  /** The time of the next run. Undefined if the schedule is paused or has no future runs. */
   readonly next: number | undefined
-  /** For which time the last record was written. Undefined: none was. */
+  /** The scheduled time of the last run. Undefined if the schedule has not run yet. */
   readonly last: number | undefined
   /**
    * The principal whose permissions the schedule writes with, such as `User:billing`. Undefined: the schedule was created before all nodes
@@ -42,7 +42,7 @@ export interface ScheduleDescription {
   readonly blocked: string | undefined
   /** True if `rawKey` and `raw` are null because the caller may not read the topic. */
   readonly recordHidden: boolean
-  /** What is written, as it is stored. */
+  /** The encoded key of the record. `raw` is its encoded value. */
   readonly rawKey: Buffer | null
   readonly raw: Buffer | null
 }
@@ -56,9 +56,11 @@ export class ScheduleAdmin {
   }
 
   /**
-   * Makes a schedule. Resolves when it is durable. It is no error when there is the very same already, so that an application may do this at
-   * each start. The caller becomes the owner, unless the schedule belongs to another user.
-   * Throws `INVALID_SCHEDULE` for an ambiguous expression or a time that never comes, and `SCHEDULE_ALREADY_EXISTS` for another schedule of that name.
+   * Creates a schedule, and resolves when it is durable. Succeeds if an identical schedule exists, so an application can call this at every
+   * startup. The caller becomes the owner, unless the schedule belongs to another user.
+   *
+   * Throws `INVALID_SCHEDULE` if the cron expression is ambiguous or never matches, and `SCHEDULE_ALREADY_EXISTS` if a different schedule
+   * has this name.
    */
   async create<K, V>(
     name: string,
@@ -83,27 +85,27 @@ export class ScheduleAdmin {
     return descriptionOf((await this.#client.call('createSchedule', { schedule }, { signal })).schedule as Schedule)
   }
 
-  /** Lists all schedules by name. */
+  /** Lists the schedules, sorted by name. */
   async list(options: AdminCall = {}): Promise<ScheduleDescription[]> {
     return (await this.#client.call('listSchedules', {}, options)).schedules.map(descriptionOf)
   }
 
-  /** Nothing is written until the schedule is resumed. */
+  /** Pauses a schedule: it writes no records until it is resumed. */
   async pause(name: string, options: AdminCall = {}): Promise<void> {
     await this.#change(name, ScheduleAction.PAUSE, options)
   }
 
-  /** Goes on with the next time from now on. What was missed meanwhile is not made up. */
+  /** Resumes a schedule at its next run. Runs that were missed while it was paused are skipped. */
   async resume(name: string, options: AdminCall = {}): Promise<void> {
     await this.#change(name, ScheduleAction.RESUME, options)
   }
 
-  /** Deletes a schedule. Throws `UNKNOWN_SCHEDULE`, as the others do. */
+  /** Deletes a schedule. Like `pause`, `resume`, `runNow` and `adopt`, throws `UNKNOWN_SCHEDULE` if it does not exist. */
   async delete(name: string, options: AdminCall = {}): Promise<void> {
     await this.#change(name, ScheduleAction.DELETE, options)
   }
 
-  /** Writes the record of the schedule now, besides its times. */
+  /** Writes the schedule's record now, in addition to the scheduled runs. */
   async runNow(name: string, options: AdminCall = {}): Promise<void> {
     await this.#change(name, ScheduleAction.RUN_NOW, options)
   }
@@ -123,7 +125,7 @@ export class ScheduleAdmin {
       await this.#client.call('changeSchedule', { name, action, changeId }, attempts)
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      // An earlier attempt has deleted it, and its answer was lost.
+      // An earlier attempt deleted the schedule, but its response was lost.
       if (action === ScheduleAction.DELETE && error.code === 'UNKNOWN_SCHEDULE' && attempts.count > 1) return
       throw error
     }

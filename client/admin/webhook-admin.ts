@@ -1,4 +1,4 @@
-/** Administration of push subscriptions, also called webhooks: records that nodes send to an address. */
+/** Administration of webhooks. The public API calls them `push`, and the gRPC API calls them subscriptions. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { PushDescription as WireDescription, PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
@@ -8,83 +8,86 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import { nameOf, type TopicName } from '../topic.ts'
 
-/** As long as the hash with which requests are signed. */
+/** The output size of HMAC-SHA256, which signs the requests. */
 const SECRET_BYTES = 32
 
-/** How records are sent. */
+/** The delivery settings of a webhook. */
 export interface PushSettings {
   /**
-   * Conditions that a record has to meet, such as `header.type=order.*`, `key=c1` or `value.customer.country=DE`. `*` stands for any text. Of
-   * several for one field one has to hold, and of several fields each. Default: all records are sent.
+   * Delivers only records that match these conditions, such as `header.type=order.*`, `key=c1` or `value.customer.country=DE`. `*` matches
+   * any text. Conditions on the same field are combined with OR, and different fields with AND. Default: all records are delivered.
    */
   readonly filter?: readonly string[]
   /** Headers that are added to each request. */
   readonly headers?: Readonly<Record<string, string>>
-  /** Requests under way at the same time, from each node that leads partitions of the topic. Default: 10. */
+  /** The maximum number of requests in flight from each node that leads partitions of the topic. Default: 10. */
   readonly concurrency?: number
-  /** How often a record is sent before it is a dead letter. Default: 10. */
+  /** The number of attempts before a record is dead-lettered. Default: 10. */
   readonly attempts?: number
-  /** How long the address may take to answer. Default: 15 seconds. */
+  /** The request timeout. Default: 15 seconds. */
   readonly timeout?: Duration
-  /** The pause before the second attempt. Each further one is three times as long, up to 8 hours. Default: 5 seconds. */
+  /** The delay before the first retry. It triples with each further attempt, up to 8 hours. Default: 5 seconds. */
   readonly backoff?: Duration
 }
 
 export interface CreatePushOptions extends PushSettings, AdminCall {
   readonly topic: TopicName
-  /** By https; others only as `push.allow` of the nodes has it. */
+  /** The URL that receives the records. It must be a public HTTPS URL, unless the nodes' `push.allow` setting lists its host or network. */
   readonly url: string
-  /** By which requests are signed: `whsec_` and 24 to 64 bytes in base64. Default: a new one. */
+  /** The signing secret: `whsec_` followed by 24 to 64 bytes in base64. Default: a random secret. */
   readonly secret?: string
-  /** `latest`: what is written from now on. `earliest`: also what was written before. Default: `latest`. */
+  /** `latest` delivers the records that are produced from now on. `earliest` also delivers the existing records. Default: `latest`. */
   readonly start?: 'latest' | 'earliest'
 }
 
-/** Settings that are not named stay as they are, save the headers when `url` is on another host: they may be secret. */
+/**
+ * Omitted settings keep their values. The exception is a `url` with a different origin: it discards the existing headers, which may contain
+ * credentials.
+ */
 export interface UpdatePushOptions extends PushSettings, AdminCall {
   readonly url?: string
 }
 
-/** A push subscription, and how it gets on. Times are milliseconds since 1970. */
+/** The settings and delivery status of a webhook. Times are milliseconds since 1970. */
 export interface PushDescription {
   readonly name: string
   readonly topic: string
   readonly url: string
   readonly filter: readonly string[]
-  /** The names of the headers that are added. */
+  /** The names of the custom headers. Their values are not returned. */
   readonly headers: readonly string[]
   readonly concurrency: number
   readonly attempts: number
   readonly timeoutMs: number
   readonly backoffMs: number
-  /** Who made it, or changed it last, such as `User:app`. */
+  /** The principal that created or last updated the webhook, such as `User:app`. */
   readonly owner: string
   readonly paused: boolean
-  /** Requests that were answered with success, since the nodes were started. */
+  /** The number of successful requests since the nodes started. `failed` counts the others. */
   readonly delivered: number
   readonly failed: number
-  /** Records that did not meet the filter. */
+  /** The number of records that were skipped because they did not match the filter. */
   readonly passedOver: number
-  /** Records that were given up: they are dead letters. */
+  /** The number of records that exhausted their attempts and were dead-lettered. */
   readonly givenUp: number
-  /** Until when the address is left alone, because it failed again and again. Undefined: it is not. */
+  /** The end of the current backoff from a failing endpoint. Undefined if there is none. */
   readonly heldUntil: number | undefined
-  /** Why nothing is sent, or a node sends nothing. Undefined: that is not so. */
+  /** The reason why delivery has stopped, on all nodes or on one. Undefined if it has not. */
   readonly trouble: string | undefined
-  /** The latest requests, the newest first. */
+  /** The most recent requests, newest first. */
   readonly recent: readonly PushAttempt[]
 }
 
-/** One request, and what became of it. */
+/** The result of one webhook request. */
 export interface PushAttempt {
   readonly time: number
   readonly partition: number
   readonly offset: bigint
   readonly attempt: number
-  /** Undefined: there was no answer. */
+  /** The HTTP status. Undefined if there was no response. */
   readonly status: number | undefined
   readonly tookMs: number
-  /** Why it failed. Undefined: it did not. */
+  /** The reason for the failure. Undefined if the request succeeded. */
   readonly problem: string | undefined
 }
 
@@ -100,7 +103,10 @@ const KNOWN_SETTINGS: KnownOptions<PushSettings & AdminCall> = {
 const KNOWN_CREATE: KnownOptions<CreatePushOptions> = { ...KNOWN_SETTINGS, topic: true, url: true, secret: true, start: true }
 const KNOWN_UPDATE: KnownOptions<UpdatePushOptions> = { ...KNOWN_SETTINGS, url: true }
 
-/** Administration of push subscriptions: `tidemark.admin.push`. */
+/**
+ * Administration of webhooks: `tidemark.admin.push`. Methods that refer to an existing webhook throw `UNKNOWN_SUBSCRIPTION` if there is
+ * none with that name.
+ */
 export class PushAdmin {
   readonly #client: ClusterClient
 
@@ -109,50 +115,52 @@ export class PushAdmin {
   }
 
   /**
-   * Makes a subscription. Resolves, when it is durable, with the secret by which its requests are signed; nobody can read that again. Nothing
-   * happens when there is the very same already, so that an application may do this at each start: the secret is undefined then. Throws
-   * `SUBSCRIPTION_ALREADY_EXISTS` for another one of that name.
+   * Creates a webhook. Resolves with its signing secret when the webhook is durable. The secret cannot be read again later.
+   *
+   * If an identical webhook exists, nothing changes and `secret` is undefined, so an application can call this at every startup. Throws
+   * `SUBSCRIPTION_ALREADY_EXISTS` if a different webhook has this name.
    */
   async create(name: string, options: CreatePushOptions): Promise<{ readonly secret: string | undefined }> {
-    checkKnown(options, KNOWN_CREATE, 'a push subscription')
-    const { topic, url, secret: wanted, start = 'latest', filter = [], headers = {}, signal } = options
+    checkKnown(options, KNOWN_CREATE, 'a webhook')
+    const { topic, url, secret: givenSecret, start = 'latest', filter = [], headers = {}, signal } = options
     checkChoice(start, ['latest', 'earliest'], 'start')
-    const numbers = { concurrency: 0, attemptsMax: 0, timeoutMs: 0, backoffMs: 0, ...numbersOf(options) }
+    const numbers = { concurrency: 0, attemptsMax: 0, timeoutMs: 0, backoffMs: 0, ...numericSettingsOf(options) }
     const subscription = { name, topic: nameOf(topic), url, filter: [...filter], headers: { ...headers }, ...numbers }
-    // Made here and not by the node, so that it is known although an answer may be lost.
-    const proposed = wanted ?? this.#newSecret()
+    // The client generates the secret, so that it still has the secret if the response is lost.
+    const proposed = givenSecret ?? this.#newSecret()
     const { secret } = await this.#client.call(
       'createSubscription',
       { subscription, secret: proposed, fromStart: start === 'earliest' },
       { signal },
     )
-    if (secret === '' && wanted !== undefined)
-      throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `subscription ${name} exists, and is signed with another secret`)
+    if (secret === '' && givenSecret !== undefined)
+      throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} already exists with a different signing secret`)
     return { secret: secret || undefined }
   }
 
-  /** Changes what is named. Throws `UNKNOWN_SUBSCRIPTION`, as all below do. */
+  /** Changes the given settings of a webhook. */
   async update(name: string, options: UpdatePushOptions): Promise<void> {
-    checkKnown(options, KNOWN_UPDATE, 'an update of a push subscription')
+    checkKnown(options, KNOWN_UPDATE, 'a webhook update')
     const { url, filter, headers = {}, signal } = options
     const conditions = filter && { conditions: [...filter] }
-    const change = { name, url, filter: conditions, headers: { ...headers }, newSecret: '', ...numbersOf(options) }
+    const change = { name, url, filter: conditions, headers: { ...headers }, newSecret: '', ...numericSettingsOf(options) }
     await this.#client.call('updateSubscription', change, { signal })
   }
 
-  /** Signs requests with a new secret, and for a day with the one before too. Resolves with it. */
+  /** Replaces the signing secret and resolves with the new one. For 24 hours, requests are also signed with the previous secret. */
   async rotateSecret(name: string, { signal }: AdminCall = {}): Promise<string> {
     const newSecret = this.#newSecret()
     await this.#client.call('updateSubscription', { name, filter: undefined, headers: {}, newSecret }, { signal })
     return newSecret
   }
 
-  /** Lists all subscriptions by name. */
+  /** Lists the webhooks, sorted by name. */
   async list({ signal }: AdminCall = {}): Promise<PushDescription[]> {
     const { subscriptions } = await this.#client.call('listSubscriptions', { name: '' }, { signal })
     return subscriptions.map(descriptionOf)
   }
 
+  /** Returns the settings and delivery status of a webhook. */
   async describe(name: string, { signal }: AdminCall = {}): Promise<PushDescription> {
     const { subscriptions } = await this.#client.call('listSubscriptions', { name }, { signal })
     const [found] = subscriptions
@@ -160,31 +168,31 @@ export class PushAdmin {
     return descriptionOf(found)
   }
 
-  /** Sends nothing until `resume`. */
+  /** Pauses delivery until `resume` is called. */
   async pause(name: string, { signal }: AdminCall = {}): Promise<void> {
     await this.#client.call('pauseSubscription', { name }, { signal })
   }
 
-  /** Sends again, and at once: also what waits for its next attempt, and to an address that was left alone. */
+  /** Resumes delivery. Also cancels all backoffs, so that failed records are retried immediately. */
   async resume(name: string, { signal }: AdminCall = {}): Promise<void> {
     await this.#client.call('resumeSubscription', { name }, { signal })
   }
 
-  /** Sends a request without a record, and resolves with what became of it. */
+  /** Sends a test request without a record, and resolves with the result. */
   async test(name: string, { signal }: AdminCall = {}): Promise<Pick<PushAttempt, 'status' | 'tookMs' | 'problem'>> {
     const { attempt } = await this.#client.call('testSubscription', { name }, { signal })
     const { status = 0, tookMs = 0, problem = '' } = attempt ?? {}
     return { status: status || undefined, tookMs, problem: problem || undefined }
   }
 
-  /** Sends nothing more. A subscription that is made under the same name goes on where this one was. */
+  /** Deletes a webhook. A new webhook with the same name continues from its position. */
   async delete(name: string, { signal }: AdminCall = {}): Promise<void> {
     const attempts = new Attempts({ signal })
     try {
       await this.#client.call('deleteSubscription', { name }, attempts)
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      // An earlier attempt has deleted it, and its answer was lost.
+      // An earlier attempt deleted the webhook, but its response was lost.
       if (error.code !== 'UNKNOWN_SUBSCRIPTION' || attempts.count <= 1) throw error
     }
   }
@@ -194,8 +202,8 @@ export class PushAdmin {
   }
 }
 
-/** What is given of them, in the form of the wire. */
-function numbersOf({
+/** The numeric settings that are set, with their gRPC field names. */
+function numericSettingsOf({
   concurrency,
   attempts,
   timeout,
@@ -209,10 +217,10 @@ function numbersOf({
   }
 }
 
-/** On the wire 0 means the default, which nobody means who writes it. */
-function positive(value: number, what: string): number {
+/** Rejects 0, which the gRPC API would interpret as the default value. */
+function positive(value: number, optionName: string): number {
   if (Number.isSafeInteger(value) && value > 0) return value
-  throw new TidemarkError('USAGE', `${what} is ${value}, expected more than 0`)
+  throw new TidemarkError('USAGE', `${optionName} is ${value}, expected a whole number above 0`)
 }
 
 function descriptionOf({ subscription, owner, paused, trouble, nodes }: WireDescription): PushDescription {

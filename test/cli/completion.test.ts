@@ -47,6 +47,14 @@ describe('suggestions', () => {
     expect(await after()).not.toContain('complete')
   })
 
+  it('are the same for `webhook` and its alias `push`', async () => {
+    expect(await after()).toEqual(expect.arrayContaining(['webhook', 'push']))
+    expect(await after('webhook')).toEqual(expect.arrayContaining(['create', 'rotate-secret']))
+    expect(await after('webhook', 'create')).toContain('--from-start')
+    expect(await after('push')).toEqual(await after('webhook'))
+    expect(await after('push', 'create')).toEqual(await after('webhook', 'create'))
+  })
+
   it('find the command behind options and their values', async () => {
     expect(await after('--bootstrap', 'produce', '-y', 'topic')).toContain('create')
     expect(await after('topic', '--timeout', '5s')).toContain('create')

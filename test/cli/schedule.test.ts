@@ -22,5 +22,5 @@ it('a cron line that never comes is refused', async () => {
   await createTopic('late')
   const { code, stderr } = await cli(['schedule', 'create', 's', '--cron', '0 0 31 2 *', '--to', 'late', '--value', 'x'])
   expect(code).not.toBe(0)
-  expect(stderr).toMatch(/"0 0 31 2 \*" never comes.*\[INVALID_SCHEDULE\]/)
+  expect(stderr).toMatch(/"0 0 31 2 \*" never matches.*\[INVALID_SCHEDULE\]/)
 })

@@ -7,7 +7,6 @@ import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
 import { isoOf } from '../../../protocol/times.ts'
 import type { AclOperation, Permission } from '../../access/access.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
 import { checkDelayedAdminSupported } from '../delay-feature.ts'
 import { formatId, parseId } from '../delayed-id.ts'
 import { mergePages } from '../delayed-pages.ts'
@@ -23,8 +22,16 @@ import type {
 } from '../delayed-requests.ts'
 import type { ScheduleShard } from '../schedule-shard.ts'
 import { cancelInShard, listInShard, type ShardCancellation } from '../shard-queries.ts'
-import { topicOf, wrong } from './delayed-records.ts'
+import { topicOf } from './delayed-records.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Schedules } from '../schedules.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+
+export type DelayedAdminDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'view'> & {
+  readonly lazySchedules: LazyCoordinator<Schedules>
+}
 
 const PAGE_RECORDS_DEFAULT = 100
 const PAGE_RECORDS_MAX = 1000
@@ -32,7 +39,7 @@ const IDS_MAX = 1000
 
 export async function countDelayedRecords(
   context: RequestContext,
-  broker: Broker,
+  broker: DelayedAdminDeps,
   { topic, shard: onlyShard }: CountDelayedRecordsRequest,
 ): Promise<CountDelayedRecordsResponse> {
   broker.checkServing()
@@ -43,7 +50,7 @@ export async function countDelayedRecords(
       broker.lazySchedules.loaded.atShard(context, shard, {
         kind: 'read',
         permissions,
-        local: (led) => ({ topics: countsIn(broker, led, topicId) }),
+        local: (localShard) => ({ topics: countsIn(broker, localShard, topicId) }),
         remote: (node) => node.countDelayedRecords({ topic, shard }),
       }),
     ),
@@ -59,20 +66,20 @@ export async function countDelayedRecords(
 
 export async function listDelayedRecords(
   context: RequestContext,
-  broker: Broker,
+  broker: DelayedAdminDeps,
   request: ListDelayedRecordsRequest,
 ): Promise<ListDelayedRecordsResponse> {
   broker.checkServing()
   const { permissions, topicId } = await authorized(context, broker, 'read', request.topic)
   const limit = request.limit || PAGE_RECORDS_DEFAULT
-  if (limit > PAGE_RECORDS_MAX) throw wrong(`the page limit is ${limit}, at most ${PAGE_RECORDS_MAX} is allowed`, 'LIMIT_EXCEEDED')
+  if (limit > PAGE_RECORDS_MAX) throw invalidRequest(`the page limit is ${limit}, at most ${PAGE_RECORDS_MAX} is allowed`, 'LIMIT_EXCEEDED')
   const query = { topicId, filter: checkedFilter(request.filter), cursor: request.cursor === '' ? undefined : parseId(request.cursor) }
   const pages = await Promise.all(
     (await shardsOf(broker, request.shard)).map((shard) =>
       broker.lazySchedules.loaded.atShard(context, shard, {
         kind: 'read',
         permissions,
-        local: (led) => listInShard(led, { ...query, shard }, limit),
+        local: (localShard) => listInShard(localShard, { ...query, shard }, limit),
         remote: (node) => node.listDelayedRecords({ ...request, shard }),
       }),
     ),
@@ -83,7 +90,7 @@ export async function listDelayedRecords(
 /** Works through the shards in order, and returns a cursor at the first one that has more matching records than one step cancels. */
 export async function cancelDelayedRecords(
   context: RequestContext,
-  broker: Broker,
+  broker: DelayedAdminDeps,
   request: CancelDelayedRecordsRequest,
 ): Promise<CancelDelayedRecordsResponse> {
   broker.checkServing()
@@ -101,7 +108,7 @@ export async function cancelDelayedRecords(
       .atShard<ShardCancellation>(context, shard, {
         kind: request.dryRun ? 'read' : 'idempotent',
         permissions,
-        local: (led) => cancelInShard(led, query, shardIds, request.dryRun),
+        local: (localShard) => cancelInShard(localShard, query, shardIds, request.dryRun),
         remote: (node) => node.cancelDelayedRecords({ ...request, shard, cursor: query.cursor === undefined ? '' : request.cursor }),
         onIndeterminate: () => {
           total.lowerBound = !request.dryRun
@@ -121,7 +128,7 @@ export async function cancelDelayedRecords(
 /** Checks the permission before it looks the topic up, so that the error does not reveal whether the topic exists. */
 async function authorized(
   { access }: RequestContext,
-  broker: Broker,
+  broker: DelayedAdminDeps,
   operation: AclOperation,
   topic: string,
 ): Promise<{ readonly permissions: readonly Permission[]; readonly topicId: string }> {
@@ -130,16 +137,16 @@ async function authorized(
   return { permissions: [[operation, 'topic', topic]], topicId }
 }
 
-async function shardsOf(broker: Broker, onlyShard: number | undefined): Promise<number[]> {
+async function shardsOf(broker: DelayedAdminDeps, onlyShard: number | undefined): Promise<number[]> {
   checkDelayedAdminSupported(broker.view.image)
   const count = await broker.lazySchedules.loaded.shardCount()
   if (onlyShard === undefined) return Array.from({ length: count }, (_, shard) => shard)
-  if (onlyShard >= count) throw wrong(`${SCHEDULED_TOPIC} has no partition ${onlyShard}`)
+  if (onlyShard >= count) throw invalidRequest(`${SCHEDULED_TOPIC} has no partition ${onlyShard}`)
   return [onlyShard]
 }
 
 /** Omits deleted topics, whose records stay in the shard until they are due. */
-function countsIn({ view }: Broker, shard: ScheduleShard, onlyTopicId: string | undefined): DelayedRecordCount[] {
+function countsIn({ view }: DelayedAdminDeps, shard: ScheduleShard, onlyTopicId: string | undefined): DelayedRecordCount[] {
   return [...shard.checkActive().counts].flatMap(([topicId, { waiting, due }]) => {
     const topic = view.image.topicNamesById.get(topicId)
     return topic === undefined || (onlyTopicId ?? topicId) !== topicId ? [] : [{ topic, waiting, due }]
@@ -149,7 +156,7 @@ function countsIn({ view }: Broker, shard: ScheduleShard, onlyTopicId: string | 
 function checkedFilter(filter: DelayedRecordFilter = {}): DelayedRecordFilter {
   const { dueFromMs, dueBeforeMs } = filter
   if (dueFromMs !== undefined && dueBeforeMs !== undefined && dueFromMs >= dueBeforeMs)
-    throw wrong(`the due time range from ${isoOf(dueFromMs)} to before ${isoOf(dueBeforeMs)} is empty`)
+    throw invalidRequest(`the due time range from ${isoOf(dueFromMs)} to before ${isoOf(dueBeforeMs)} is empty`)
   return filter
 }
 
@@ -157,6 +164,6 @@ function checkedFilter(filter: DelayedRecordFilter = {}): DelayedRecordFilter {
 function checkSelection({ ids, filter = {}, all }: CancelDelayedRecordsRequest): void {
   const hasFilter = Object.values(filter).some((value) => value !== undefined)
   if ([ids.length > 0, hasFilter, all].filter(Boolean).length !== 1)
-    throw wrong('select the delayed records to cancel in exactly one way: by ids, by a filter (key, due time), or with `all`')
-  if (ids.length > IDS_MAX) throw wrong(`${ids.length} ids in one request, at most ${IDS_MAX} are allowed`, 'LIMIT_EXCEEDED')
+    throw invalidRequest('select the delayed records to cancel in exactly one way: by ids, by a filter (key, due time), or with `all`')
+  if (ids.length > IDS_MAX) throw invalidRequest(`${ids.length} ids in one request, at most ${IDS_MAX} are allowed`, 'LIMIT_EXCEEDED')
 }

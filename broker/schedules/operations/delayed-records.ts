@@ -1,96 +1,102 @@
-/** Delaying records: they are kept until they are due, and then written into their topic. */
+/** Validates and stores delayed records. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { BatchBuilder, type ProducerStamp } from '../../../protocol/batch-builder.ts'
-import { type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
-import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, tooFarAhead } from '../../../protocol/delays.ts'
-import type { Broker } from '../../broker.ts'
+import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, delayTooLongError } from '../../../protocol/delays.ts'
 import { headersWhenMoved, withoutReservedHeaders } from '../reserved-headers.ts'
-import type { WaitingRecord } from '../schedule-records.ts'
+import type { WaitingRecord } from '../waiting-record.ts'
 import { refusalOf } from '../../records/new-records.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Schedules } from '../schedules.ts'
+import type { AccessServices } from '../../access/services.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
 
-/** A record, and when it is due: after a time from now on, or at a point in time, in milliseconds since 1970. */
+export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'quotas' | 'view'> & {
+  readonly lazySchedules: LazyCoordinator<Schedules>
+}
+
+/** A record with its due time: a delay from now, or a time in milliseconds since 1970. */
 export interface DelayedRecord extends Omit<WaitingRecord, 'topicId' | 'delayStartMs'> {
   readonly due: { readonly afterMs: number } | { readonly atMs: number }
-  /** The delay that the application asked for, if `due` was derived from it. Default: `afterMs`. */
+  /** The delay that the application requested, if `due` was derived from it. Default: `afterMs`. */
   readonly originalDelayMs?: number | undefined
 }
 
 export interface DelayRecordsRequest {
   readonly topic: string
-  /** Undefined: the topic of that name, whichever it is. */
+  /** If undefined, the topic is identified by name only. */
   readonly topicId: string | undefined
-  /** Undefined: repeated records are not recognised. */
+  /** If undefined, retries are not deduplicated. */
   readonly producer: ProducerStamp | undefined
   readonly records: readonly DelayedRecord[]
 }
 
-/** Resolves when the records are durable, with the times at which they are due. Rejects with what is wrong with one of them, and keeps none. */
-export async function delayRecords(context: RequestContext, broker: Broker, request: DelayRecordsRequest): Promise<number[]> {
+/** Resolves with the due times when the records are durable. If a record is invalid, rejects and stores none of them. */
+export async function delayRecords(context: RequestContext, broker: DelayedRecordsDeps, request: DelayRecordsRequest): Promise<number[]> {
   broker.checkServing()
   const { producer, records } = request
   context.access.check('write', 'topic', request.topic)
   if (records.length > DELAYED_RECORDS_MAX)
-    throw wrong(`${records.length} delayed records in one request, at most ${DELAYED_RECORDS_MAX} are allowed`, 'LIMIT_EXCEEDED')
-  // Another node has asked already.
+    throw invalidRequest(`${records.length} delayed records in one request, at most ${DELAYED_RECORDS_MAX} are allowed`, 'LIMIT_EXCEEDED')
+  // The forwarding node has already checked the quota.
   const overQuota = context.isForwarded ? undefined : broker.quotas.refusal(context)
   if (overQuota !== undefined) throw overQuota
-  await broker.catchUp.knowingPartitions(request.topic, records)
+  await broker.catchUp.ensurePartitions(request.topic, records)
   const topic = await topicOf(broker, request)
   const schedules = broker.lazySchedules.loaded
   const nowMs = schedules.nowMs()
-  const kept = records.map(({ due, originalDelayMs, ...sent }) => {
+  const timed = records.map(({ due, originalDelayMs, ...sent }) => {
     const record = { ...sent, headers: withoutReservedHeaders(sent.headers) }
     const dueMs = 'afterMs' in due ? nowMs + due.afterMs : due.atMs
-    if (dueMs - nowMs > DELAY_MAX_MS) throw tooFarAhead(dueMs)
+    if (dueMs - nowMs > DELAY_MAX_MS) throw delayTooLongError(dueMs)
     checkRecord(topic, record)
     const delayMs = originalDelayMs ?? ('afterMs' in due ? due.afterMs : undefined)
     if (delayMs !== undefined && delayMs > Math.min(DELAY_MAX_MS, dueMs))
-      throw wrong(
+      throw invalidRequest(
         `the original delay of a record is ${delayMs} ms: it must be at most ten years, and begin after 1970`,
         'INVALID_TIMESTAMP',
       )
     return { ...record, topicId: topic.topicId, dueMs, delayStartMs: delayMs === undefined ? undefined : dueMs - delayMs }
   })
-  if (kept.length === 0) return []
-  const dueTimes = await schedules.keep({ topic: topic.name, topicId: topic.topicId, producer, records: kept }, context)
+  if (timed.length === 0) return []
+  const dueTimes = await schedules.store({ topic: topic.name, topicId: topic.topicId, producer, records: timed }, context)
   if (!context.isForwarded)
     broker.quotas.count(
       'producer_byte_rate',
       context,
-      kept.reduce((sum, record) => sum + bytesOf(record), 0),
+      timed.reduce((sum, record) => sum + bytesOf(record), 0),
     )
   return dueTimes
 }
 
-/** Throws for a topic that is not there, or that only tidemark writes to. Undefined as its id: whichever has the name. */
+/** Throws if the topic does not exist or is internal. If `topicId` is defined, it must match. */
 export async function topicOf(
-  { view, catchUp }: Broker,
+  { view, catchUp }: Pick<NodeServices, 'catchUp' | 'view'>,
   { topic, topicId }: Pick<DelayRecordsRequest, 'topic' | 'topicId'>,
 ): Promise<TopicMetadata> {
-  if (isInternalTopic(topic)) throw wrong(`topic ${topic} is internal: only tidemark writes to it`)
+  if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal: only tidemark writes to it`)
   const known = view.image.topics.get(topic)
-  // Another node may know a newer topic of that name.
-  if (known === undefined || (topicId !== undefined && known.topicId !== topicId)) await catchUp.present()
+  // This node's metadata may be stale.
+  if (known === undefined || (topicId !== undefined && known.topicId !== topicId)) await catchUp.sync()
   const found = view.image.topics.get(topic)
-  if (found === undefined) throw wrong(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
+  if (found === undefined) throw invalidRequest(`no topic named ${JSON.stringify(topic)}`, 'UNKNOWN_TOPIC')
   if (topicId !== undefined && found.topicId !== topicId)
-    throw wrong(`topic ${topic} was created again: its id is ${found.topicId}, the request has ${topicId}`, 'UNKNOWN_TOPIC_ID')
+    throw invalidRequest(
+      `topic ${topic} was deleted and recreated: its id is ${found.topicId}, but the request has ${topicId}`,
+      'UNKNOWN_TOPIC_ID',
+    )
   return found
 }
 
-/** Throws what the topic would say when the record is due, and nobody is there to hear it. */
+/** Validates the record against the topic's settings now, because there is no caller to report an error to when it is due. */
 export function checkRecord(topic: TopicMetadata, record: Omit<WaitingRecord, 'topicId'>): void {
   const refusal = refusalOf(topic, { ...record, headers: headersWhenMoved(record) })
   if (refusal !== undefined) throw refusal
 }
 
-/** The most that the record takes in its topic. */
+/** An upper bound on the record's size in its topic. */
 function bytesOf(record: Omit<WaitingRecord, 'topicId'>): number {
   return BatchBuilder.sizeBoundBytes(record.key, record.value, headersWhenMoved(record))
-}
-
-export function wrong(problem: string, code: ErrorCode = 'INVALID_REQUEST'): TidemarkError {
-  return new TidemarkError(code, problem, { outcome: 'failed' })
 }

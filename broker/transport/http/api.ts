@@ -1,17 +1,22 @@
-/** What a node answers over HTTP beyond its health. Loaded by the first request for it. */
-import { Contract } from '../../../protocol/contract.ts'
+/**
+ * Routes all HTTP requests except health checks and metrics. Loaded on the first such request.
+ *
+ * This does not use a web framework: there are seven routes with one path parameter each, and request bodies must be read under the node's
+ * memory budget, which rules out a framework's body parsing.
+ */
+import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { stillStarting } from '../grpc/status.ts'
-import { ContractCalls } from './contract-calls.ts'
+import { ConnectCalls } from './connect-calls.ts'
 import { Console } from './console.ts'
 import { deferEvents, wantsEvents } from './event-stream.ts'
 import { accessOf, contextOf, type Exchange, pathOf, replyError, replyJson } from './exchange.ts'
-import type { HttpNode } from './http-server.ts'
+import type { HttpNode } from './http-node.ts'
 import { badRequest } from './json.ts'
 import { NodeGateway } from './node-gateway.ts'
-import { answerOrigin } from './origins.ts'
+import { handleOrigin } from './origins.ts'
 import { receive, settle } from './queue-jobs.ts'
 import { readRecords } from './record-reads.ts'
 import { writeRecords } from './record-writes.ts'
@@ -19,31 +24,31 @@ import { type BodyExchange, BodyMemory, RequestBody } from './request-body.ts'
 
 interface Route {
   readonly method: string
-  /** `{topic}` stands for the name that `answer` gets. */
+  /** The `{topic}` segment is passed to `handle` as `name`. */
   readonly path: string
-  answer(exchange: BodyExchange, broker: Broker, context: RequestContext, name: string): Promise<void>
+  handle(exchange: BodyExchange, broker: Broker, context: RequestContext, name: string): Promise<void>
 }
 
 const TOPIC = '{topic}'
 
 export const ROUTES: readonly Route[] = [
-  { method: 'GET', path: '/topics/{topic}/records', answer: readRecords },
-  { method: 'POST', path: '/topics/{topic}/records', answer: writeRecords },
-  { method: 'POST', path: '/queues/{topic}/receive', answer: receive },
-  { method: 'POST', path: '/queues/{topic}/ack', answer: settle('ack') },
-  { method: 'POST', path: '/queues/{topic}/retry', answer: settle('retry') },
-  { method: 'POST', path: '/queues/{topic}/reject', answer: settle('reject') },
-  { method: 'POST', path: '/queues/{topic}/extend', answer: settle('extend') },
+  { method: 'GET', path: '/topics/{topic}/records', handle: readRecords },
+  { method: 'POST', path: '/topics/{topic}/records', handle: writeRecords },
+  { method: 'POST', path: '/queues/{topic}/receive', handle: receive },
+  { method: 'POST', path: '/queues/{topic}/ack', handle: settle('ack') },
+  { method: 'POST', path: '/queues/{topic}/retry', handle: settle('retry') },
+  { method: 'POST', path: '/queues/{topic}/reject', handle: settle('reject') },
+  { method: 'POST', path: '/queues/{topic}/extend', handle: settle('extend') },
 ]
 
-/** Once: what comes from a node is for this one. */
-const FOR_ANOTHER_NODE = /^\/nodes\/(\d{1,10})(\/(?!nodes\/).*)$/
+/** Matches `/nodes/ID/…`, but not a nested prefix, so a request is forwarded at most once. */
+const NODE_PREFIX = /^\/nodes\/(\d{1,10})(\/(?!nodes\/).*)$/
 
 export class Api {
   readonly #node: HttpNode
-  readonly #contract = new Contract()
+  readonly #descriptors = new ApiDescriptors()
   #bodyMemory: BodyMemory | undefined
-  #calls: ContractCalls | undefined
+  #calls: ConnectCalls | undefined
   #console: Console | undefined
   #gateway: NodeGateway | undefined
 
@@ -51,19 +56,20 @@ export class Api {
     this.#node = node
   }
 
-  async answer(exchange: Exchange): Promise<void> {
+  async handle(exchange: Exchange): Promise<void> {
     try {
       await this.#route(exchange)
     } catch (caught) {
       const error = TidemarkError.from(caught)
       if (error.code === 'INTERNAL') this.#node.broker()?.runtime.log.error('http.failed', { path: exchange.request.url, error })
-      if (!exchange.response.headersSent) this.#refuse(exchange, error)
+      if (!exchange.response.headersSent) this.#replyError(exchange, error)
     }
   }
 
-  #refuse(exchange: Exchange, error: TidemarkError): void {
+  #replyError(exchange: Exchange, error: TidemarkError): void {
     if (!error.retriable || !wantsEvents(exchange.request)) replyError(exchange, error)
-    // A node that is starting sets no CORS headers yet. A browser takes that as final too, but not a lost connection.
+    // A starting node sets no CORS headers yet. An `EventSource` treats that as a permanent failure, but reconnects after a lost
+    // connection.
     else if (this.#node.broker() === undefined) exchange.response.destroy()
     else deferEvents(exchange.response, error)
   }
@@ -71,69 +77,69 @@ export class Api {
   async #route(exchange: Exchange): Promise<void> {
     const broker = this.#node.broker()
     if (broker === undefined) throw stillStarting()
-    if (answerOrigin(exchange, broker)) return
+    if (handleOrigin(exchange, broker)) return
     const { request } = exchange
     const path = pathOf(request)
     if (path === '/openapi.json' && request.method === 'GET') {
       const { openApi } = await import('./openapi.ts')
-      replyJson(exchange, 200, openApi(this.#contract, broker.version))
+      replyJson(exchange, 200, openApi(this.#descriptors, broker.status.version))
       return
     }
-    const [, nodeId, passedOn] = FOR_ANOTHER_NODE.exec(request.url ?? '') ?? []
-    if (nodeId !== undefined && passedOn !== undefined) {
+    const [, nodeId, forwardedPath] = NODE_PREFIX.exec(request.url ?? '') ?? []
+    if (nodeId !== undefined && forwardedPath !== undefined) {
       this.#gateway ??= new NodeGateway(broker, this.#node.tls)
-      await this.#gateway.passOn(exchange, Number(nodeId), passedOn)
+      await this.#gateway.forward(exchange, Number(nodeId), forwardedPath)
       return
     }
     this.#bodyMemory ??= new BodyMemory(broker.config.limits, broker.runtime)
     const body = new RequestBody(request, this.#bodyMemory)
     try {
-      await this.#answerHere({ ...exchange, body }, broker, path)
+      await this.#handleLocally({ ...exchange, body }, broker, path)
     } finally {
       body.release()
     }
   }
 
-  async #answerHere(exchange: BodyExchange, broker: Broker, path: string): Promise<void> {
+  async #handleLocally(exchange: BodyExchange, broker: Broker, path: string): Promise<void> {
     const { request } = exchange
     if (path.startsWith('/tidemark.v1.') && request.method === 'POST') {
-      this.#calls ??= new ContractCalls(broker, this.#contract)
-      await this.#calls.answer(exchange)
+      this.#calls ??= new ConnectCalls(broker, this.#descriptors)
+      await this.#calls.handle(exchange)
       return
     }
-    if (await this.#answerConsole(exchange, broker)) return
+    if (await this.#handleConsole(exchange, broker)) return
     const { route, name } = routeOf(request.method, path)
     broker.checkServing()
-    await route.answer(exchange, broker, contextOf(exchange, broker, await accessOf(broker, exchange)), name)
+    await route.handle(exchange, broker, contextOf(exchange, broker, await accessOf(broker, exchange)), name)
   }
 
-  async #answerConsole(exchange: Exchange, broker: Broker): Promise<boolean> {
+  async #handleConsole(exchange: Exchange, broker: Broker): Promise<boolean> {
     const { console } = this.#node
     if (console === undefined || !/^(GET|HEAD)$/.test(exchange.request.method ?? '')) return false
     this.#console ??= new Console(broker, console)
-    return this.#console.answer(exchange)
+    return this.#console.handle(exchange)
   }
 }
 
-/** Throws `UNSUPPORTED`. */
+/** Throws `UNSUPPORTED` if no route matches. */
 function routeOf(method = '', path: string): { readonly route: Route; readonly name: string } {
   const parts = path.split('/')
-  const fitting = ROUTES.filter((route) => {
-    const wanted = route.path.split('/')
-    return wanted.length === parts.length && wanted.every((part, place) => part === TOPIC || part === parts[place])
+  const matching = ROUTES.filter((route) => {
+    const pattern = route.path.split('/')
+    return pattern.length === parts.length && pattern.every((part, index) => part === TOPIC || part === parts[index])
   })
-  const route = fitting.find((one) => one.method === method)
+  const route = matching.find((one) => one.method === method)
   if (route === undefined) {
-    const methods = fitting.map((one) => one.method).join(' and ')
-    throw new TidemarkError('UNSUPPORTED', methods === '' ? `there is no ${path}` : `${path} has ${methods}, and no ${method}`)
+    const methods = matching.map((one) => one.method).join(' and ')
+    throw new TidemarkError('UNSUPPORTED', methods === '' ? `no route for ${path}` : `${path} does not support ${method}, only ${methods}`)
   }
-  return { route, name: decoded(parts[route.path.split('/').indexOf(TOPIC)] ?? '') }
+  return { route, name: decodeSegment(parts[route.path.split('/').indexOf(TOPIC)] ?? '') }
 }
 
-function decoded(part: string): string {
+function decodeSegment(part: string): string {
   try {
     return decodeURIComponent(part)
   } catch {
-    throw badRequest(`${JSON.stringify(part)} in the address is not encoded as addresses are`)
+    throw badRequest(`the path segment ${JSON.stringify(part)} has invalid percent-encoding`)
   }
 }

@@ -1,6 +1,6 @@
 /**
- * The console: its files, as browsers take them, and the little it asks that no call of the contract answers: who looks and what they may do, how
- * much went through the node, and how far groups and queues were behind.
+ * Serves the console's static files, and the three endpoints that it needs besides the gRPC API: the caller's principal and permissions,
+ * the node's throughput, and the lag history of groups and queues.
  */
 import { gunzipSync } from 'node:zlib'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -10,11 +10,11 @@ import type { ConsoleFiles, ServedConsole } from '../node-network.ts'
 import { accessOf, type Exchange, pathOf, replyJson } from './exchange.ts'
 import { badRequest } from './json.ts'
 
-/** The names of these files change with what is in them. */
+/** The names of these files contain a content hash. */
 const ASSETS = 'assets/'
 const PAGE = 'index.html'
 
-/** Groups and queues in one question. */
+/** The maximum number of groups and queues per request. */
 const CURVES_MAX = 50
 
 const TYPES: Readonly<Record<string, string>> = {
@@ -24,7 +24,7 @@ const TYPES: Readonly<Record<string, string>> = {
   svg: 'image/svg+xml',
 }
 
-/** The page runs what the node serves, asks nobody else, and is part of no other page. */
+/** The page may load scripts and data only from this node, and must not be framed. */
 const PAGE_HEADERS = {
   'content-security-policy':
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -43,19 +43,19 @@ export class Console {
     this.#served = served
   }
 
-  /** False: the console has nothing under this path. */
-  async answer(exchange: Exchange): Promise<boolean> {
+  /** Returns false if the path does not belong to the console. */
+  async handle(exchange: Exchange): Promise<boolean> {
     const path = pathOf(exchange.request)
-    if (path === '/console/session') await this.#answerSession(exchange)
-    else if (path === '/console/rates') await this.#answerRates(exchange)
-    else if (path === '/console/lags') await this.#answerLags(exchange)
-    else if (path === '/' || path.startsWith(`/${ASSETS}`)) return this.#answerFile(exchange, path === '/' ? PAGE : path.slice(1))
+    if (path === '/console/session') await this.#serveSession(exchange)
+    else if (path === '/console/rates') await this.#serveRates(exchange)
+    else if (path === '/console/lags') await this.#serveLags(exchange)
+    else if (path === '/' || path.startsWith(`/${ASSETS}`)) return this.#serveFile(exchange, path === '/' ? PAGE : path.slice(1))
     else return false
     return true
   }
 
-  async #answerFile({ request, response }: Exchange, name: string): Promise<boolean> {
-    // Whoever opens the page gets the newest one, and with it the names of everything else.
+  async #serveFile({ request, response }: Exchange, name: string): Promise<boolean> {
+    // Reloaded with each request for the page, so that the page and the asset names in it are current.
     if (this.#files === undefined || name === PAGE) this.#files = await this.#served.open()
     const file = this.#files.get(name)
     if (file === undefined) return false
@@ -74,8 +74,8 @@ export class Console {
     return true
   }
 
-  async #answerSession(exchange: Exchange): Promise<void> {
-    const { config, view, version, guard } = this.#broker
+  async #serveSession(exchange: Exchange): Promise<void> {
+    const { config, view, status, guard } = this.#broker
     const access = await accessOf(this.#broker, exchange)
     const query = new URLSearchParams(exchange.request.url?.split('?')[1])
     const allowed = (type: ResourceType, name: string): readonly string[] =>
@@ -83,7 +83,7 @@ export class Console {
     replyJson(exchange, 200, {
       nodeId: config.nodeId,
       clusterId: view.image.clusterId,
-      version,
+      version: status.version,
       user: userOf(access),
       hasUsers: guard !== undefined,
       enforcesRights: config.auth.mode === 'required',
@@ -97,7 +97,7 @@ export class Console {
     })
   }
 
-  async #answerRates(exchange: Exchange): Promise<void> {
+  async #serveRates(exchange: Exchange): Promise<void> {
     const access = await accessOf(this.#broker, exchange)
     access.check('describe', 'cluster', CLUSTER_NAME)
     const traffic = this.#served.traffic()
@@ -105,18 +105,23 @@ export class Console {
     replyJson(exchange, 200, traffic.rates)
   }
 
-  /** Of each `group` in the address the last hour, as this node knows it. Each has a `topic`, which is empty for consumer groups. */
-  async #answerLags(exchange: Exchange): Promise<void> {
+  /**
+   * Returns this node's lag history of the last hour for each `group` parameter. Each has a matching `topic` parameter, which is empty for
+   * a consumer group.
+   */
+  async #serveLags(exchange: Exchange): Promise<void> {
     const access = await accessOf(this.#broker, exchange)
     const query = new URLSearchParams(exchange.request.url?.split('?')[1])
     const [groups, topics] = [query.getAll('group'), query.getAll('topic')]
     if (groups.length === 0 || groups.length !== topics.length || groups.length > CURVES_MAX)
-      throw badRequest(`${groups.length} groups and ${topics.length} topics, expected 1 to ${CURVES_MAX} of both`)
+      throw badRequest(
+        `the query has ${groups.length} groups and ${topics.length} topics, expected the same number of each, from 1 to ${CURVES_MAX}`,
+      )
     for (const group of groups) access.check('describe', 'group', group)
     for (const topic of topics) if (topic !== '') access.check('describe', 'topic', topic)
     const lags = this.#served.lags()
     const curves = groups.map((group, at) => lags?.curveOf(group, topics[at]) ?? { times: [], records: [], ms: [] })
-    // The clock of who looks may be another one.
+    // Includes the node's time, because the browser's clock may differ.
     replyJson(exchange, 200, { now: this.#broker.runtime.clock.now() / 1000, curves })
   }
 }

@@ -1,6 +1,9 @@
 /**
- * Records as server-sent events (SSE). The id of an event is the cursor after its record, so a client that reconnects with `Last-Event-ID`
- * misses no record and gets none twice.
+ * Streams records as server-sent events (SSE). The id of an event is the cursor after its record, so a client that reconnects with
+ * `Last-Event-ID` neither misses nor repeats a record.
+ *
+ * This does not use an SSE library: the framing is two lines per event, and a large record has to be written in chunks, under backpressure
+ * and the read memory budget, instead of as one string.
  */
 import type http from 'node:http'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -32,7 +35,7 @@ export async function streamEvents(
   writeHead(response)
   response.write(`id: ${formatCursor(reader.positions)}\n: this is where it begins\n\n`)
   const output = new RecordOutput(response, reader.lease, signal)
-  // A function of its own, so that the records are unreachable while the next read waits.
+  // A separate function, so that the records can be garbage-collected while the next read waits.
   const sendNext = async (): Promise<void> => {
     const cursor = new Map(reader.positions)
     const records = await reader.next(EVENTS_MAX, KEEP_ALIVE_MS).catch(waitOutRetriable)
@@ -57,15 +60,15 @@ function* eventsOf(records: readonly ReadRecord[], cursor: Map<number, number>, 
 }
 
 /**
- * Refuses a stream for a reason that will pass. An `EventSource` gives up for good after any status but 200, and reconnects after a stream
- * that ends.
+ * Reports a retriable error as a stream that ends immediately. An `EventSource` reconnects after a stream ends, but fails permanently on
+ * any status other than 200.
  */
 export function deferEvents(response: http.ServerResponse, error: TidemarkError): void {
   writeHead(response)
   response.end(errorEvent(error))
 }
 
-/** An open stream outlasts an outage of any length. */
+/** Ignores retriable errors, so that an open stream survives an outage of any length. */
 function waitOutRetriable(error: unknown): readonly ReadRecord[] {
   if (TidemarkError.is(error) && error.retriable) return []
   throw error

@@ -1,4 +1,4 @@
-/** One request over HTTP with its answer, and who asks. */
+/** An HTTP request with its response, and helpers to authenticate the caller and to respond. */
 import type http from 'node:http'
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
@@ -10,23 +10,26 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { peerOf } from '../port.ts'
 import { errorBody, httpStatusOf } from './status.ts'
 
-/** Who is answered before it has sent everything may go on for so long. If it were cut off at once, it could lose the answer. */
+/**
+ * After an early response, the rest of the request body is drained for up to this long. Closing immediately could make the client lose the
+ * response.
+ */
 const LINGER_MS = 5000
 
 export interface Exchange {
   readonly request: http.IncomingMessage
   readonly response: http.ServerResponse
   readonly timers: Timers
-  /** At which port of the node the request came in: its place in `listen`. */
-  readonly place: number
-  /** Whose rights count: the other end of the connection, or whoever another node passes the request on for. */
+  /** The index in `listen` of the listener that received the request. */
+  readonly listenerIndex: number
+  /** The client's address, for authorization: the remote end of the connection or, for a relayed request, the original client. */
   readonly peer: string
   /** The `WWW-Authenticate` header of a 401 response. */
   readonly challenge: string
 }
 
 /** The `peer` of a request. */
-export function askerOf(guard: Guard | undefined, request: http.IncomingMessage): string {
+export function clientAddressOf(guard: Guard | undefined, request: http.IncomingMessage): string {
   return relayedFor(guard, request) ?? peerOf(request.socket)
 }
 
@@ -37,20 +40,23 @@ function relayedFor(guard: Guard | undefined, { headers }: http.IncomingMessage)
 }
 
 /**
- * The `challenge` of a request. A browser answers Basic with a password dialog, so it is offered neither on a connection where the password
- * would be refused, nor to scripts such as the console, which have their own form.
+ * The `challenge` of a request. Basic makes a browser show a password dialog, so it is offered neither on a connection where a password
+ * would be rejected, nor to scripts such as the console, which have their own login form.
  */
 export function challengeOf(guard: Guard | undefined, { socket, headers }: http.IncomingMessage): string {
   const offersBasic = headers['x-requested-with'] === undefined && guard?.isPrivate(peerOf(socket)) !== false
   return offersBasic ? 'Bearer realm="tidemark", Basic realm="tidemark"' : 'Bearer realm="tidemark"'
 }
 
-/** The path as it was asked for, without what follows the `?`. */
+/** The request path without the query string, not decoded. */
 export function pathOf({ url = '/' }: http.IncomingMessage): string {
   return url.split('?')[0] ?? '/'
 }
 
-/** Authenticates the caller by `Authorization`, by its certificate, or as a relaying node describes it. Rejects with `UNAUTHENTICATED`. */
+/**
+ * Authenticates the caller by `Authorization`, by its client certificate, or by the identity from a relaying node. Rejects with
+ * `UNAUTHENTICATED`.
+ */
 export async function accessOf({ guard }: Broker, { request, peer }: Exchange): Promise<Access> {
   if (guard === undefined) return FULL_ACCESS
   const { authorization, [CALLER_HEADER]: caller } = request.headers
@@ -58,13 +64,13 @@ export async function accessOf({ guard }: Broker, { request, peer }: Exchange): 
   return typeof caller === 'string' ? guard.forwarded(caller) : guard.admit(peer, authorization, peerOf(request.socket))
 }
 
-export function contextOf({ response, place, peer }: Exchange, broker: Broker, access: Access): RequestContext {
+export function contextOf({ response, listenerIndex, peer }: Exchange, broker: Broker, access: Access): RequestContext {
   const { headers } = response.req
   let signal: AbortSignal | undefined
   return {
     peer,
     listener: headers.host ?? '',
-    arrivedAt: place,
+    arrivedAt: listenerIndex,
     clientId: headers['user-agent'],
     access,
     get signal() {
@@ -80,7 +86,7 @@ export function contextOf({ response, place, peer }: Exchange, broker: Broker, a
   }
 }
 
-/** Aborts when the connection is lost before everything is said. */
+/** Aborts when the response closes, which includes a client disconnect. */
 export function signalOf(response: http.ServerResponse): AbortSignal {
   const abort = new AbortController()
   if (response.closed) abort.abort()
@@ -98,25 +104,25 @@ export function reply(exchange: Exchange, status: number, contentType: string, b
     return
   }
   response.write(body)
-  const hangUp = (): void => {
+  const finish = (): void => {
     timer.cancel()
     response.end()
   }
-  const timer = timers.after(LINGER_MS, hangUp)
-  request.once('close', hangUp).once('end', hangUp).resume()
+  const timer = timers.after(LINGER_MS, finish)
+  request.once('close', finish).once('end', finish).resume()
 }
 
 export function replyJson(exchange: Exchange, status: number, body: unknown): void {
   reply(exchange, status, 'application/json', `${JSON.stringify(body)}\n`)
 }
 
-/** `more`: what else there is to say about it. */
-export function replyError(exchange: Exchange, error: TidemarkError, more: Readonly<Record<string, unknown>> = {}): void {
+/** `extraFields` are added to the error body. */
+export function replyError(exchange: Exchange, error: TidemarkError, extraFields: Readonly<Record<string, unknown>> = {}): void {
   setErrorHeaders(exchange, error)
-  replyJson(exchange, httpStatusOf(error), { ...errorBody(error), ...more })
+  replyJson(exchange, httpStatusOf(error), { ...errorBody(error), ...extraFields })
 }
 
-/** What clients do about an error by themselves. */
+/** Sets the headers that HTTP clients act on automatically. */
 export function setErrorHeaders({ response, challenge }: Exchange, { code, retryAfterMs = 0 }: TidemarkError): void {
   if (code === 'UNAUTHENTICATED') response.setHeader('www-authenticate', challenge)
   if (retryAfterMs > 0 || code === 'BUSY') response.setHeader('retry-after', Math.ceil(retryAfterMs / 1000))

@@ -1,4 +1,4 @@
-/** The part of `/metrics` about consumer groups. Clients choose the labels, so `limits.group_metrics` bounds how many there are. */
+/** The consumer group metrics. Clients choose the label values, so `limits.group_metrics` bounds their cardinality. */
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { type GroupMetric, groupMetrics } from '../../groups/operations/group-lag.ts'
@@ -8,17 +8,17 @@ import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
 const FAMILIES: readonly Family<GroupMetric>[] = [
   {
     name: 'tidemark_group_lag_records',
-    help: 'Records a group still has to read in a partition',
+    help: 'Consumer lag of a group in a partition, in records',
     read: ({ lagRecords }) => lagRecords,
   },
   {
     name: 'tidemark_group_lag_seconds',
-    help: 'Age of the oldest record a group still has to read in a partition, by its timestamp; 0 at the end',
+    help: 'Age of the oldest record that a group has not consumed in a partition, by record timestamp; 0 without lag',
     read: ({ lagMs }) => lagMs / 1000,
   },
   {
     name: 'tidemark_group_last_progress_seconds',
-    help: 'Time for which a group had something to read in a partition and its committed offset did not move; 0 at the end',
+    help: 'Time for which a group has had lag in a partition without advancing its committed offset; 0 without lag',
     read: ({ noProgressMs }) => noProgressMs / 1000,
   },
   { name: 'tidemark_group_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ isPaused }) => Number(isPaused) },
@@ -31,7 +31,7 @@ export async function renderGroupMetrics(context: RequestContext, broker: Broker
     ...gauge('tidemark_group_members', 'Members of the groups this node coordinates', memberCount),
     ...gauge(
       'tidemark_group_partitions_unnamed',
-      'Partitions of groups left out below, because they are more than limits.group_metrics',
+      'Group partitions omitted from the per-partition metrics because of limits.group_metrics',
       unnamedCount,
     ),
     ...familyLines(

@@ -1,14 +1,24 @@
-/** A histogram in the Prometheus text format. */
+/**
+ * A histogram in the Prometheus text format.
+ *
+ * This does not use `prom-client`: its histogram accepts only single observations, not bucket counts, so it would have to be loaded at
+ * startup and called for every request.
+ */
 import { LATENCY_BUCKETS_MS, type LatencyHistogram } from '../../limits/counters.ts'
 
-/** The lines without the head. `label` is one, such as `api="Fetch"`, or none. */
+/** The sample lines, without HELP and TYPE. `label` is a single label such as `api="Fetch"`, or empty. */
 export function histogramLines(name: string, { counts, count, sumMs }: LatencyHistogram, label = ''): string[] {
-  const before = label === '' ? '' : `${label},`
-  const only = label === '' ? '' : `{${label}}`
-  let cumulated = 0
+  const labelPrefix = label === '' ? '' : `${label},`
+  const labelSet = label === '' ? '' : `{${label}}`
+  let cumulative = 0
   const buckets = LATENCY_BUCKETS_MS.map((boundMs, bucket) => {
-    cumulated += counts[bucket] ?? 0
-    return `${name}_bucket{${before}le="${boundMs / 1000}"} ${cumulated}`
+    cumulative += counts[bucket] ?? 0
+    return `${name}_bucket{${labelPrefix}le="${boundMs / 1000}"} ${cumulative}`
   })
-  return [...buckets, `${name}_bucket{${before}le="+Inf"} ${count}`, `${name}_sum${only} ${sumMs / 1000}`, `${name}_count${only} ${count}`]
+  return [
+    ...buckets,
+    `${name}_bucket{${labelPrefix}le="+Inf"} ${count}`,
+    `${name}_sum${labelSet} ${sumMs / 1000}`,
+    `${name}_count${labelSet} ${count}`,
+  ]
 }

@@ -1,9 +1,9 @@
-/** JSON as people send it. */
+/** Parses and validates JSON request bodies, within limits on their size in memory. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Duration, parseDuration } from '../../../protocol/units.ts'
 import { measureJson } from '../../records/json-source.ts'
 
-/** Two bytes of JSON may become an object of a hundred. */
+/** Two bytes of JSON can become an object of a hundred bytes, so the body size alone does not bound memory. */
 const VALUES_MAX = 500_000
 
 /** Code that handles parsed JSON, such as `JSON.stringify`, is recursive. */
@@ -24,7 +24,7 @@ export interface ParsedJson {
   readonly source: string
 }
 
-/** Throws `INVALID_REQUEST` that says where the text stops to be JSON. Empty text is an empty object. */
+/** Throws `INVALID_REQUEST` with the position of the syntax error. An empty body is parsed as an empty object. */
 export function parseJson(bytes: Buffer): unknown {
   return parseJsonWithSource(bytes).json
 }
@@ -37,7 +37,7 @@ export function parseJsonWithSource(bytes: Buffer): ParsedJson {
   try {
     return { json: JSON.parse(source), source }
   } catch (error) {
-    throw badRequest(`this is no JSON: ${(error as Error).message}`)
+    throw badRequest(`invalid JSON: ${(error as Error).message}`)
   }
 }
 
@@ -65,7 +65,7 @@ function textOf(bytes: Buffer): string {
   try {
     return UTF8.decode(bytes)
   } catch {
-    throw badRequest('this is not encoded in UTF-8')
+    throw badRequest('the JSON is not valid UTF-8')
   }
 }
 

@@ -1,4 +1,4 @@
-/** What ends a long poll, a stream or an upload, besides its client. */
+/** Interrupts long polls, streams and uploads on shutdown and on revocation. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { linkAbort } from '../../../runtime/abort.ts'
 import { authorize, type Permission } from '../../access/access.ts'
@@ -6,8 +6,8 @@ import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 
 /**
- * Authorizes a request and runs it. Its signal aborts as soon as the node stops, the caller's credential is revoked or expires, or the
- * caller loses one of `permissions`; `interruptionOf` then says which.
+ * Authorizes a request and runs it. Its signal aborts as soon as the node shuts down, the caller's credential is revoked or expires, or the
+ * caller loses one of `permissions`. `interruptionOf` then returns the reason.
  */
 export async function runLongRequest(
   broker: Broker,
@@ -18,7 +18,7 @@ export async function runLongRequest(
   authorize(context.access, permissions)
   broker.checkServing()
   const { signal, abort, release } = linkAbort(context.signal)
-  const stops = [
+  const cleanups = [
     release,
     broker.onStop(() => abort(new TidemarkError('SHUTTING_DOWN', undefined, { retryAfterMs: 500 }))),
     broker.guard?.whenEnded(context.access, abort),
@@ -36,16 +36,16 @@ export async function runLongRequest(
     const error = TidemarkError.from(caught)
     throw error.code === 'CANCELLED' ? (interruptionOf(signal) ?? error) : error
   } finally {
-    for (const stop of stops) stop?.()
+    for (const cleanup of cleanups) cleanup?.()
   }
 }
 
-/** Why the node has ended the request. Undefined: it has not, though the client may have left. */
+/** The reason why the node interrupted the request. Undefined if it did not, even if the client has disconnected. */
 export function interruptionOf({ reason }: AbortSignal): TidemarkError | undefined {
   return TidemarkError.is(reason) ? reason : undefined
 }
 
-/** Throws if the caller has lost its credential or a permission. A node that stops still responds with what it has. */
+/** Throws if the caller has lost its credential or a permission. A node that is shutting down still returns the results that it has. */
 export function throwIfRevoked(signal: AbortSignal): void {
   const error = interruptionOf(signal)
   if (error !== undefined && error.code !== 'SHUTTING_DOWN') throw error

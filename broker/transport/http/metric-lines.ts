@@ -1,4 +1,11 @@
-/** Lines of `/metrics` about what clients name, such as groups. Whoever asks bounds how many there are. */
+/**
+ * Renders metric families in the Prometheus text format.
+ *
+ * This does not use `prom-client`, which renders the node-level metrics: for these per-partition series it is several times slower (over
+ * 150 ms against about 40 ms for 40,000 series), and a scrape runs on the event loop that serves clients.
+ */
+
+/** A metric family whose label values come from clients, such as group names. The caller must bound their cardinality. */
 export interface Family<Metric> {
   readonly name: string
   readonly help: string
@@ -7,8 +14,7 @@ export interface Family<Metric> {
   readonly read: (metric: Metric) => number
 }
 
-/** A partition, as a group sees it. */
-export interface OfGroup {
+export interface GroupPartition {
   readonly group: string
   readonly topic: string
   readonly partition: number
@@ -23,15 +29,15 @@ export function familyLines<Metric>(
   metrics: readonly Metric[],
   labels: (metric: Metric) => Readonly<Record<string, string | number>>,
 ): string[] {
-  const named = metrics.map((metric) => ({ metric, labels: labelsOf(labels(metric)) }))
+  const labelled = metrics.map((metric) => ({ metric, labels: labelsOf(labels(metric)) }))
   return families.flatMap(({ name, help, type = 'gauge', read }) => [
     `# HELP ${name} ${help}`,
     `# TYPE ${name} ${type}`,
-    ...named.map((one) => `${name}{${one.labels}} ${read(one.metric)}`),
+    ...labelled.map((one) => `${name}{${one.labels}} ${read(one.metric)}`),
   ])
 }
 
-export function groupLabels({ group, topic, partition }: OfGroup): Readonly<Record<string, string | number>> {
+export function groupLabels({ group, topic, partition }: GroupPartition): Readonly<Record<string, string | number>> {
   return { group, topic, partition }
 }
 

@@ -1,9 +1,9 @@
 /**
- * `/metrics` in the Prometheus text format. The numbers are plain fields where the work happens. They get their names here when someone
- * asks, and prom-client is loaded only then.
+ * `/metrics` in the Prometheus text format. The counters are plain fields in the components that update them. This file names them at
+ * scrape time, and prom-client is loaded on the first scrape.
  *
- * Nothing that a client sends becomes a label, save the names of groups, whose number is bounded (`group-metrics.ts`). `tidemark offsets`
- * has the other numbers of single partitions.
+ * Client-supplied values are used as labels only for groups, queues and webhooks, whose cardinality `limits.group_metrics` bounds. For
+ * other per-partition numbers, use `tidemark offsets`.
  */
 import { hostOf } from '../../access/access.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
@@ -23,7 +23,7 @@ interface Sample {
 const SAMPLES: readonly Sample[] = [
   {
     name: 'tidemark_node_healthy',
-    help: '1 when the node serves and nothing is wrong',
+    help: '1 if the node is serving and healthy, otherwise 0',
     type: 'gauge',
     read: (broker, context) => (nodeHealth(context, broker).isHealthy ? 1 : 0),
   },
@@ -36,28 +36,33 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_node_under_replicated_partitions',
-    help: 'Partitions that this node leads and that have replicas not in sync',
+    help: 'Partitions that this node leads and that have replicas outside the ISR',
     type: 'gauge',
     read: (broker) => underReplicated(broker).length,
   },
-  { name: 'tidemark_node_connections', help: 'Open connections', type: 'gauge', read: (broker) => broker.portStats().connectionCount },
+  {
+    name: 'tidemark_node_connections',
+    help: 'Open connections',
+    type: 'gauge',
+    read: (broker) => broker.status.portStats().connectionCount,
+  },
   {
     name: 'tidemark_node_connections_refused_total',
-    help: 'Connections refused because there were too many',
+    help: 'Connections refused because the connection limit was reached',
     type: 'counter',
-    read: (broker) => broker.portStats().refusedCount,
+    read: (broker) => broker.status.portStats().refusedCount,
   },
   {
     name: 'tidemark_node_connections_refused_by_address_total',
-    help: 'Connections refused because one address had too many',
+    help: 'Connections refused because the per-address connection limit was reached',
     type: 'counter',
-    read: (broker) => broker.portStats().refusedByAddressCount,
+    read: (broker) => broker.status.portStats().refusedByAddressCount,
   },
   {
     name: 'tidemark_node_connections_unknown_total',
-    help: 'Connections closed because they spoke no known protocol',
+    help: 'Connections closed because their protocol was not recognized',
     type: 'counter',
-    read: (broker) => broker.portStats().unknownCount,
+    read: (broker) => broker.status.portStats().unknownCount,
   },
   {
     name: 'tidemark_produce_bytes_total',
@@ -79,7 +84,7 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_produce_failed_total',
-    help: 'Batches refused or not acknowledged',
+    help: 'Batches rejected or not acknowledged',
     type: 'counter',
     read: (broker) => broker.counters.produceFailedCount,
   },
@@ -91,25 +96,25 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_produce_inflight_limit_bytes',
-    help: 'Most bytes of batches not yet acknowledged',
+    help: 'Limit on the bytes of batches not yet acknowledged',
     type: 'gauge',
     read: (broker) => broker.produceBudget.maxBytes,
   },
   {
     name: 'tidemark_produce_refused_total',
-    help: 'Batches refused because the node had too much in hand',
+    help: 'Batches rejected because the limit on in-flight bytes was reached',
     type: 'counter',
     read: (broker) => broker.produceBudget.refusedCount,
   },
   {
     name: 'tidemark_quota_waits_total',
-    help: 'Requests of producers and consumers that had to wait because of a quota',
+    help: 'Produce and fetch requests that were throttled by a quota',
     type: 'counter',
-    read: (broker) => broker.quotas.heldUpCount,
+    read: (broker) => broker.quotas.throttledCount,
   },
   {
     name: 'tidemark_audit_dropped_total',
-    help: 'Records of the audit that could not be written, and are in the log only',
+    help: 'Audit records that could not be written to the audit topic and appear only in the node log',
     type: 'counter',
     read: (broker) => broker.audit?.droppedCount ?? 0,
   },
@@ -127,20 +132,20 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_delayed_records_waiting',
-    help: 'Delayed records that this node keeps and that are not due yet',
+    help: 'Delayed records in the partitions that this node leads that are not due yet',
     type: 'gauge',
     read: ({ lazySchedules }) => lazySchedules.present?.counts.waiting ?? 0,
   },
   {
     name: 'tidemark_delayed_records_due',
-    help: 'Delayed records that are due and not written yet',
+    help: 'Delayed records that are due but not yet written to their topic',
     type: 'gauge',
     read: ({ lazySchedules }) => lazySchedules.present?.counts.due ?? 0,
   },
   { name: 'tidemark_fetch_parked', help: 'Fetches waiting for records', type: 'gauge', read: (broker) => broker.purgatory.parkedCount },
   {
     name: 'tidemark_fetch_unsent_bytes',
-    help: 'Bytes of answers not yet taken by the socket',
+    help: 'Bytes of responses not yet written to the socket',
     type: 'gauge',
     read: (broker) => broker.responseMemory.usedBytes,
   },
@@ -152,7 +157,7 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_read_memory_refused_total',
-    help: 'Reads refused with BUSY because limits.read_memory was exhausted',
+    help: 'Reads rejected with BUSY because limits.read_memory was exhausted',
     type: 'counter',
     read: (broker) => broker.readMemory.budget.refusedCount,
   },
@@ -164,13 +169,13 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_compaction_runs_total',
-    help: 'Compactions of a log that came to their end',
+    help: 'Log compactions that completed',
     type: 'counter',
     read: (broker) => broker.counters.compaction.runCount,
   },
   {
     name: 'tidemark_compaction_failed_total',
-    help: 'Compactions of a log that failed',
+    help: 'Log compactions that failed',
     type: 'counter',
     read: (broker) => broker.counters.compaction.failedCount,
   },
@@ -188,7 +193,7 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_compaction_removed_records_total',
-    help: 'Records compacted away',
+    help: 'Records removed by compaction',
     type: 'counter',
     read: (broker) => broker.counters.compaction.removedRecordCount,
   },
@@ -200,31 +205,31 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_compaction_damaged_logs',
-    help: 'Logs that are not compacted any more because of damage that was met',
+    help: 'Logs whose compaction has stopped because it found corruption',
     type: 'gauge',
     read: (broker) => broker.partitions.all().filter(({ log }) => log.compactor.failure !== undefined).length,
   },
   {
     name: 'tidemark_scrub_bytes_total',
-    help: 'Bytes read from the disk to find damage',
+    help: 'Bytes read by the scrubber to detect corruption',
     type: 'counter',
     read: (broker) => broker.counters.scrubbedBytes,
   },
   {
     name: 'tidemark_scrub_passes_total',
-    help: 'Times everything on disk was read to find damage',
+    help: 'Complete passes of the scrubber over all data on disk',
     type: 'counter',
     read: (broker) => broker.counters.scrubPassCount,
   },
   {
     name: 'tidemark_replica_damaged_total',
-    help: 'Replicas on this node that were found damaged',
+    help: 'Replicas on this node in which corruption was detected',
     type: 'counter',
     read: (broker) => broker.damage()?.foundCount ?? 0,
   },
   {
     name: 'tidemark_replica_damaged',
-    help: 'Replicas on this node that are damaged now',
+    help: 'Replicas on this node that are currently corrupt',
     type: 'gauge',
     read: (broker) => broker.damage()?.list().length ?? 0,
   },
@@ -236,27 +241,27 @@ const SAMPLES: readonly Sample[] = [
   },
   {
     name: 'tidemark_storage_syncs_total',
-    help: 'Times data was made durable',
+    help: 'Syncs of data to disk (fsync)',
     type: 'counter',
-    read: (broker) => broker.storageStats().syncCount,
+    read: (broker) => broker.status.storageStats().syncCount,
   },
   {
     name: 'tidemark_storage_sync_seconds_total',
-    help: 'Time spent making data durable',
+    help: 'Time spent syncing data to disk',
     type: 'counter',
-    read: (broker) => broker.storageStats().syncTotalMs / 1000,
+    read: (broker) => broker.status.storageStats().syncTotalMs / 1000,
   },
   {
     name: 'tidemark_storage_tail_cache_bytes',
     help: 'Bytes of the newest batches kept in memory',
     type: 'gauge',
-    read: (broker) => broker.storageStats().tailCacheBytes,
+    read: (broker) => broker.status.storageStats().tailCacheBytes,
   },
   {
     name: 'tidemark_storage_open_files',
     help: 'Segment and index files open now',
     type: 'gauge',
-    read: (broker) => broker.storageStats().openFileCount,
+    read: (broker) => broker.status.storageStats().openFileCount,
   },
 ]
 
@@ -264,7 +269,6 @@ const PRODUCE_LATENCY = 'tidemark_produce_latency_seconds'
 
 export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8'
 
-/** Returns the page with the present numbers. */
 export async function renderMetrics(context: RequestContext, broker: Broker): Promise<string> {
   const { Registry, collectDefaultMetrics, Gauge, Counter } = await import('prom-client')
   const registry = new Registry()
@@ -275,12 +279,12 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
   processRegistry ??= new Registry()
   if (!isCollecting) {
     isCollecting = true
-    // Event loop delay, garbage collection, memory and CPU. They are measured from the first request for the page.
+    // Event loop delay, garbage collection, memory and CPU. Collection starts with the first scrape.
     collectDefaultMetrics({ register: processRegistry, prefix: 'tidemark_' })
   }
-  const own = await registry.metrics()
+  const nodeMetrics = await registry.metrics()
   const latency = [
-    `# HELP ${PRODUCE_LATENCY} Time from a batch being received to its acknowledgement`,
+    `# HELP ${PRODUCE_LATENCY} Time from receiving a batch to acknowledging it`,
     `# TYPE ${PRODUCE_LATENCY} histogram`,
     ...histogramLines(PRODUCE_LATENCY, broker.counters.produceLatency),
     '',
@@ -290,9 +294,10 @@ export async function renderMetrics(context: RequestContext, broker: Broker): Pr
     broker.lazyGroups.present === undefined ? '' : await (await import('./group-metrics.ts')).renderGroupMetrics(context, broker, isShown)
   const queues =
     broker.lazyQueues.present === undefined ? '' : await (await import('./queue-metrics.ts')).renderQueueMetrics(broker, isShown)
-  const pushes = broker.lazyPushes.present === undefined ? '' : (await import('./push-metrics.ts')).renderPushMetrics(broker, isShown)
+  const webhooks =
+    broker.lazyWebhooks.present === undefined ? '' : (await import('./webhook-metrics.ts')).renderWebhookMetrics(broker, isShown)
   const process = await processRegistry.metrics()
-  return `${own}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${pushes}${process}`
+  return `${nodeMetrics}${latency}${renderProtocolMetrics(broker)}${groups}${queues}${webhooks}${process}`
 }
 
 /** `describe` on the cluster is enough to monitor every topic, so only a deny rule removes the series of a topic. */

@@ -1,8 +1,9 @@
 /**
- * Passes requests on to another node: `/nodes/2/healthz` is `/healthz` of node 2. A browser talks to one node only, and some things only one of
- * the others knows.
+ * A reverse proxy to the other nodes: `/nodes/2/healthz` is `/healthz` of node 2. A browser connects to one node only, but some data is
+ * available only on a particular node.
  *
- * The other node looks at the rights of whoever asked, as if they had come to it: it takes their address from a node, and from nobody else.
+ * The target node authorizes the original client, as if it had connected directly. It trusts the forwarded client address only if the
+ * request comes from another node.
  */
 import type http from 'node:http'
 import { createRequire } from 'node:module'
@@ -20,8 +21,8 @@ const { request: httpRequest } = createRequire(import.meta.url)('node:http') as 
 
 const CONNECT_MAX_MS = 5000
 
-/** What says something about the request, and not about the way it came. */
-const PASSED_ON = [
+/** The end-to-end headers that are forwarded. */
+const REQUEST_HEADERS = [
   'accept',
   'connect-timeout-ms',
   'content-encoding',
@@ -31,7 +32,7 @@ const PASSED_ON = [
   'last-event-id',
   'user-agent',
 ]
-const PASSED_BACK = ['cache-control', 'content-length', 'content-type', 'retry-after']
+const RESPONSE_HEADERS = ['cache-control', 'content-length', 'content-type', 'retry-after']
 
 export class NodeGateway {
   readonly #broker: Broker
@@ -42,37 +43,39 @@ export class NodeGateway {
     this.#tls = tls
   }
 
-  /** Throws `UNAVAILABLE` when the node cannot be reached. */
-  async passOn({ request, response, peer, challenge }: Exchange, nodeId: number, path: string): Promise<void> {
+  /** Throws `UNAVAILABLE` if the node cannot be reached. */
+  async forward({ request, response, peer, challenge }: Exchange, nodeId: number, path: string): Promise<void> {
     const node = this.#broker.view.image.nodes.get(nodeId)
-    if (node === undefined) throw new TidemarkError('UNSUPPORTED', `there is no node ${nodeId}`)
+    if (node === undefined) throw new TidemarkError('UNSUPPORTED', `the cluster has no node ${nodeId}`)
     const { host, port } = node
     const headers = {
-      ...chosen(request.headers, PASSED_ON),
+      ...pickHeaders(request.headers, REQUEST_HEADERS),
       host: `${host}:${port}`,
       connection: 'close',
       ...(await this.#identityHeaders(peer, request.headers.authorization)),
     }
     const socket = await this.#connect(nodeId, host, port)
     const { method } = request
-    const asked = httpRequest({ ...(method !== undefined && { method }), path, headers, createConnection: () => socket })
-    response.once('close', () => asked.destroy())
-    const answered = new Promise<http.IncomingMessage>((resolve, reject) => asked.once('response', resolve).once('error', reject))
-    request.pipe(asked)
+    const upstreamRequest = httpRequest({ ...(method !== undefined && { method }), path, headers, createConnection: () => socket })
+    response.once('close', () => upstreamRequest.destroy())
+    const responded = new Promise<http.IncomingMessage>((resolve, reject) =>
+      upstreamRequest.once('response', resolve).once('error', reject),
+    )
+    request.pipe(upstreamRequest)
     // After an early response the rest of the body is discarded, because many clients read nothing until they have sent it.
-    asked.once('close', () => request.unpipe(asked).resume())
-    const answer = await answered.catch((error: unknown) => {
+    upstreamRequest.once('close', () => request.unpipe(upstreamRequest).resume())
+    const upstreamResponse = await responded.catch((error: unknown) => {
       throw unreachable(nodeId, error)
     })
-    if (answer.statusCode === 401) response.setHeader('www-authenticate', challenge)
-    response.writeHead(answer.statusCode ?? 502, chosen(answer.headers, PASSED_BACK))
-    answer.once('error', () => response.destroy())
-    answer.pipe(response)
+    if (upstreamResponse.statusCode === 401) response.setHeader('www-authenticate', challenge)
+    response.writeHead(upstreamResponse.statusCode ?? 502, pickHeaders(upstreamResponse.headers, RESPONSE_HEADERS))
+    upstreamResponse.once('error', () => response.destroy())
+    upstreamResponse.pipe(response)
   }
 
   /**
-   * Tokens are passed on. A client certificate or a password is verified here, because only this node sees the client's connection, and the
-   * other node gets the resulting identity.
+   * Tokens are forwarded unchanged. A client certificate or a password is verified here, because only this node sees the client's
+   * connection, and the target node receives the resulting identity.
    */
   async #identityHeaders(peer: string, authorization: string | undefined): Promise<http.OutgoingHttpHeaders> {
     const { guard, view, config } = this.#broker
@@ -103,9 +106,9 @@ export class NodeGateway {
 }
 
 function unreachable(nodeId: number, cause: unknown): TidemarkError {
-  return new TidemarkError('UNAVAILABLE', `node ${nodeId} cannot be reached from here: ${(cause as Error).message}`, { cause })
+  return new TidemarkError('UNAVAILABLE', `cannot reach node ${nodeId} from this node: ${(cause as Error).message}`, { cause })
 }
 
-function chosen(headers: http.IncomingHttpHeaders, names: readonly string[]): http.OutgoingHttpHeaders {
+function pickHeaders(headers: http.IncomingHttpHeaders, names: readonly string[]): http.OutgoingHttpHeaders {
   return Object.fromEntries(names.flatMap((name) => (headers[name] === undefined ? [] : [[name, headers[name]]])))
 }

@@ -1,11 +1,16 @@
-/** `/openapi.json`: all that can be asked over HTTP, for tools that make clients. The calls of the contract come from its descriptors. */
-import type { Contract } from '../../../protocol/contract.ts'
+/**
+ * `/openapi.json`: describes the HTTP API for client generators. The gRPC methods are derived from their protobuf descriptors.
+ *
+ * This does not use a generator: the record and queue routes have no protobuf definition, so their schemas would be written by hand in any
+ * case. The other schemas are derived from the protobuf descriptors.
+ */
+import type { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { ERRORS } from '../../../protocol/errors.ts'
 import { type CallSchema, type JsonSchema, schemasOf } from '../../../protocol/json-schema.ts'
-import { isForClients } from './contract-calls.ts'
+import { isForClients } from './connect-calls.ts'
 
 const text: JsonSchema = { type: 'string' }
-const whole: JsonSchema = { type: 'integer', minimum: 0 }
+const nonNegativeInteger: JsonSchema = { type: 'integer', minimum: 0 }
 const list = (items: JsonSchema): JsonSchema => ({ type: 'array', items })
 const ref = (name: string): JsonSchema => ({ $ref: `#/components/schemas/${name}` })
 const object = (properties: Readonly<Record<string, JsonSchema>>, required: readonly string[] = Object.keys(properties)): JsonSchema => ({
@@ -13,21 +18,21 @@ const object = (properties: Readonly<Record<string, JsonSchema>>, required: read
   properties,
   ...(required.length > 0 && { required }),
 })
-const about = (schema: JsonSchema, description: string): JsonSchema => ({ ...schema, description })
+const described = (schema: JsonSchema, description: string): JsonSchema => ({ ...schema, description })
 
-const duration = about({ type: ['string', 'integer'] }, 'A time such as 500ms, 30s or 15m; a number is in milliseconds.')
-const anything = about({}, 'Text, or any JSON.')
+const duration = described({ type: ['string', 'integer'] }, 'A duration such as 500ms, 30s or 15m, or a number of milliseconds.')
+const anything = described({}, 'A string, or any JSON value.')
 const headers: JsonSchema = {
   type: 'object',
   additionalProperties: { type: ['string', 'null', 'array'], items: { type: ['string', 'null'] } },
 }
 
-/** What a record has, wherever it comes from. */
+/** The fields that written and returned records have in common. */
 const CONTENT = {
   key: anything,
-  keyBase64: about(text, 'A key that is not UTF-8.'),
-  value: about({}, 'Text, any JSON, or null for none.'),
-  valueBase64: about(text, 'A value that is not UTF-8.'),
+  keyBase64: described(text, 'The key in base64, if it is not UTF-8.'),
+  value: described({}, 'A string, any JSON value, or null for a tombstone.'),
+  valueBase64: described(text, 'The value in base64, if it is not UTF-8.'),
   headers,
   headersBase64: headers,
 }
@@ -36,26 +41,30 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
   NewRecord: object(
     {
       ...CONTENT,
-      partition: about(whole, 'Default: that of the key, or any.'),
-      timestamp: about({ type: ['integer', 'string'] }, 'Milliseconds since 1970, or a date. Default: now.'),
+      partition: described(nonNegativeInteger, 'Default: chosen from the key, or any partition if there is no key.'),
+      timestamp: described({ type: ['integer', 'string'] }, 'Milliseconds since 1970, or a date. Default: now.'),
     },
     [],
   ),
-  StoredRecord: object({ partition: whole, offset: whole, timestamp: whole, valueBytes: whole, ...CONTENT }, [
-    'partition',
-    'offset',
-    'timestamp',
-    'headers',
-  ]),
-  WrittenRecord: object({ partition: whole, offset: whole }),
+  StoredRecord: object(
+    {
+      partition: nonNegativeInteger,
+      offset: nonNegativeInteger,
+      timestamp: nonNegativeInteger,
+      valueBytes: nonNegativeInteger,
+      ...CONTENT,
+    },
+    ['partition', 'offset', 'timestamp', 'headers'],
+  ),
+  WrittenRecord: object({ partition: nonNegativeInteger, offset: nonNegativeInteger }),
   ReceivedJob: object(
     {
-      receipt: about(text, 'Stands for the job in this attempt.'),
-      partition: whole,
-      offset: whole,
-      timestamp: whole,
-      attempt: whole,
-      leaseMs: whole,
+      receipt: described(text, 'Identifies this attempt of the job. Use it to settle the job.'),
+      partition: nonNegativeInteger,
+      offset: nonNegativeInteger,
+      timestamp: nonNegativeInteger,
+      attempt: nonNegativeInteger,
+      leaseMs: nonNegativeInteger,
       ...CONTENT,
     },
     ['receipt', 'partition', 'offset', 'timestamp', 'attempt', 'leaseMs', 'headers'],
@@ -65,15 +74,18 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       code: { type: 'string', enum: Object.keys(ERRORS) },
       message: text,
       retriable: { type: 'boolean' },
-      retryAfterMs: whole,
+      retryAfterMs: nonNegativeInteger,
       help: text,
-      outcome: about({ type: 'string', enum: ['failed', 'indeterminate'] }, 'Whether a write may have happened all the same.'),
-      index: about(whole, 'Which of the records is meant.'),
-      line: about(whole, 'Which of the lines is meant.'),
-      written: about(whole, 'How many records are known to be written.'),
-      notWritten: about(list(whole), 'Lines of an upload that were not written.'),
-      indeterminate: about(list(whole), 'Lines of an upload that may have been written.'),
-      lastLine: about(whole, 'No line of the upload after this one was written.'),
+      outcome: described(
+        { type: 'string', enum: ['failed', 'indeterminate'] },
+        'failed: nothing was written. indeterminate: the write may have succeeded despite the error.',
+      ),
+      index: described(nonNegativeInteger, 'The index of the record that caused the error.'),
+      line: described(nonNegativeInteger, 'The number of the line that caused the error.'),
+      written: described(nonNegativeInteger, 'The number of records that are known to be written.'),
+      notWritten: described(list(nonNegativeInteger), 'Lines of an upload that were not written.'),
+      indeterminate: described(list(nonNegativeInteger), 'Lines of an upload that may have been written.'),
+      lastLine: described(nonNegativeInteger, 'No line of the upload after this one was written.'),
     },
     ['code', 'message', 'retriable', 'retryAfterMs', 'help'],
   ),
@@ -85,21 +97,21 @@ interface Operation {
   readonly tag: 'Records' | 'Jobs'
   readonly query?: Readonly<Record<string, JsonSchema>>
   readonly headers?: Readonly<Record<string, JsonSchema>>
-  /** By media type. */
+  /** Keyed by media type. */
   readonly request?: Readonly<Record<string, JsonSchema>>
   readonly response: Readonly<Record<string, JsonSchema>>
 }
 
 const json = (schema: JsonSchema) => ({ 'application/json': schema })
 const receipts = { receipt: text, receipts: list(text) }
-const settled = json(object({ settled: whole }))
+const settled = json(object({ settled: nonNegativeInteger }))
 
-/** The routes that are made by hand, by method and path. */
+/** The routes that are not derived from the gRPC API, keyed by method and path. */
 export const OPERATIONS: Readonly<Record<string, Operation>> = {
   'POST /topics/{topic}/records': {
-    summary: 'Writes one record, several, or a line of JSON for each. Answers when they are durable.',
+    summary: 'Writes one record, a list of records, or an NDJSON stream of records. Responds when they are durable.',
     tag: 'Records',
-    headers: { 'if-match': about(text, 'Writes only if the partition ends at this offset.') },
+    headers: { 'if-match': described(text, 'Writes only if this is the end offset of the partition.') },
     request: {
       'application/json': { anyOf: [object({ records: list(ref('NewRecord')) }), ref('NewRecord')] },
       'application/x-ndjson': ref('NewRecord'),
@@ -109,32 +121,42 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
         object({ records: list(ref('WrittenRecord')) }),
         ref('WrittenRecord'),
         object({
-          written: whole,
-          partitions: list(object({ partition: whole, records: whole, firstOffset: whole, lastOffset: whole })),
+          written: nonNegativeInteger,
+          partitions: list(
+            object({
+              partition: nonNegativeInteger,
+              records: nonNegativeInteger,
+              firstOffset: nonNegativeInteger,
+              lastOffset: nonNegativeInteger,
+            }),
+          ),
         }),
       ],
     }),
   },
   'GET /topics/{topic}/records': {
     summary:
-      'Reads records, or waits for them. With `accept: text/event-stream` they come live, as server-sent events; with `accept: application/octet-stream` the value of one comes alone.',
+      'Reads a page of records, optionally with a long poll. `accept: text/event-stream` streams them as server-sent events, and `accept: application/octet-stream` returns the raw value of one record.',
     tag: 'Records',
     query: {
-      from: about(text, 'earliest, latest, an offset, a time, or places such as 0:12,1:7. Default: earliest; of a live stream latest.'),
-      partition: about(text, 'One partition, several such as 0,2, or all, which includes partitions that are added later.'),
+      from: described(
+        text,
+        'earliest, latest, an offset, a time, or a cursor such as 0:12,1:7. Default: earliest, or latest for an event stream.',
+      ),
+      partition: described(text, 'One partition, several such as 0,2, or all, which includes partitions that are added later.'),
       limit: { type: 'integer', minimum: 1, maximum: 10_000, default: 100 },
-      wait: about(text, 'How long to wait while there is nothing, such as 20s.'),
-      preview: about(
-        whole,
-        'So many bytes of each value, as text; valueBytes says how many there are. Default: values whole, and JSON as such.',
+      wait: described(text, 'How long to wait if no records are available, such as 20s.'),
+      preview: described(
+        nonNegativeInteger,
+        'Returns only this many bytes of each value, as text; valueBytes is the full size. By default values are complete, and JSON objects and arrays are embedded.',
       ),
     },
-    headers: { 'last-event-id': about(text, 'Where a live stream goes on.') },
-    // Generated clients could not tell the answer from a stream if both stood here.
-    response: json(object({ records: list(ref('StoredRecord')), next: about(text, 'The address to go on from.') })),
+    headers: { 'last-event-id': described(text, 'The id of the last event received. The stream resumes after it.') },
+    // The event stream is not listed, because generated clients could not distinguish it from the JSON response.
+    response: json(object({ records: list(ref('StoredRecord')), next: described(text, 'The URL of the next page.') })),
   },
   'POST /queues/{topic}/receive': {
-    summary: 'Takes jobs. Nobody else of the group gets them until their lease ends.',
+    summary: 'Leases jobs. No other worker of the group receives them until their leases end.',
     tag: 'Jobs',
     request: json(
       object(
@@ -143,7 +165,7 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
           max: { type: 'integer', minimum: 1, maximum: 1000, default: 1 },
           wait: duration,
           lease: duration,
-          attempts: about(whole, 'How often a job is handed out. Default: 5.'),
+          attempts: described(nonNegativeInteger, 'The number of attempts before a job is dead-lettered. Default: 5.'),
           ordering: { type: 'string', enum: ['none', 'key'] },
           start: { type: 'string', enum: ['earliest', 'latest'] },
         },
@@ -152,37 +174,40 @@ export const OPERATIONS: Readonly<Record<string, Operation>> = {
     ),
     response: json(
       object(
-        { jobs: list(ref('ReceivedJob')), warning: about({ type: 'string' }, 'Present if the workers of the group disagree on ordering.') },
+        {
+          jobs: list(ref('ReceivedJob')),
+          warning: described({ type: 'string' }, 'Present if the workers of the group disagree on ordering.'),
+        },
         ['jobs'],
       ),
     ),
   },
-  'POST /queues/{topic}/ack': { summary: 'The jobs are done.', tag: 'Jobs', request: json(object(receipts, [])), response: settled },
+  'POST /queues/{topic}/ack': { summary: 'Acknowledges jobs.', tag: 'Jobs', request: json(object(receipts, [])), response: settled },
   'POST /queues/{topic}/retry': {
-    summary: 'The jobs are to be tried again, after a pause.',
+    summary: 'Returns jobs to the queue, to be redelivered after a delay.',
     tag: 'Jobs',
     request: json(object({ ...receipts, after: duration, reason: text }, [])),
     response: settled,
   },
   'POST /queues/{topic}/reject': {
-    summary: 'The jobs are never to be tried again: they become dead letters.',
+    summary: 'Dead-letters jobs without further attempts.',
     tag: 'Jobs',
     request: json(object({ ...receipts, reason: text }, [])),
     response: settled,
   },
   'POST /queues/{topic}/extend': {
-    summary: 'The jobs take longer.',
+    summary: 'Extends the leases of jobs.',
     tag: 'Jobs',
     request: json(object({ ...receipts, lease: duration }, ['lease'])),
     response: settled,
   },
 }
 
-export function openApi(contract: Contract, version: string): object {
-  const { calls, schemas } = schemasOf(contract, isForClients)
+export function openApi(descriptors: ApiDescriptors, version: string): object {
+  const { calls, schemas } = schemasOf(descriptors, isForClients)
   return {
     openapi: '3.1.0',
-    info: { title: 'tidemark', version, description: 'A distributed commit log. Every node answers.' },
+    info: { title: 'tidemark', version, description: 'A distributed commit log. Any node accepts requests.' },
     security: [{}, { basic: [] }, { bearer: [] }],
     paths: {
       ...Object.fromEntries(
@@ -202,8 +227,8 @@ export function openApi(contract: Contract, version: string): object {
 
 function operationOf(route: string): object {
   const { summary, tag, query = {}, headers: given = {}, request, response } = OPERATIONS[route] as Operation
-  const parameters = (place: string, schemas: Readonly<Record<string, JsonSchema>>) =>
-    Object.entries(schemas).map(([name, schema]) => ({ name, in: place, schema, ...(place === 'path' && { required: true }) }))
+  const parameters = (location: string, schemas: Readonly<Record<string, JsonSchema>>) =>
+    Object.entries(schemas).map(([name, schema]) => ({ name, in: location, schema, ...(location === 'path' && { required: true }) }))
   const name = route.split('/').at(-1) ?? ''
   return {
     operationId: tag === 'Jobs' ? `${name}Jobs` : route.startsWith('GET') ? 'readRecords' : 'writeRecords',
@@ -212,8 +237,8 @@ function operationOf(route: string): object {
     parameters: [...parameters('path', { topic: text }), ...parameters('query', query), ...parameters('header', given)],
     ...(request !== undefined && { requestBody: { required: true, content: contentOf(request) } }),
     responses: {
-      200: { description: 'Done.', content: contentOf(response) },
-      default: { description: 'What is wrong.', content: contentOf(json(ref('Error'))) },
+      200: { description: 'Success.', content: contentOf(response) },
+      default: { description: 'An error.', content: contentOf(json(ref('Error'))) },
     },
   }
 }
@@ -227,10 +252,10 @@ function callOf({ service, name, description, request, response }: CallSchema): 
     requestBody: { required: true, content: contentOf(json(ref(request))) },
     responses: {
       200: {
-        description: 'The answer. It may have errors of its own for each thing that was asked about.',
+        description: 'The response. It may contain an error for each requested resource.',
         content: contentOf(json(ref(response))),
       },
-      default: { description: 'What is wrong with the whole call.', content: contentOf(json(ref('ConnectError'))) },
+      default: { description: 'An error that applies to the whole call.', content: contentOf(json(ref('ConnectError'))) },
     },
   }
 }

@@ -1,9 +1,9 @@
 /**
- * Which web pages may use the node: its own, and those of `http.cors_origins`.
+ * CORS and DNS rebinding protection. Browsers may access the node from its own pages and from the origins in `http.cors_origins`.
  *
- * A browser names the origin of a page, unless the page pretends to be one of the node: its name was first the address of its own server and
- * then that of the node (DNS rebinding). So a request that shows no credentials, which such a page cannot have, must ask for the node by a
- * name that nobody else can own, unless the node lets nobody in without them.
+ * With DNS rebinding, an attacker points the host name of their own page at the node, so that the page's requests appear same-origin. Such
+ * a page has no credentials. Therefore, if the node allows anonymous access, a request without credentials must have a `Host` that an
+ * attacker cannot control.
  */
 import type http from 'node:http'
 import { isIP } from 'node:net'
@@ -12,27 +12,27 @@ import { type Exchange, replyJson } from './exchange.ts'
 import { badRequest } from './json.ts'
 import { errorBody } from './status.ts'
 
-/** Names that only the own network or machine gives. */
-const OWN_NAMES = /^[^.]+$|\.(localhost|internal|local)$/
+/** Names that cannot be registered in public DNS. */
+const PRIVATE_NAMES = /^[^.]+$|\.(localhost|internal|local)$/
 
 const ALLOWED_HEADERS =
   'authorization, content-type, content-encoding, if-match, last-event-id, connect-protocol-version, connect-timeout-ms'
 const EXPOSED_HEADERS = 'retry-after, www-authenticate'
-const REMEMBERED_SECONDS = 600
+const PREFLIGHT_MAX_AGE_SECONDS = 600
 
-/** Returns true when the request is answered: it was only the question of a browser, or the page or the name is not allowed. */
-export function answerOrigin(exchange: Exchange, broker: Broker): boolean {
+/** Returns true if it has sent the response: for a CORS preflight, or because the origin or host is not allowed. */
+export function handleOrigin(exchange: Exchange, broker: Broker): boolean {
   const { request, response } = exchange
   const { host, origin } = request.headers
   const { corsOrigins } = broker.config
-  if (!isAskedByName(request, broker)) {
-    refuse(exchange, `the node does not know itself as ${host}: \`advertise\` and \`http.cors_origins\` say which names it has`)
+  if (!isHostAllowed(request, broker)) {
+    replyForbidden(exchange, `the host ${host} is not a known name of this node: add it to \`advertise\` or \`http.cors_origins\``)
     return true
   }
   if (origin === undefined) return false
-  const isOwn = URL.parse(origin)?.host === URL.parse(`${origin.split(':')[0]}://${host}`)?.host
-  if (!isOwn && !corsOrigins.includes(origin) && !corsOrigins.includes('*')) {
-    refuse(exchange, `pages of ${origin} may not use the node: \`http.cors_origins\` says which may`)
+  const isSameOrigin = URL.parse(origin)?.host === URL.parse(`${origin.split(':')[0]}://${host}`)?.host
+  if (!isSameOrigin && !corsOrigins.includes(origin) && !corsOrigins.includes('*')) {
+    replyForbidden(exchange, `the origin ${origin} is not allowed: add it to \`http.cors_origins\``)
     return true
   }
   response.setHeader('access-control-allow-origin', origin)
@@ -42,30 +42,32 @@ export function answerOrigin(exchange: Exchange, broker: Broker): boolean {
   response.writeHead(204, {
     'access-control-allow-methods': 'GET, POST',
     'access-control-allow-headers': ALLOWED_HEADERS,
-    'access-control-max-age': String(REMEMBERED_SECONDS),
+    'access-control-max-age': String(PREFLIGHT_MAX_AGE_SECONDS),
   })
   response.end()
   return true
 }
 
-function refuse(exchange: Exchange, problem: string): void {
+function replyForbidden(exchange: Exchange, problem: string): void {
   replyJson(exchange, 403, errorBody(badRequest(problem)))
 }
 
-/** A page cannot show credentials of the node, nor a certificate with its own name. */
-function isAskedByName({ headers, socket }: http.IncomingMessage, broker: Broker): boolean {
+/**
+ * Requests with credentials or TLS are exempt: a rebinding page has no credentials, and the node's certificate does not match its host
+ * name.
+ */
+function isHostAllowed({ headers, socket }: http.IncomingMessage, broker: Broker): boolean {
   const { host, authorization } = headers
   if (host === undefined || authorization !== undefined || 'encrypted' in socket) return true
-  return broker.guard?.control.admitsStrangers === false || isOwnName(nameIn(host), broker)
+  return broker.guard?.control.allowsAnonymous === false || isOwnName(hostnameOf(host), broker)
 }
 
-/** Without the port. */
-function nameIn(host: string): string {
+function hostnameOf(host: string): string {
   return (URL.parse(`http://${host}`)?.hostname ?? '').replace(/^\[|\]$/g, '').replace(/\.$/, '')
 }
 
 function isOwnName(name: string, { config, view }: Broker): boolean {
-  if (isIP(name) !== 0 || OWN_NAMES.test(name)) return true
+  if (isIP(name) !== 0 || PRIVATE_NAMES.test(name)) return true
   const { listen, advertise, voters, corsOrigins } = config
   const known = [...listen, ...advertise, ...voters, ...view.image.nodes.values()].map(({ host }) => host.toLowerCase())
   return known.includes(name) || corsOrigins.some((origin) => URL.parse(origin)?.hostname === name)

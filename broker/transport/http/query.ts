@@ -1,27 +1,28 @@
-/** What stands behind the `?` of an address. */
+/** Parses and validates query strings. */
 import type http from 'node:http'
 import { badRequest } from './json.ts'
 
-/** Throws `INVALID_REQUEST` for a name that is not among `known`, or stands twice. */
+/** Throws `INVALID_REQUEST` for a parameter that is not in `known` or is repeated. */
 export function queryOf<Name extends string>({ url = '' }: http.IncomingMessage, known: readonly Name[]): Partial<Record<Name, string>> {
   const given = new URLSearchParams(url.split('?').slice(1).join('?'))
   const values: Partial<Record<Name, string>> = {}
   for (const [name, value] of given) {
     const found = known.find((one) => one === name)
-    if (found === undefined) throw badRequest(`there is no ${JSON.stringify(name.slice(0, 80))}, only ${known.join(', ')}`)
-    if (values[found] !== undefined) throw badRequest(`${name} stands twice`)
+    if (found === undefined)
+      throw badRequest(`unknown query parameter ${JSON.stringify(name.slice(0, 80))}, expected one of ${known.join(', ')}`)
+    if (values[found] !== undefined) throw badRequest(`the query parameter ${name} is repeated`)
     values[found] = value
   }
   return values
 }
 
-/** Refuses a query parameter such as `?delay=1h` that names a field of the body, because it would have no effect. Others are ignored. */
+/** Rejects a query parameter such as `?delay=1h` that is named like a body field, because it would have no effect. Others are ignored. */
 export function checkNotInQuery({ url = '' }: http.IncomingMessage, fields: readonly string[]): void {
   const name = [...new URLSearchParams(url.split('?').slice(1).join('?')).keys()].find((key) => fields.includes(key))
   if (name !== undefined) throw badRequest(`the query parameter ${JSON.stringify(name)} is not allowed: it is a field of the body`)
 }
 
-/** Undefined: `text` is not given. */
+/** Returns undefined if `text` is undefined. */
 export function numberOf(text: string | undefined, name: string, min: number, max: number): number | undefined {
   if (text === undefined) return undefined
   const number = /^\d{1,15}$/.test(text) ? Number(text) : Number.NaN

@@ -1,34 +1,34 @@
-/** `/queues/TOPIC/…`: takes jobs of a topic and settles them. A receipt stands for a job in the hands of who has taken it. */
+/** `/queues/TOPIC/…`: leases and settles jobs. A receipt identifies one worker's lease on a job. */
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
-import { type JobsWanted, type ReceivedJob, receiveJobs, reserveJobs, settleJobs, type Worker } from '../../queues/operations/jobs.ts'
+import { type ReceiveRequest, type ReceivedJob, receiveJobs, reserveJobs, settleJobs, type Worker } from '../../queues/operations/jobs.ts'
 import { workPermissions } from '../../queues/operations/queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { Outcome, Settlement } from '../../queues/work.ts'
+import type { SettlementOutcome, Settlement } from '../../queues/round.ts'
 import { replyError, replyJson } from './exchange.ts'
 import { badRequest, durationOf, isObject, type JsonObject, parseJson, withoutNulls } from './json.ts'
 import { runLongRequest, throwIfRevoked } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { replyRecords } from './record-output.ts'
 import { recordText, type Text } from './record-text.ts'
-import { type BodyExchange, contentType, wrongType } from './request-body.ts'
+import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
 
 const BODY_BYTES_MAX = 1024 * 1024
 
 const RECEIPTS_MAX = 1000
 
-/** Before a job is tried again, where the request does not say. */
-const PAUSE_DEFAULT = '10s'
+const RETRY_DELAY_DEFAULT = '10s'
 
-export type Settling = 'ack' | 'retry' | 'reject' | 'extend'
+export type SettlementKind = 'ack' | 'retry' | 'reject' | 'extend'
 
 export async function receive(exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> {
   const body = await bodyOf(exchange, ['group', 'max', 'wait', 'lease', 'attempts', 'ordering', 'start'])
   const { group, ordering = 'none', start = 'earliest' } = body
-  if (typeof group !== 'string') throw badRequest('group is missing: {"group": "mailers"} names the workers that share the jobs')
+  if (typeof group !== 'string')
+    throw badRequest('group is required, as in {"group": "mailers"}: it identifies the workers that share the jobs')
   if (ordering !== 'none' && ordering !== 'key') throw badRequest(`ordering is ${JSON.stringify(ordering)}, expected none or key`)
   if (start !== 'earliest' && start !== 'latest') throw badRequest(`start is ${JSON.stringify(start)}, expected earliest or latest`)
-  const wanted: JobsWanted = {
+  const leaseRequest: ReceiveRequest = {
     max: countOf(body, 'max') ?? 1,
     leaseMs: durationOf(body.lease ?? 0, 'lease'),
     attemptsMax: countOf(body, 'attempts') ?? 0,
@@ -39,12 +39,12 @@ export async function receive(exchange: BodyExchange, broker: Broker, context: R
   const waitMs = Math.min(durationOf(body.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
   const worker = { topic, group, worker: `http-${broker.runtime.random.bytes(12).toString('hex')}` }
   await runLongRequest(broker, context, workPermissions(worker), async (caller) => {
-    const jobs = await receiveJobs(caller, broker, worker, wanted, waitMs)
+    const jobs = await receiveJobs(caller, broker, worker, leaseRequest, waitMs)
     throwIfRevoked(caller.signal)
     const warning = jobs.find((job) => job.warning !== undefined)?.warning
-    const warned = warning === undefined ? '' : `,"warning":${JSON.stringify(warning)}`
+    const warningField = warning === undefined ? '' : `,"warning":${JSON.stringify(warning)}`
     const lease = reserveJobs(broker, worker, jobs)
-    const list = { before: '{"jobs":[', items: jobs, textOf: (job: ReceivedJob) => textOf(worker, job), after: `]${warned}}\n` }
+    const list = { before: '{"jobs":[', items: jobs, textOf: (job: ReceivedJob) => textOf(worker, job), after: `]${warningField}}\n` }
     await replyRecords(exchange, lease, list).finally(() => lease.resize(0))
   })
 }
@@ -55,39 +55,38 @@ function textOf(worker: Worker, { partition, attempt, leaseMs, record }: Receive
   return recordText({ receipt, partition, offset, timestamp, attempt, leaseMs }, record)
 }
 
-/** Makes the answer to one kind of settlement. */
-export function settle(kind: Settling) {
+/** Returns the route handler for one kind of settlement. */
+export function settle(kind: SettlementKind) {
   return async (exchange: BodyExchange, broker: Broker, context: RequestContext, topic: string): Promise<void> => {
     const body = await bodyOf(exchange, ['receipt', 'receipts', ...OPTIONS[kind]])
     const outcome = outcomeOf(kind, body)
     if (body.receipt !== undefined && body.receipts !== undefined) throw badRequest('send either receipt or receipts, not both')
     const given = body.receipts ?? [body.receipt]
-    if (!Array.isArray(given) || given.length > RECEIPTS_MAX) throw badRequest(`receipts is no list of at most ${RECEIPTS_MAX}`)
+    if (!Array.isArray(given) || given.length > RECEIPTS_MAX)
+      throw badRequest(`receipts must be an array of at most ${RECEIPTS_MAX} receipts`)
     const receipts = new Map(given.map((text) => [decodeReceipt(topic, text), text as string]))
     await broker.lazyQueues.load()
-    // Each worker has its jobs of a partition settled together.
+    // One settlement request per worker and partition.
     const groups = Map.groupBy(receipts.keys(), ({ group, worker, partition }) => JSON.stringify([group, worker, partition]))
     const late: string[] = []
     const failed: string[] = []
     const errors: TidemarkError[] = []
     let isIndeterminate = false
     await Promise.all(
-      [...groups.values()].map(async (together) => {
-        const [first] = together as [Receipt]
+      [...groups.values()].map(async (batch) => {
+        const [first] = batch as [Receipt]
         const textsOf = (some: readonly Receipt[]): string[] => some.map((receipt) => receipts.get(receipt) as string)
-        const settlements = together.map(({ offset, attempt }): Settlement => ({ offset, attempt, outcome }))
+        const settlements = batch.map(({ offset, attempt }): Settlement => ({ offset, attempt, outcome }))
         try {
           const result = await settleJobs(context, broker, first, first.partition, settlements)
           late.push(
-            ...textsOf(
-              together.filter((one) => result.lost.some(({ offset, attempt }) => offset === one.offset && attempt === one.attempt)),
-            ),
+            ...textsOf(batch.filter((one) => result.lost.some(({ offset, attempt }) => offset === one.offset && attempt === one.attempt))),
           )
-          // Extending a lease does not end it, so an earlier attempt cannot be why it is lost.
+          // Extending a lease does not end it, so an earlier attempt of this request cannot have caused the loss.
           isIndeterminate ||= result.isIndeterminate && result.lost.length > 0 && kind !== 'extend'
         } catch (error) {
           errors.push(TidemarkError.from(error))
-          failed.push(...textsOf(together))
+          failed.push(...textsOf(batch))
         }
       }),
     )
@@ -95,34 +94,35 @@ export function settle(kind: Settling) {
     const error = errors.find((one) => one.outcome === 'indeterminate') ?? errors[0]
     if (error !== undefined) replyError(exchange, isIndeterminate ? withOutcome(error, 'indeterminate') : error, { settled, late, failed })
     else if (late.length === 0) replyJson(exchange, 200, { settled })
-    else replyError(exchange, isIndeterminate ? perhapsSettled() : new TidemarkError('INVALID_RECORD_STATE'), { settled, late })
+    else replyError(exchange, isIndeterminate ? indeterminateSettlement() : new TidemarkError('INVALID_RECORD_STATE'), { settled, late })
   }
 }
 
-function perhapsSettled(): TidemarkError {
+function indeterminateSettlement(): TidemarkError {
   const message = 'the lease has ended: either it expired, or this request settled the job just before the leader failed'
   return new TidemarkError('INVALID_RECORD_STATE', message, { outcome: 'indeterminate' })
 }
 
-const OPTIONS: Readonly<Record<Settling, readonly string[]>> = {
+const OPTIONS: Readonly<Record<SettlementKind, readonly string[]>> = {
   ack: [],
   retry: ['after', 'reason'],
   reject: ['reason'],
   extend: ['lease'],
 }
 
-function outcomeOf(kind: Settling, body: JsonObject): Outcome {
+function outcomeOf(kind: SettlementKind, body: JsonObject): SettlementOutcome {
   const { reason = '' } = body
-  if (typeof reason !== 'string') throw badRequest(`reason is ${JSON.stringify(reason)}, expected text`)
+  if (typeof reason !== 'string') throw badRequest(`reason is ${JSON.stringify(reason)}, expected a string`)
   switch (kind) {
     case 'ack':
       return { kind: 'done' }
     case 'retry':
-      return { kind: 'retry', delayMs: durationOf(body.after ?? PAUSE_DEFAULT, 'after'), reason }
+      return { kind: 'retry', delayMs: durationOf(body.after ?? RETRY_DELAY_DEFAULT, 'after'), reason }
     case 'reject':
       return { kind: 'reject', reason }
     case 'extend': {
-      if (body.lease === undefined) throw badRequest('lease is missing: {"lease": "5m"} says how long from now on')
+      if (body.lease === undefined)
+        throw badRequest('lease is required, as in {"lease": "5m"}: it is the new lease duration, counted from now')
       return { kind: 'extend', leaseMs: durationOf(body.lease, 'lease') }
     }
   }
@@ -144,24 +144,24 @@ function decodeReceipt(topic: string, text: unknown): Receipt {
     if (typeof group === 'string' && typeof worker === 'string' && [partition, offset, attempt].every(Number.isSafeInteger))
       return { topic, group, worker, partition: Number(partition), offset: Number(offset), attempt: Number(attempt) }
   } catch {
-    // Says so below.
+    // Falls through to the error below.
   }
-  throw badRequest(`${JSON.stringify(text)?.slice(0, 80) ?? 'nothing'} is no receipt: each job has one when it is received`)
+  throw badRequest(`invalid receipt ${JSON.stringify(text)?.slice(0, 80) ?? '(missing)'}: use the receipt of a received job`)
 }
 
 async function bodyOf(exchange: BodyExchange, known: readonly string[]): Promise<JsonObject> {
   const { request } = exchange
   checkNotInQuery(request, known)
-  if (contentType(request) !== 'application/json') throw wrongType(request)
+  if (contentType(request) !== 'application/json') throw unsupportedContentType(request)
   const body = parseJson(await exchange.body.read(BODY_BYTES_MAX))
-  if (!isObject(body)) throw badRequest('the body is no object')
+  if (!isObject(body)) throw badRequest('the body must be a JSON object')
   const unknown = Object.keys(body).find((name) => !known.includes(name))
-  if (unknown !== undefined) throw badRequest(`there is no ${JSON.stringify(unknown.slice(0, 80))}, only ${known.join(', ')}`)
+  if (unknown !== undefined) throw badRequest(`unknown field ${JSON.stringify(unknown.slice(0, 80))}, expected one of ${known.join(', ')}`)
   return withoutNulls(body)
 }
 
 function countOf(body: JsonObject, name: string): number | undefined {
   const count = body[name]
   if (count === undefined || (Number.isSafeInteger(count) && Number(count) > 0)) return count as number | undefined
-  throw badRequest(`${name} is ${JSON.stringify(count)}, expected a number from 1 on`)
+  throw badRequest(`${name} is ${JSON.stringify(count)}, expected a whole number above 0`)
 }

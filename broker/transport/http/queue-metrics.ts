@@ -1,5 +1,5 @@
-/** The part of `/metrics` about queues: what an autoscaler needs. `limits.group_metrics` bounds how many are named. */
-import { atMost } from '../../../protocol/retry.ts'
+/** The queue metrics, suitable for autoscaling. `limits.group_metrics` bounds their cardinality. */
+import { waitAtMost } from '../../../protocol/retry.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { describe, type QueueDescription } from '../../queues/operations/describe-queues.ts'
@@ -13,13 +13,13 @@ import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
 const LIST_MS = 1000
 
 const FAMILIES: readonly Family<QueueDescription>[] = [
-  { name: 'tidemark_queue_ready', help: 'Jobs of a group in a partition that can be taken now', read: ({ ready }) => ready },
-  { name: 'tidemark_queue_delayed', help: 'Jobs that wait to be tried again', read: ({ delayed }) => delayed },
-  { name: 'tidemark_queue_leased', help: 'Jobs that workers have', read: ({ leased }) => leased },
-  { name: 'tidemark_queue_dead', help: 'Jobs that were given up and are not copied to their dead letters yet', read: ({ dead }) => dead },
+  { name: 'tidemark_queue_ready', help: 'Jobs of a group in a partition that are ready to be leased', read: ({ ready }) => ready },
+  { name: 'tidemark_queue_delayed', help: 'Jobs that are waiting for a retry', read: ({ delayed }) => delayed },
+  { name: 'tidemark_queue_leased', help: 'Jobs that are leased to workers', read: ({ leased }) => leased },
+  { name: 'tidemark_queue_dead', help: 'Failed jobs that have not been copied to the dead-letter topic yet', read: ({ dead }) => dead },
   {
     name: 'tidemark_queue_oldest_seconds',
-    help: 'Age of the oldest unfinished job, by its timestamp; 0: there is none',
+    help: 'Age of the oldest unfinished job, by record timestamp; 0 if there is none',
     read: ({ oldestAgeMs }) => oldestAgeMs / 1000,
   },
   { name: 'tidemark_queue_paused', help: 'Whether an operator has paused the group: 1 or 0', read: ({ isPaused }) => Number(isPaused) },
@@ -41,20 +41,20 @@ function condition(name: string, code: string, help: string): Family<QueueDescri
   return { name: `tidemark_queue_${name}`, help, read: ({ warnings }) => Number(warnings.some((warning) => warning.code === code)) }
 }
 
-/** The queues whose state this node keeps. Those whose partition has no leader that answers are left out. */
+/** Covers the queues that this node coordinates, except those whose partition leader does not respond. */
 export async function renderQueueMetrics(broker: Broker, isShown: TopicFilter): Promise<string> {
   const unstarted = await ownUnstarted(broker)
   const queues = [...broker.queues.coordinator.list(undefined, undefined).queues, ...unstarted]
   const max = broker.config.limits.groupMetricsMax
-  const named = (await describe(broker, queues.slice(0, max))).filter(({ error, topic }) => error === undefined && isShown(topic))
+  const described = (await describe(broker, queues.slice(0, max))).filter(({ error, topic }) => error === undefined && isShown(topic))
   const lines = [
-    ...gauge('tidemark_queues', 'Queues whose state this node keeps: a group at one partition is one', queues.length),
+    ...gauge('tidemark_queues', 'Queues that this node coordinates, counting each pair of group and partition', queues.length),
     ...gauge(
       'tidemark_queues_unnamed',
-      'Queues left out below, because they are more than limits.group_metrics',
+      'Queues omitted from the per-queue metrics because of limits.group_metrics',
       Math.max(0, queues.length - max),
     ),
-    ...familyLines(FAMILIES, named, groupLabels),
+    ...familyLines(FAMILIES, described, groupLabels),
   ]
   return `${lines.join('\n')}\n`
 }
@@ -69,6 +69,6 @@ async function ownUnstarted(broker: Broker): Promise<PartitionSummary[]> {
     (started) => void (unstarted = unstartedPartitions(view.image, started)),
     () => {},
   )
-  await atMost(runtime.timers, LIST_MS, listed)
+  await waitAtMost(runtime.timers, LIST_MS, listed)
   return unstarted.filter((queue) => topic.partitionOf(queueKey(queue))?.metadata.leader === config.nodeId)
 }

@@ -6,7 +6,7 @@ import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { parseTime } from '../../../protocol/times.ts'
 import type { Broker } from '../../broker.ts'
-import { askPositions } from '../../records/log-positions.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { describeTopics } from '../../topics/operations/topics.ts'
@@ -14,7 +14,7 @@ import type { Positions, ReadStart } from '../../records/topic-reader.ts'
 import { badRequest } from './json.ts'
 import { numberOf } from './query.ts'
 
-/** As `partition`: every partition, including those that are added later. */
+/** The value of `partition` that selects every partition, including those that are added later. */
 export const ALL_PARTITIONS = 'all'
 
 const CURSOR = /^\d{1,9}:\d{1,15}(,\d{1,9}:\d{1,15})*$/
@@ -35,12 +35,12 @@ export async function resolveStart(context: RequestContext, broker: Broker, name
   const cursor = parseCursor(from)
   const isAll = query.partition === ALL_PARTITIONS
   const named = isAll ? undefined : query.partition?.split(',').map((one) => numberOf(one, 'partition', 0, 1e9) ?? 0)
-  const wanted = cursor === undefined ? named : [...cursor.keys()]
-  const topic = await topicWith(context, broker, name, wanted ?? [])
-  // Without `partition`, a cursor in the URL that leaves partitions out selects those that it names.
+  const requested = cursor === undefined ? named : [...cursor.keys()]
+  const topic = await topicWith(context, broker, name, requested ?? [])
+  // Without `partition`, a cursor in the URL that omits partitions selects only those that it lists.
   const selected = parseCursor(query.from)?.size ?? topic.partitions.length
   const followsGrowth = isAll || (named === undefined && selected >= topic.partitions.length)
-  const positions = cursor ?? (await positionsAt(context, broker, name, [...new Set(wanted ?? topic.partitions.keys())], from))
+  const positions = cursor ?? (await positionsAt(context, broker, name, [...new Set(requested ?? topic.partitions.keys())], from))
   return { topic, positions, followsGrowth }
 }
 
@@ -51,7 +51,7 @@ function parseCursor(text: string): Positions | undefined {
 /** Rejects unless the topic has these partitions. */
 async function topicWith(context: RequestContext, broker: Broker, name: string, partitions: readonly number[]): Promise<TopicMetadata> {
   const isMissingIn = (topic: TopicMetadata | undefined) => (partition: number) => topic?.partitions[partition] === undefined
-  // The cursor may come from a node that has learned of new partitions sooner.
+  // The cursor may come from a node with newer metadata.
   const current = partitions.some(isMissingIn(broker.view.image.topics.get(name)))
   const request = { topics: [name], create: [], all: false, current, maxWaitMs: 0, afterVersion: 0 }
   const [described] = (await describeTopics(context, broker, request)).topics
@@ -73,10 +73,10 @@ async function positionsAt(
   if (offset !== undefined) return new Map(partitions.map((partition) => [partition, offset]))
   const target = targetOf(from, broker.runtime.clock.now())
   const positions = new Map<number, number>()
-  // A partition that has responded is not asked again: `latest` would move past records that were written meanwhile.
+  // A partition that has responded is not queried again: `latest` would skip the records that were written meanwhile.
   await broker.router.retry(context, broker.router.failoverMs, async () => {
     const open = partitions.filter((partition) => !positions.has(partition)).map((partition) => ({ topic, partition, target }))
-    const found = await askPositions(broker, open)
+    const found = await lookUpPositions(broker, open)
     for (const [at, { partition }] of open.entries()) {
       const position = found[at]
       if (position !== undefined && !TidemarkError.is(position)) positions.set(partition, position.found?.offset ?? position.highWatermark)
@@ -93,6 +93,6 @@ function targetOf(from: string, nowMs: number): OffsetTarget {
   try {
     return { kind: 'timestamp', timestampMs: parseTime(from.replace(/^@/, ''), nowMs) }
   } catch (error) {
-    throw badRequest(`from: ${(error as Error).message}; or earliest, latest, an offset, or what \`next\` says`)
+    throw badRequest(`from: ${(error as Error).message}; from also accepts earliest, latest, an offset, or the cursor in \`next\``)
   }
 }

@@ -1,4 +1,6 @@
-/** Parses records that are written as JSON. It accepts everything that `record-text.ts` produces, so what was read can be written again. */
+/**
+ * Parses the JSON form of records. It accepts everything that `record-text.ts` produces, so a record that was read can be written again.
+ */
 import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
 import { type DueTime, dueTimeOf } from '../../../protocol/delays.ts'
 import { parseTime } from '../../../protocol/times.ts'
@@ -7,7 +9,7 @@ import { compactJson, elementSources, memberSources } from '../../records/json-s
 import type { NewRecord } from '../../records/topic-writer.ts'
 import { badRequest, isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
 
-/** `topic` and `offset` come with records that were read. They mean nothing where a record is written. */
+/** `topic` and `offset` appear in records that were read, and are ignored in a write. */
 export const RECORD_FIELDS: readonly string[] = [
   'key',
   'keyBase64',
@@ -27,27 +29,28 @@ export const RECORD_FIELDS: readonly string[] = [
 export function recordListOf({ json, source }: ParsedJson): ParsedJson[] | undefined {
   if (!isObject(json) || json.records === undefined || json.records === null) return undefined
   const { records, ...others } = json
-  if (!Array.isArray(records)) throw badRequest('records is no list')
+  if (!Array.isArray(records)) throw badRequest('records must be an array')
   // Other members, such as `next` of a page that was read, are ignored.
   const misplaced = Object.keys(withoutNulls(others)).find((name) => RECORD_FIELDS.includes(name) && name !== 'topic')
   if (misplaced !== undefined) throw badRequest(`${JSON.stringify(misplaced)} is not allowed beside "records": set it in each record`)
   return elementSources(memberSources(source).get('records') as string).map((element, at) => ({ json: records[at], source: element }))
 }
 
-/** A field that is null is not set, except that a null `value` is a tombstone. Throws `INVALID_REQUEST` that names the field. */
+/** A null field counts as absent, except that a null `value` is a tombstone. Throws `INVALID_REQUEST`, naming the field. */
 export function parseRecord({ json, source }: ParsedJson, nowMs: number): NewRecord {
-  if (!isObject(json)) throw badRequest('a record is an object such as {"key": "c1", "value": {"total": 9}}')
+  if (!isObject(json)) throw badRequest('a record must be an object such as {"key": "c1", "value": {"total": 9}}')
   const unknown = Object.keys(json).find((name) => !RECORD_FIELDS.includes(name) && !(name === 'records' && json.records === null))
   if (unknown !== undefined) {
     const near = nearestName(unknown, RECORD_FIELDS)
-    throw badRequest(`a record has no ${JSON.stringify(unknown.slice(0, 80))}${near === undefined ? '' : `; did you mean ${near}?`}`)
+    throw badRequest(`unknown record field ${JSON.stringify(unknown.slice(0, 80))}${near === undefined ? '' : `; did you mean ${near}?`}`)
   }
   const sources = memberSources(source)
   const value = contentOf(json, sources, 'value')
-  if (value === undefined) throw badRequest('the record has no value; null is one, and deletes its key where the topic is compacted')
+  if (value === undefined)
+    throw badRequest('the record has no value: set one, or null for a tombstone, which deletes the key in a compacted topic')
   const [partition, timestamp] = [json.partition ?? undefined, json.timestamp ?? undefined]
   if (partition !== undefined && !(Number.isSafeInteger(partition) && Number(partition) >= 0))
-    throw badRequest(`partition is ${JSON.stringify(partition)}, expected a number from 0 on`)
+    throw badRequest(`partition is ${JSON.stringify(partition)}, expected a non-negative integer`)
   return {
     key: contentOf(json, sources, 'key') ?? null,
     value,
@@ -72,7 +75,7 @@ function timestampOf(timestamp: unknown, nowMs: number): number {
   throw badRequest(`timestamp is ${JSON.stringify(timestamp)}, expected milliseconds since 1970 or a date`)
 }
 
-/** Undefined: the record does not say. */
+/** Undefined if the record has neither form of the field. */
 function contentOf(json: JsonObject, sources: ReadonlyMap<string, string>, name: 'key' | 'value'): Buffer | null | undefined {
   const [content, base64] = [json[name], json[`${name}Base64`] ?? undefined]
   if (content !== undefined && content !== null && base64 !== undefined) throw badRequest(`the record has both ${name} and ${name}Base64`)
@@ -93,9 +96,9 @@ function headersOf(json: JsonObject, name: string, encoding: 'utf8' | 'base64'):
   )
 }
 
-function bytesOf(text: unknown, what: string, encoding: 'utf8' | 'base64'): Buffer {
-  if (typeof text !== 'string') throw badRequest(`${what} is ${JSON.stringify(text)?.slice(0, 80)}, expected text`)
-  if (encoding === 'base64' && !/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) throw badRequest(`${what} is not base64`)
-  if (!text.isWellFormed()) throw badRequest(`${what} has half a character, which UTF-8 cannot store`)
+function bytesOf(text: unknown, fieldName: string, encoding: 'utf8' | 'base64'): Buffer {
+  if (typeof text !== 'string') throw badRequest(`${fieldName} is ${JSON.stringify(text)?.slice(0, 80)}, expected text`)
+  if (encoding === 'base64' && !/^[A-Za-z0-9+/_-]*={0,2}$/.test(text)) throw badRequest(`${fieldName} is not base64`)
+  if (!text.isWellFormed()) throw badRequest(`${fieldName} contains an unpaired surrogate, which cannot be encoded as UTF-8`)
   return Buffer.from(text, encoding)
 }

@@ -1,4 +1,4 @@
-/** Writes records to a response with back pressure, so that a slow client holds the records and only a small part of their text. */
+/** Writes records to a response with backpressure, so that only a small part of their JSON text is in memory while a client is slow. */
 import { once } from 'node:events'
 import type http from 'node:http'
 import type { ReadLease } from '../../limits/read-memory.ts'
@@ -14,14 +14,16 @@ export class RecordOutput {
   readonly #signal: AbortSignal
   #pending = ''
 
-  /** `lease` counts the records that are written. Waiting for the client rejects when `signal` aborts. */
+  /** `lease` is the read memory of the records. A wait for the client rejects when `signal` aborts. */
   constructor(response: http.ServerResponse, lease: ReadLease, signal: AbortSignal) {
     this.#response = response
     this.#lease = lease
     this.#signal = signal
   }
 
-  /** Writes all but a remainder, which `flush` writes and `takeRest` returns. Closes the connection if it fails within a text. */
+  /**
+   * May leave a remainder buffered, which `flush` writes or `takeRest` returns. Closes the connection if it fails partway through a record.
+   */
   async write(texts: Iterable<Text>): Promise<void> {
     for (const text of texts) {
       if (typeof text === 'string') this.#pending += text
@@ -50,7 +52,7 @@ export class RecordOutput {
         if (this.#pending.length >= WRITE_LENGTH) await this.flush()
       }
     } catch (error) {
-      // Whatever was written next would become a part of the unfinished record.
+      // Any further output would be read as part of the incomplete record.
       this.#response.destroy()
       throw error
     }

@@ -17,33 +17,35 @@ import { characterStart, quotedRecordText, recordText, type Text } from './recor
 const LIMIT_DEFAULT = 100
 const LIMIT_MAX = 10_000
 
-/** As long as a record can be. */
+/** The maximum size of a record. */
 const PREVIEW_MAX = 1024 ** 3
 
 export async function readRecords(exchange: Exchange, broker: Broker, caller: RequestContext, topic: string): Promise<void> {
   const { request, response } = exchange
-  const asked = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview'])
-  const isLive = wantsEvents(request)
-  const isAlone = /\bapplication\/octet-stream\b/.test(request.headers.accept ?? '')
-  if (isAlone && ![asked.partition, asked.from].every((place) => /^\d+$/.test(place ?? '')))
-    throw badRequest('a value alone is that of one record: name its partition and its offset, as in ?partition=0&from=17')
-  const limit = numberOf(asked.limit, 'limit', 1, LIMIT_MAX) ?? LIMIT_DEFAULT
-  const preview = numberOf(asked.preview, 'preview', 0, PREVIEW_MAX)
+  const params = queryOf(request, ['partition', 'from', 'limit', 'wait', 'preview'])
+  const isStream = wantsEvents(request)
+  const isRawValue = /\bapplication\/octet-stream\b/.test(request.headers.accept ?? '')
+  if (isRawValue && ![params.partition, params.from].every((param) => /^\d+$/.test(param ?? '')))
+    throw badRequest(
+      'application/octet-stream returns the value of a single record: specify its partition and offset, as in ?partition=0&from=17',
+    )
+  const limit = numberOf(params.limit, 'limit', 1, LIMIT_MAX) ?? LIMIT_DEFAULT
+  const preview = numberOf(params.preview, 'preview', 0, PREVIEW_MAX)
   const textOf = (record: ReadRecord): Text => (preview === undefined ? recordLine(record) : previewLine(record, preview))
-  const waitMs = Math.min(durationOf(asked.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
-  const from = asked.from || (isLive ? 'latest' : 'earliest')
-  const lastEventId = isLive ? request.headers['last-event-id']?.toString() : undefined
+  const waitMs = Math.min(durationOf(params.wait ?? 0, 'wait'), broker.config.limits.fetchMaxWaitMs)
+  const from = params.from || (isStream ? 'latest' : 'earliest')
+  const lastEventId = isStream ? request.headers['last-event-id']?.toString() : undefined
   await runLongRequest(broker, caller, [['read', 'topic', topic]], async (context) => {
     const { signal } = context
-    const start = await resolveStart(context, broker, topic, { partition: asked.partition, from, lastEventId })
-    const reader = new TopicReader(context, broker, start, isLive)
+    const start = await resolveStart(context, broker, topic, { partition: params.partition, from, lastEventId })
+    const reader = new TopicReader(context, broker, start, isStream)
     try {
-      if (isLive) await streamEvents(response, reader, textOf, signal)
-      else if (isAlone) await replyValue(exchange, reader, Number(from), signal)
+      if (isStream) await streamEvents(response, reader, textOf, signal)
+      else if (isRawValue) await replyValue(exchange, reader, Number(from), signal)
       else {
         const items = await reader.next(limit, waitMs)
         throwIfRevoked(signal)
-        const { from: _, ...others } = asked
+        const { from: _, ...others } = params
         const query = new URLSearchParams({ ...others, ...(start.followsGrowth && { partition: ALL_PARTITIONS }), from: '' })
         const next = `${pathOf(request)}?${query.toString()}${formatCursor(reader.positions)}`
         await replyRecords(exchange, reader.lease, { before: '{"records":[', items, textOf, after: `],"next":${JSON.stringify(next)}}\n` })
@@ -58,17 +60,17 @@ function recordLine({ partition, offset, timestampMs: timestamp, ...record }: Re
   return recordText({ partition, offset, timestamp }, record)
 }
 
-/** For people who look through records: the beginning of the value as it was stored, JSON too, and how long the whole is. */
+/** For browsing records: the start of the stored value as a string, even if it is JSON, and its full size. */
 function previewLine({ partition, offset, timestampMs: timestamp, key, value, headers }: ReadRecord, bytesMax: number): Text {
   const beginning = value && value.subarray(0, characterStart(value, Math.min(bytesMax, value.length)))
   return quotedRecordText({ partition, offset, timestamp, valueBytes: value?.length ?? 0 }, { key, value: beginning, headers })
 }
 
-/** The bytes as they are stored. Who opens them in a browser gets a file: a page in them must not run as one of this node. */
+/** Sends the stored bytes as an attachment, so that a browser does not run HTML in a value with the node's origin. */
 async function replyValue(exchange: Exchange, reader: TopicReader, offset: number, signal: AbortSignal): Promise<void> {
   const [record] = await reader.next(1, 0)
   if (record?.offset !== offset)
-    throw interruptionOf(signal) ?? new TidemarkError('OFFSET_OUT_OF_RANGE', `there is no record at the offset ${offset}`)
+    throw interruptionOf(signal) ?? new TidemarkError('OFFSET_OUT_OF_RANGE', `there is no record at offset ${offset}`)
   const { response } = exchange
   response.setHeader('content-disposition', 'attachment')
   response.setHeader('x-content-type-options', 'nosniff')

@@ -17,19 +17,22 @@ export type Text = string | Generator<string>
 
 type Content = Pick<RecordView, 'key' | 'value' | 'headers'>
 
-/** A record on one line, after the members of `place`. A value that is a JSON object or array is embedded as stored, with every digit. */
-export function recordText(place: JsonObject, record: Content): Text {
+/**
+ * A record as one line of JSON that starts with the members of `metadata`. A value that is a JSON object or array is embedded as stored, so
+ * its numbers are not rounded.
+ */
+export function recordText(metadata: JsonObject, record: Content): Text {
   const { key, value, headers } = record
   const isEmbedded = value !== null && OPENING.includes(value[skipSpace(value, 0)] ?? 0) && isUtf8(value) && isJson(value)
-  if (!isEmbedded) return quotedRecordText(place, record)
-  if (isLarge(record)) return recordPieces(place, record, true)
+  if (!isEmbedded) return quotedRecordText(metadata, record)
+  if (isLarge(record)) return recordPieces(metadata, record, true)
   const { value: _, ...rest } = recordJson({ key, value: null, headers })
-  return `${JSON.stringify({ ...place, ...rest }).slice(0, -1)},"value":${onOneLine(value.toString())}}`
+  return `${JSON.stringify({ ...metadata, ...rest }).slice(0, -1)},"value":${onOneLine(value.toString())}}`
 }
 
 /** Like `recordText`, but the value is always a string. */
-export function quotedRecordText(place: JsonObject, record: Content): Text {
-  return isLarge(record) ? recordPieces(place, record, false) : JSON.stringify({ ...place, ...recordJson(record) })
+export function quotedRecordText(metadata: JsonObject, record: Content): Text {
+  return isLarge(record) ? recordPieces(metadata, record, false) : JSON.stringify({ ...metadata, ...recordJson(record) })
 }
 
 export function surround(before: string, text: Text, after: string): Text {
@@ -60,9 +63,9 @@ function onOneLine(json: string): string {
   return json.replace(/[\r\n]/g, ' ')
 }
 
-/** The same JSON value as `recordJson` makes. */
-function* recordPieces(place: JsonObject, { key, value, headers }: Content, isEmbedded: boolean): Generator<string> {
-  yield JSON.stringify(place).slice(0, -1)
+/** Produces the same JSON value as `recordJson`, in pieces. */
+function* recordPieces(metadata: JsonObject, { key, value, headers }: Content, isEmbedded: boolean): Generator<string> {
+  yield JSON.stringify(metadata).slice(0, -1)
   yield* fieldPieces('key', key)
   if (isEmbedded && value !== null) {
     yield ',"value":'

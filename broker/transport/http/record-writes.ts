@@ -1,4 +1,4 @@
-/** `POST /topics/NAME/records`: writes records, all of a body or line by line. */
+/** `POST /topics/NAME/records`: writes the records of a JSON body or an NDJSON upload. */
 import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -8,13 +8,13 @@ import { badRequest, type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
 import { RECORD_FIELDS, parseRecord, recordListOf } from './record-json.ts'
-import { type BodyExchange, contentType, type LineLimits, wrongType } from './request-body.ts'
+import { type BodyExchange, contentType, type LineLimits, unsupportedContentType } from './request-body.ts'
 import { errorBody } from './status.ts'
 
-/** A body that has to be there whole, and a line of one that has not. */
+/** The limit for a JSON body, and for each line of an NDJSON upload. */
 const BODY_BYTES_MAX = 16 * 1024 * 1024
 
-/** An upload may be faster than the cluster or its quota, so it waits longer than a failover takes. */
+/** An upload may outpace the cluster or its quota, so it retries for longer than a failover takes. */
 const UPLOAD_RETRY_MS = 60_000
 
 /** An upload has no size limit, but a small request must not cause unbounded work. Real data rarely compresses beyond 20 to 1. */
@@ -26,18 +26,23 @@ export async function writeRecords(exchange: BodyExchange, broker: Broker, conte
   checkNotInQuery(exchange.request, RECORD_FIELDS)
   const { request } = exchange
   const type = contentType(request)
-  if (type !== 'application/json' && !NDJSON.test(type)) throw wrongType(request, 'application/json or application/x-ndjson')
-  const writer = (caller: RequestContext): Promise<TopicWriter> => TopicWriter.open(caller, broker, topic)
+  if (type !== 'application/json' && !NDJSON.test(type)) throw unsupportedContentType(request, 'application/json or application/x-ndjson')
+  const writer = (caller: RequestContext): Promise<TopicWriter> =>
+    TopicWriter.open(caller, broker, topic, async (metadata, records) => {
+      const { writeDelayed } = await import('../../schedules/operations/delayed-writes.ts')
+      return writeDelayed(caller, broker, metadata, records)
+    })
   const expectedOffset = expectedOffsetOf(request.headers['if-match'])
   if (type === 'application/json') await writeBody(exchange, broker, await writer(context), expectedOffset)
-  else if (expectedOffset !== undefined) throw badRequest('if-match is for application/json: lines are written as they come')
+  else if (expectedOffset !== undefined)
+    throw badRequest('if-match requires application/json, because NDJSON lines are written as they arrive')
   else
     await runLongRequest(broker, context, [['write', 'topic', topic]], async (caller) =>
       writeLines(exchange, broker, await writer(caller), caller.signal),
     )
 }
 
-/** All of the records are right, or none is written. */
+/** Validates all records before it writes any. */
 async function writeBody(exchange: BodyExchange, broker: Broker, writer: TopicWriter, expectedOffset: number | undefined): Promise<void> {
   const { records, isOne, refusal } = await readRecords(exchange, broker, writer)
   if (refusal !== undefined) {
@@ -46,21 +51,21 @@ async function writeBody(exchange: BodyExchange, broker: Broker, writer: TopicWr
   }
   const results = await writer.write(records, { retryMs: broker.router.failoverMs, expectedOffset })
   const { index, error } = reportedFailure(results) ?? {}
-  const shown = isOne ? resultBody(results[0] as WrittenRecord) : { records: results.map(resultBody) }
-  if (error === undefined) replyJson(exchange, 200, shown)
+  const body = isOne ? resultBody(results[0] as WrittenRecord) : { records: results.map(resultBody) }
+  if (error === undefined) replyJson(exchange, 200, body)
   else if (isOne) replyError(exchange, error, error.outcome === 'indeterminate' ? {} : { written: 0 })
-  else replyError(exchange, error, { index, written: countOf(results), ...shown })
+  else replyError(exchange, error, { index, written: countOf(results), ...body })
 }
 
 interface BodyRecords {
-  /** Up to the first invalid one. */
+  /** The records before the first invalid one. */
   readonly records: readonly NewRecord[]
   /** The body is a single record, not a list. */
   readonly isOne: boolean
   readonly refusal?: TidemarkError
 }
 
-/** A function of its own, so that the body and its JSON can be collected while the records are being written. */
+/** A separate function, so that the body and its JSON can be garbage-collected while the records are being written. */
 async function readRecords({ body }: BodyExchange, { runtime }: Broker, writer: TopicWriter): Promise<BodyRecords> {
   const parsed = parseJsonWithSource(await body.read(BODY_BYTES_MAX))
   const list = recordListOf(parsed)
@@ -107,7 +112,7 @@ function checkedRecord(writer: TopicWriter, json: ParsedJson, nowMs: number): Ch
   }
 }
 
-/** What was written of a partition. */
+/** The records that an upload has written to one partition. */
 interface Span {
   readonly partition: number
   records: number
@@ -115,7 +120,7 @@ interface Span {
   lastOffset: number
 }
 
-/** Lines are written as they come. The first that is wrong ends it: those before it are written, and none behind it. */
+/** Writes lines as they arrive, and stops at the first invalid line. The lines before it are written, and the rest are not. */
 async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicWriter, signal: AbortSignal): Promise<void> {
   const { clock } = broker.runtime
   const progress = new UploadProgress()
@@ -124,8 +129,8 @@ async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicW
   try {
     for await (const lines of exchange.body.lines(UPLOAD_LIMITS, signal)) {
       const records: NewRecord[] = []
-      const numbers: number[] = []
-      let wrong: TidemarkError | undefined
+      const lineNumbers: number[] = []
+      let invalid: TidemarkError | undefined
       let last = line
       for (const text of splitLines(lines)) {
         last++
@@ -133,36 +138,36 @@ async function writeLines(exchange: BodyExchange, broker: Broker, writer: TopicW
         const checked = parsedLine(writer, text, clock.now())
         const record = checked instanceof Promise ? await checked : checked
         if (TidemarkError.is(record)) {
-          wrong = record
+          invalid = record
           break
         }
         records.push(record)
-        numbers.push(last)
+        lineNumbers.push(last)
       }
       const results = await writer.write(records, { retryMs: UPLOAD_RETRY_MS })
       line = last
       progress.add(results)
       const failure = reportedFailure(results)
       if (failure !== undefined) {
-        const linesWith = (outcome: Outcome): number[] => numbers.filter((_, at) => results[at]?.error?.outcome === outcome)
+        const linesWith = (outcome: Outcome): number[] => lineNumbers.filter((_, at) => results[at]?.error?.outcome === outcome)
         const lists = { notWritten: linesWith('failed'), indeterminate: linesWith('indeterminate'), lastLine: line }
-        const first = numbers[results.findIndex(({ error }) => error !== undefined)]
-        replyError(exchange, explained(failure.error, signal), { line: first, ...lists, ...progress.summary })
+        const first = lineNumbers[results.findIndex(({ error }) => error !== undefined)]
+        replyError(exchange, withInterruptionReason(failure.error, signal), { line: first, ...lists, ...progress.summary })
         return
       }
-      if (wrong !== undefined) {
-        replyError(exchange, wrong, { line, ...progress.summary })
+      if (invalid !== undefined) {
+        replyError(exchange, invalid, { line, ...progress.summary })
         return
       }
     }
     replyJson(exchange, 200, progress.summary)
   } catch (error) {
-    replyError(exchange, explained(TidemarkError.from(error), signal), { line: line + 1, ...progress.summary })
+    replyError(exchange, withInterruptionReason(TidemarkError.from(error), signal), { line: line + 1, ...progress.summary })
   }
 }
 
-/** Says why the node has cancelled the upload. */
-function explained(error: TidemarkError, signal: AbortSignal): TidemarkError {
+/** Replaces `CANCELLED` with the reason why the node interrupted the upload. */
+function withInterruptionReason(error: TidemarkError, signal: AbortSignal): TidemarkError {
   const reason = error.code === 'CANCELLED' ? interruptionOf(signal) : undefined
   return reason === undefined ? error : withOutcome(reason, error.outcome ?? 'failed')
 }

@@ -12,7 +12,7 @@ import { cancelled } from '../../../protocol/retry.ts'
 import { ByteBudget } from '../../limits/backpressure.ts'
 import type { Limits } from '../../config/config.ts'
 import { type ContentEncoding, decompress, type OutputLimit } from '../decompress.ts'
-import { longestMs } from '../frame-pace.ts'
+import { receiveTimeoutMs } from '../receive-timeouts.ts'
 import { type BudgetRuntime, MEMORY_WAIT_MAX_MS, ReceiveBudget, ReceiveShare } from '../receive-budget.ts'
 import type { Exchange } from './exchange.ts'
 import { badRequest, parsedBytesOf } from './json.ts'
@@ -22,7 +22,7 @@ const LINE_FEED = 0x0a
 /** Smaller chunks are merged, because each buffer costs some 200 bytes besides its content. */
 const PIECE_BYTES_MIN = 4096
 
-/** The share of the parsed budget that one body is charged at most. It must not have to wait for every long poll to end. */
+/** The largest share of the parsed budget that one body is charged, so that it does not have to wait for every long poll to end. */
 const PARSED_SHARE_MAX = 0.75
 
 export interface LineLimits {
@@ -35,14 +35,17 @@ export interface BodyExchange extends Exchange {
   readonly body: RequestBody
 }
 
-/** The type of a body, without its parameters. */
+/** The media type of the body, without parameters. */
 export function contentType({ headers }: http.IncomingMessage): string {
   return (headers['content-type'] ?? '').split(';')[0]?.trim().toLowerCase() ?? ''
 }
 
-/** The error for a body of another type. A page of another origin can send text and forms without asking first, so those are not read. */
-export function wrongType(request: http.IncomingMessage, expected = 'application/json'): TidemarkError {
-  return badRequest(`the content-type is ${contentType(request) || 'none'}: send ${expected}; \`curl --json\` does`)
+/**
+ * The error for an unsupported content type. Text and form bodies are rejected because a cross-origin page can send them without a CORS
+ * preflight.
+ */
+export function unsupportedContentType(request: http.IncomingMessage, expected = 'application/json'): TidemarkError {
+  return badRequest(`the content-type is ${contentType(request) || 'none'}, expected ${expected}; \`curl --json\` sends application/json`)
 }
 
 /** The budgets that all request bodies of a node share. Each is half of `limits.produce_inflight_bytes`. */
@@ -91,7 +94,7 @@ export class RequestBody {
     const isCompressed = contentEncodingOf(this.#request) !== undefined
     const declared = Number(this.#request.headers['content-length'] ?? 0)
     if (declared > bytesMax) throw tooLarge(bytesMax)
-    const deadlineMs = clock.monotonic() + longestMs(declared || bytesMax)
+    const deadlineMs = clock.monotonic() + receiveTimeoutMs(declared || bytesMax)
     const chunks = this.#chunks(
       bytesMax,
       () => deadlineMs + this.#waitedMs - clock.monotonic(),
@@ -108,11 +111,11 @@ export class RequestBody {
    */
   async *lines({ lineBytesMax, compressedRatioMax }: LineLimits, signal: AbortSignal): AsyncGenerator<Buffer, void, undefined> {
     const cancel = (): void => this.#fail(cancelled(signal))
-    const hangUp = (): TidemarkError => {
+    const disconnect = (): TidemarkError => {
       this.#request.destroy()
       return connectionLost()
     }
-    const chunks = this.#chunks(Number.POSITIVE_INFINITY, () => this.#memory.idleTimeoutMs, hangUp)
+    const chunks = this.#chunks(Number.POSITIVE_INFINITY, () => this.#memory.idleTimeoutMs, disconnect)
     if (signal.aborted) cancel()
     signal.addEventListener('abort', cancel)
     try {
@@ -125,7 +128,7 @@ export class RequestBody {
         }
         const rest = chunk.subarray(end + 1)
         if (this.#share.size + rest.length > lineBytesMax)
-          throw new TidemarkError('LIMIT_EXCEEDED', `a line of more than ${lineBytesMax} bytes`)
+          throw new TidemarkError('LIMIT_EXCEEDED', `a line exceeds the limit of ${lineBytesMax} bytes`)
         await this.#buffer(rest, lineBytesMax)
       }
       yield await this.#takeBuffered()
@@ -144,7 +147,10 @@ export class RequestBody {
     return encoding === undefined ? chunks : decompress(chunks, encoding, limit)
   }
 
-  /** Reads on demand, so that the sender gets back pressure. Leaves no listener on the request: an early response discards the rest. */
+  /**
+   * Reads on demand, which applies backpressure to the sender. Leaves no listener on the request, so that an early response can discard the
+   * rest.
+   */
   async *#chunks(bytesMax: number, timeoutMs: () => number, timedOut: () => TidemarkError): AsyncGenerator<Buffer, void, undefined> {
     const request = this.#request
     const whenReadable = (done: () => void): (() => void) => {
@@ -256,7 +262,7 @@ function contentEncodingOf({ headers }: http.IncomingMessage): ContentEncoding |
 }
 
 function tooLarge(bytesMax: number): TidemarkError {
-  return new TidemarkError('LIMIT_EXCEEDED', `the body has more than ${bytesMax} bytes, at most so many are allowed`, { outcome: 'failed' })
+  return new TidemarkError('LIMIT_EXCEEDED', `the body exceeds the limit of ${bytesMax} bytes`, { outcome: 'failed' })
 }
 
 function connectionLost(): TidemarkError {

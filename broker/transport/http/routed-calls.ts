@@ -9,10 +9,10 @@ import { logService } from '../../../protocol/log-codec.ts'
 import type { Broker } from '../../broker.ts'
 import { listOffsetsAtLeaders, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { JobAnswer } from '../../queues/partition-queue.ts'
+import type { JobResponse } from '../../queues/partition-queue.ts'
 import { handlersFor, same } from '../grpc/calls.ts'
 import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-codec.ts'
-import { decodeWorkRequest, encodePeekedJobs, encodeWorkAnswer } from '../grpc/queue-codec.ts'
+import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/queue-codec.ts'
 import { decodable } from '../grpc/requests.ts'
 import type { ServiceHost } from '../grpc/services.ts'
 
@@ -25,14 +25,14 @@ export function addRoutedCalls(host: ServiceHost, broker: Broker): void {
     work: handle(
       same<WorkRequest>,
       (context, _, message) => runWork(context, broker, message).catch(TidemarkError.from),
-      (answer, { correlationId }) => encodeWorkAnswer(correlationId, answer),
+      (result, { correlationId }) => encodeWorkResponse(correlationId, result),
     ),
   }
   const { peekJobs, work } = QueuesService
   host.addService(decodable({ listOffsets: logService.listOffsets, peekJobs, work }), handlers)
 }
 
-/** An invalid request is a rejection too: as over gRPC, its error goes into the response. */
-async function runWork(context: RequestContext, broker: Broker, message: WorkRequest): Promise<JobAnswer> {
+/** Async, so that a decoding error also becomes a rejection. As over gRPC, the error is returned in the response. */
+async function runWork(context: RequestContext, broker: Broker, message: WorkRequest): Promise<JobResponse> {
   return workAtLeader(context, broker, decodeWorkRequest(message))
 }

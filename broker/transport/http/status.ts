@@ -1,7 +1,7 @@
-/** Errors over HTTP: the status by which tools act, and the body by which programs and people do. */
+/** Maps errors to HTTP status codes and JSON bodies. */
 import { type ErrorCode, ERRORS, type TidemarkError } from '../../../protocol/errors.ts'
 
-/** By the number of the gRPC status: its name in the Connect protocol, and the status of HTTP. */
+/** Maps a gRPC status number to its Connect code and its HTTP status. */
 const STATUS: Readonly<Record<number, readonly [connect: string, http: number]>> = {
   1: ['canceled', 499],
   2: ['unknown', 500],
@@ -25,17 +25,21 @@ export function connectStatusOf(grpcStatus: number): readonly [connect: string, 
   return STATUS[grpcStatus] ?? ['unknown', 500]
 }
 
-/** Where people expect another status than that of the gRPC status. */
-const EXPECTED: Partial<Record<ErrorCode, number>> = { LIMIT_EXCEEDED: 413, RECORD_TOO_LARGE: 413, UNSUPPORTED: 404, DISK_FULL: 503 }
+/** Errors whose conventional HTTP status differs from the one that their gRPC status maps to. */
+const STATUS_OVERRIDES: Partial<Record<ErrorCode, number>> = {
+  LIMIT_EXCEEDED: 413,
+  RECORD_TOO_LARGE: 413,
+  UNSUPPORTED: 404,
+  DISK_FULL: 503,
+}
 
 export function httpStatusOf({ code, retriable }: TidemarkError): number {
-  const expected = EXPECTED[code]
-  if (expected !== undefined) return expected
+  const override = STATUS_OVERRIDES[code]
+  if (override !== undefined) return override
   const [name, status] = connectStatusOf(ERRORS[code].grpc)
   return name === 'failed_precondition' ? (retriable ? 503 : 409) : status
 }
 
-/** The error as people and programs read it. */
 export function errorBody({ code, message, retriable, retryAfterMs = 0, help, outcome }: TidemarkError): Readonly<Record<string, unknown>> {
   return { code, message, retriable, retryAfterMs, help, ...(outcome !== undefined && { outcome }) }
 }

@@ -8,7 +8,7 @@ const DIRECTIONS: readonly ThrottleDirection[] = ['leader', 'follower']
 const FAMILIES: readonly Family<{ readonly throttle: Throttle }>[] = [
   {
     name: 'tidemark_replication_throttle_bytes_per_second',
-    help: 'Rate limit on the replicas that are catching up from this node (leader) or on it (follower); 0: none is being throttled',
+    help: 'Rate limit on the replicas that are catching up from this node (leader) or on it (follower); 0 if no replica is throttled',
     read: ({ throttle }) => throttle.bytesPerSecond,
   },
   {

@@ -1,20 +1,37 @@
-/** Push subscriptions: to make, to change, to look at and to delete. What sends the records is in `broker/webhooks/`. */
+/** Webhook administration: create, update, list, pause, resume, test and delete. `../delivery.ts` sends the records. */
 import type { StoredSubscription } from '../../../controller/metadata/push.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { hostOf } from '../../access/access.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
 import { groupConfigOf, setPaused } from '../../groups/group-config.ts'
-import type { PushProgress } from '../delivery.ts'
+import type { WebhookProgress } from '../delivery.ts'
 import { Destinations } from '../destinations.ts'
 import { Filter } from '../filter.ts'
-import type { PushAttempt } from '../history.ts'
+import type { WebhookAttempt } from '../history.ts'
 import { isHeaderName } from '../message.ts'
 import { FORMER_SECRET_MS, formatSecret, parseSecret } from '../signature.ts'
 import { beginAtEnd, retryNow } from '../../queues/operations/jobs.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkRange } from '../../limits/request-checks.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Webhooks } from '../webhooks.ts'
+import type { Router } from '../../records/router.ts'
+import type { JobsDeps } from '../../queues/operations/jobs.ts'
+import type { NodeServices } from '../../membership/services.ts'
+
+export type WebhookOperationDeps = { readonly lazyWebhooks: LazyCoordinator<Webhooks>; readonly router: Router<RemoteWebhooks> } & Pick<
+  NodeServices,
+  'controller'
+> &
+  JobsDeps
+
+/** The webhook operations of another node. */
+export interface RemoteWebhooks {
+  /** The node's delivery progress for one webhook, or for all if `name` is empty. */
+  listSubscriptions(name: string): Promise<readonly WebhookDescription[]>
+}
 
 const URL_LENGTH_MAX = 2000
 const HEADERS_MAX = 20
@@ -32,99 +49,101 @@ const BACKOFF_MIN_MS = 10
 const BACKOFF_MAX_MS = 3_600_000
 const SECRET_BYTES = 32
 
-/** Speaks to the queue for whoever makes or resumes a subscription, and takes no jobs. */
+/** The worker id for queue requests that create or resume a webhook. It never leases jobs. */
 const WORKER = 'push-begins'
 
-/** How long to wait for another node. */
-const ASK_TIMEOUT_MS = 5000
+const PROGRESS_TIMEOUT_MS = 5000
 
-/** How often a change is worked out again, because somebody else has made another one meanwhile. */
-const TRIES_MAX = 5
+/** The maximum number of attempts at a change that conflicts with concurrent changes. */
+const CHANGE_ATTEMPTS_MAX = 5
 
-/** What is sent where, and how. */
-export interface PushSubscription {
-  /** Also the name of the group. */
+export interface WebhookSettings {
+  /** Also the name of the queue's group. */
   readonly name: string
   readonly topic: string
   readonly url: string
   readonly filter: readonly string[]
   readonly headers: Readonly<Record<string, string>>
-  /** 0, as in the next three: what is usual. */
+  /** 0 selects the default, here and in the next three fields. */
   readonly concurrency: number
   readonly attemptsMax: number
   readonly timeoutMs: number
   readonly backoffMs: number
 }
 
-export interface CreatePush {
-  readonly subscription: PushSubscription
-  /** Empty: the node makes one. */
+export interface CreateWebhookRequest {
+  readonly subscription: WebhookSettings
+  /** If empty, the node generates a secret. */
   readonly secret: string
-  /** Also sends what was written before. */
+  /** Also deliver the existing records. */
   readonly fromStart: boolean
 }
 
-/** Undefined: it stays. */
-export interface UpdatePush {
+/** Undefined fields keep their values. */
+export interface UpdateWebhookRequest {
   readonly name: string
   readonly url?: string | undefined
   readonly filter?: readonly string[] | undefined
-  /** Those to set; an empty value takes one away. */
+  /** Headers to add or replace. An empty value removes the header. */
   readonly headers: Readonly<Record<string, string>>
   readonly concurrency?: number | undefined
   readonly attemptsMax?: number | undefined
   readonly timeoutMs?: number | undefined
   readonly backoffMs?: number | undefined
-  /** Empty: it stays. */
+  /** If empty, the secret is unchanged. */
   readonly newSecret: string
 }
 
-export interface CreatedPush {
-  readonly subscription: PushSubscription
-  /** Empty: there was the very same subscription already, with another secret than that of the request. */
+export interface CreatedWebhook {
+  readonly subscription: WebhookSettings
+  /** Empty if an identical webhook already existed and the request did not contain its secret. */
   readonly secret: string
 }
 
-export interface PushDescription {
-  readonly subscription: PushSubscription
+export interface WebhookDescription {
+  readonly subscription: WebhookSettings
   readonly owner: string
   readonly paused: boolean
-  /** Why nothing is sent at all; empty: that is not so. */
+  /** The reason why delivery has stopped on all nodes. Empty if it has not. */
   readonly trouble: string
-  readonly nodes: readonly PushProgress[]
+  readonly nodes: readonly WebhookProgress[]
 }
 
-/** Resolves when the subscription is durable: what is written from then on is sent. */
-export async function createSubscription(context: RequestContext, broker: Broker, request: CreatePush): Promise<CreatedPush> {
+/** Resolves when the webhook is durable. Records that are produced after that are delivered. */
+export async function createWebhook(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  request: CreateWebhookRequest,
+): Promise<CreatedWebhook> {
   broker.checkServing()
-  const { subscription: wanted, secret, fromStart } = request
-  const { name, topic } = wanted
-  checkRights(context, wanted)
+  const { subscription: requested, secret, fromStart } = request
+  const { name, topic } = requested
+  checkPermissions(context, requested)
   validateGroupId(name)
-  if (isInternalTopic(topic)) throw wrong(`topic ${topic} is internal: its records are not sent`)
-  await broker.catchUp.knowing([topic])
+  if (isInternalTopic(topic)) throw invalidRequest(`cannot create a webhook for the internal topic ${topic}`)
+  await broker.catchUp.ensureTopics([topic])
   if (!broker.view.image.topics.has(topic)) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const given = secret === '' ? undefined : parseSecret(secret)
-  const { concurrency, attemptsMax, timeoutMs, backoffMs } = wanted
+  const { concurrency, attemptsMax, timeoutMs, backoffMs } = requested
   const settings = {
-    ...wanted,
-    filter: [...wanted.filter],
-    headers: { ...wanted.headers },
+    ...requested,
+    filter: [...requested.filter],
+    headers: { ...requested.headers },
     concurrency: concurrency || CONCURRENCY_DEFAULT,
     attemptsMax: attemptsMax || ATTEMPTS_DEFAULT,
     timeoutMs: timeoutMs || TIMEOUT_DEFAULT_MS,
     backoffMs: backoffMs || BACKOFF_DEFAULT_MS,
   }
   checkSettings(broker, settings)
-  const present = await presentOf(broker, name)
-  if (present !== undefined) {
-    if (isSame(present, settings))
-      return { subscription: shownOf(present), secret: given?.equals(present.secret) ? formatSecret(given) : '' }
-    throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `subscription ${name} exists, and is not the same`, { outcome: 'failed' })
+  const existing = await findWebhook(broker, name)
+  if (existing !== undefined) {
+    if (isSame(existing, settings))
+      return { subscription: redact(existing), secret: given?.equals(existing.secret) ? formatSecret(given) : '' }
+    throw new TidemarkError('SUBSCRIPTION_ALREADY_EXISTS', `webhook ${name} already exists with different settings`, { outcome: 'failed' })
   }
-  // A group that has worked on the topic under this name goes on where it was.
+  // If the group already has a queue on this topic, it keeps its position.
   if (!fromStart) await beginAtEnd(context, broker, { topic, group: name, worker: WORKER })
-  const made = {
+  const created = {
     ...settings,
     secret: given ?? broker.runtime.random.bytes(SECRET_BYTES),
     formerSecret: Buffer.alloc(0),
@@ -132,133 +151,147 @@ export async function createSubscription(context: RequestContext, broker: Broker
     resumedMs: 0,
     ...ownerOf(context),
   }
-  await broker.controller.ask('alterPush', { name, before: undefined, after: made }, context)
-  return { subscription: shownOf(made), secret: formatSecret(made.secret) }
+  await broker.controller.send('alterPush', { name, before: undefined, after: created }, context)
+  return { subscription: redact(created), secret: formatSecret(created.secret) }
 }
 
-export async function updateSubscription(context: RequestContext, broker: Broker, request: UpdatePush): Promise<PushSubscription> {
+export async function updateWebhook(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  request: UpdateWebhookRequest,
+): Promise<WebhookSettings> {
   broker.checkServing()
   const after = await change(context, broker, request.name, (before) => {
     const changed = updated(broker, before, request)
     checkSettings(broker, changed)
     return { ...changed, ...ownerOf(context) }
   })
-  return shownOf(after)
+  return redact(after)
 }
 
-export async function deleteSubscription(context: RequestContext, broker: Broker, name: string): Promise<void> {
+export async function deleteWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
   broker.checkServing()
   await change(context, broker, name, () => undefined)
-  // It was paused for what is deleted now. Who makes another one of this name wants it to send.
+  // The pause belonged to the deleted webhook. A new webhook with this name must not start paused.
   if (groupConfigOf(broker.view.image, name).paused) await setPaused(broker, name, false)
 }
 
-export async function pauseSubscription(context: RequestContext, broker: Broker, name: string): Promise<void> {
+export async function pauseWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
   broker.checkServing()
-  await allowed(context, broker, name)
+  await authorizedWebhook(context, broker, name)
   await setPaused(broker, name, true)
 }
 
-/** Also ends the pauses between attempts, and the time for which an address is left alone. */
-export async function resumeSubscription(context: RequestContext, broker: Broker, name: string): Promise<void> {
+/** Also cancels retry backoffs and resets the circuit breakers. */
+export async function resumeWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<void> {
   broker.checkServing()
-  const { topic } = await allowed(context, broker, name)
+  const { topic } = await authorizedWebhook(context, broker, name)
   await setPaused(broker, name, false)
   await retryNow(context, broker, { topic, group: name, worker: WORKER })
   await change(context, broker, name, (before) => ({ ...before, resumedMs: broker.runtime.clock.now() }))
 }
 
-/** Sends a request without a record. Resolves with what became of it. */
-export async function testSubscription(context: RequestContext, broker: Broker, name: string): Promise<PushAttempt> {
+/** Sends a test request without a record, and resolves with the result. */
+export async function testWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<WebhookAttempt> {
   broker.checkServing()
-  const subscription = await allowed(context, broker, name)
-  return (await broker.lazyPushes.load()).test(subscription)
+  const webhook = await authorizedWebhook(context, broker, name)
+  return (await broker.lazyWebhooks.load()).test(webhook)
 }
 
-/** By name. Empty: all that the caller may see. */
-export async function listSubscriptions(context: RequestContext, broker: Broker, name: string): Promise<readonly PushDescription[]> {
+/** Returns the webhook `name` or, if `name` is empty, all webhooks that the caller may describe, sorted by name. */
+export async function listWebhooks(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  name: string,
+): Promise<readonly WebhookDescription[]> {
   broker.checkServing()
   const { access, isForwarded } = context
   if (name !== '') access.check('describe', 'group', name)
-  if (!isForwarded) await broker.catchUp.present()
+  if (!isForwarded) await broker.catchUp.sync()
   const { image } = broker.view
   const named = image.pushes.get(name)
   if (named !== undefined) checkIndirect(access, 'describe', named.topic, topicAlias(name))
-  const wanted = [...image.pushes.values()].filter(
+  const requested = [...image.pushes.values()].filter(
     (one) =>
       (name === '' || one.name === name) && access.allows('describe', 'group', one.name) && access.allows('describe', 'topic', one.topic),
   )
-  if (wanted.length === 0) {
-    if (name !== '') throw unknown(name)
+  if (requested.length === 0) {
+    if (name !== '') throw unknownWebhook(name)
     return []
   }
   const progress = await progressOf(context, broker, name)
-  return wanted
+  return requested
     .sort((a, b) => (a.name < b.name ? -1 : 1))
-    .map((subscription) => ({
-      subscription: shownOf(subscription),
-      owner: subscription.owner,
-      paused: groupConfigOf(image, subscription.name).paused,
-      trouble: image.topics.has(subscription.topic) ? '' : `there is no topic ${subscription.topic}`,
-      nodes: progress.get(subscription.name) ?? [],
+    .map((webhook) => ({
+      subscription: redact(webhook),
+      owner: webhook.owner,
+      paused: groupConfigOf(image, webhook.name).paused,
+      trouble: image.topics.has(webhook.topic) ? '' : `topic ${webhook.topic} does not exist`,
+      nodes: progress.get(webhook.name) ?? [],
     }))
 }
 
-/** What each node has sent, by the name of the subscription. A node that does not answer is left out. */
-async function progressOf(context: RequestContext, broker: Broker, wanted: string): Promise<ReadonlyMap<string, PushProgress[]>> {
-  const { config, view, lazyPushes, router } = broker
+/** Collects the statistics of all nodes, keyed by webhook name. A node that does not respond is omitted. */
+async function progressOf(
+  context: RequestContext,
+  broker: WebhookOperationDeps,
+  requested: string,
+): Promise<ReadonlyMap<string, WebhookProgress[]>> {
+  const { config, view, lazyWebhooks, router } = broker
   const others = [...view.image.nodes.values()].filter(({ nodeId, fenced }) => !context.isForwarded && nodeId !== config.nodeId && !fenced)
-  const answers = await Promise.allSettled(
+  const responses = await Promise.allSettled(
     [config, ...others].map(({ nodeId }) =>
       router.toNode(context, nodeId, {
         kind: 'read',
-        timeoutMs: ASK_TIMEOUT_MS,
-        local: () => (lazyPushes.present?.progress ?? []).map(({ name, progress }) => ({ name, nodes: [progress] })),
+        timeoutMs: PROGRESS_TIMEOUT_MS,
+        local: () => (lazyWebhooks.present?.progress ?? []).map(({ name, progress }) => ({ name, nodes: [progress] })),
         remote: async (node) =>
-          (await node.listSubscriptions(wanted)).map((one) => ({ name: one.subscription.name, nodes: [...one.nodes] })),
+          (await node.listSubscriptions(requested)).map((one) => ({ name: one.subscription.name, nodes: [...one.nodes] })),
       }),
     ),
   )
-  const found = answers.flatMap((answer) => (answer.status === 'fulfilled' ? answer.value : []))
-  return new Map([...Map.groupBy(found, ({ name }) => name)].map(([name, its]) => [name, its.flatMap(({ nodes }) => nodes)]))
+  const found = responses.flatMap((response) => (response.status === 'fulfilled' ? response.value : []))
+  return new Map([...Map.groupBy(found, ({ name }) => name)].map(([name, entries]) => [name, entries.flatMap(({ nodes }) => nodes)]))
 }
 
-/** Works a change out from the subscription as it is, again where somebody else was faster. Resolves with what it is now, or was. */
+/**
+ * Applies a change by compare-and-set, and recomputes it after a conflict. Resolves with the new webhook or, after a deletion, the old one.
+ */
 async function change(
   context: RequestContext,
-  broker: Broker,
+  broker: WebhookOperationDeps,
   name: string,
   changed: (before: StoredSubscription) => StoredSubscription | undefined,
 ): Promise<StoredSubscription> {
   for (let tries = 1; ; tries++) {
-    const before = await allowed(context, broker, name)
+    const before = await authorizedWebhook(context, broker, name)
     const after = changed(before)
     try {
-      await broker.controller.ask('alterPush', { name, before, after }, context)
+      await broker.controller.send('alterPush', { name, before, after }, context)
       return after ?? before
     } catch (error) {
-      if (tries === TRIES_MAX || !TidemarkError.is(error) || error.code !== 'INVALID_UPDATE_VERSION') throw error
+      if (tries === CHANGE_ATTEMPTS_MAX || !TidemarkError.is(error) || error.code !== 'INVALID_UPDATE_VERSION') throw error
     }
   }
 }
 
-/** The subscription, for who may change it. */
-async function allowed(context: RequestContext, broker: Broker, name: string): Promise<StoredSubscription> {
-  const present = await presentOf(broker, name)
+/** Returns the webhook if it exists and the caller may change it, and throws otherwise. */
+async function authorizedWebhook(context: RequestContext, broker: WebhookOperationDeps, name: string): Promise<StoredSubscription> {
+  const existing = await findWebhook(broker, name)
   context.access.check('read', 'group', name)
-  if (present === undefined) throw unknown(name)
-  checkIndirect(context.access, 'read', present.topic, topicAlias(name))
-  return present
+  if (existing === undefined) throw unknownWebhook(name)
+  checkIndirect(context.access, 'read', existing.topic, topicAlias(name))
+  return existing
 }
 
-function topicAlias(subscription: string): string {
-  return `the topic of subscription ${JSON.stringify(subscription)}`
+function topicAlias(webhook: string): string {
+  return `the topic of webhook ${JSON.stringify(webhook)}`
 }
 
-function updated(broker: Broker, before: StoredSubscription, request: UpdatePush): StoredSubscription {
-  // They may be secret, and are for whoever has the address they were given for.
-  const isMoved = request.url !== undefined && URL.parse(request.url)?.origin !== URL.parse(before.url)?.origin
-  const headers = Object.entries({ ...(isMoved ? {} : before.headers), ...request.headers }).filter(([, value]) => value !== '')
+function updated(broker: WebhookOperationDeps, before: StoredSubscription, request: UpdateWebhookRequest): StoredSubscription {
+  // Headers may contain credentials, which must not be sent to a different origin.
+  const isNewOrigin = request.url !== undefined && URL.parse(request.url)?.origin !== URL.parse(before.url)?.origin
+  const headers = Object.entries({ ...(isNewOrigin ? {} : before.headers), ...request.headers }).filter(([, value]) => value !== '')
   const secret = request.newSecret === '' ? before.secret : parseSecret(request.newSecret)
   const formerUntilMs = broker.runtime.clock.now() + FORMER_SECRET_MS
   return {
@@ -270,18 +303,18 @@ function updated(broker: Broker, before: StoredSubscription, request: UpdatePush
     attemptsMax: request.attemptsMax || before.attemptsMax,
     timeoutMs: request.timeoutMs || before.timeoutMs,
     backoffMs: request.backoffMs || before.backoffMs,
-    // A request that comes twice must not push the secret out that receivers still know.
+    // A retried request must not rotate again: that would drop the previous secret, which receivers still use.
     ...(secret.equals(before.secret) ? {} : { secret, formerSecret: before.secret, formerUntilMs }),
   }
 }
 
-async function presentOf(broker: Broker, name: string): Promise<StoredSubscription | undefined> {
-  await broker.catchUp.present()
+async function findWebhook(broker: WebhookOperationDeps, name: string): Promise<StoredSubscription | undefined> {
+  await broker.catchUp.sync()
   return broker.view.image.pushes.get(name)
 }
 
-/** Who sends records elsewhere must be able to read them. */
-function checkRights({ access }: RequestContext, { name, topic }: { readonly name: string; readonly topic: string }): void {
+/** A webhook exports records, so its creator must have permission to read them. */
+function checkPermissions({ access }: RequestContext, { name, topic }: { readonly name: string; readonly topic: string }): void {
   access.check('read', 'group', name)
   access.check('read', 'topic', topic)
 }
@@ -290,49 +323,46 @@ function ownerOf({ access, peer }: RequestContext): Pick<StoredSubscription, 'ow
   return { owner: access.principal, ownerHost: hostOf(peer) }
 }
 
-/** Throws what would keep records from being sent, when nobody is there to hear it. */
-function checkSettings({ config }: Broker, { url, filter, headers, ...numbers }: PushSubscription): void {
-  if (url.length > URL_LENGTH_MAX) throw wrong(`an address of ${url.length} characters, at most ${URL_LENGTH_MAX} are allowed`)
+/** Validates the settings now, because during delivery there is no caller to report an error to. */
+function checkSettings({ config }: WebhookOperationDeps, { url, filter, headers, ...numbers }: WebhookSettings): void {
+  if (url.length > URL_LENGTH_MAX)
+    throw invalidRequest(`the webhook URL has ${url.length} characters, at most ${URL_LENGTH_MAX} are allowed`)
   new Destinations(config.pushAllow).check(url)
   new Filter(filter)
   const entries = Object.entries(headers)
-  if (entries.length > HEADERS_MAX) throw wrong(`${entries.length} headers, at most ${HEADERS_MAX} are allowed`)
+  if (entries.length > HEADERS_MAX) throw invalidRequest(`the webhook has ${entries.length} headers, at most ${HEADERS_MAX} are allowed`)
   for (const [name, value] of entries) checkHeader(name, value)
-  within('concurrency', numbers.concurrency, 1, CONCURRENCY_MAX)
-  within('attempts_max', numbers.attemptsMax, 1, ATTEMPTS_MAX)
-  within('timeout_ms', numbers.timeoutMs, TIMEOUT_MIN_MS, TIMEOUT_MAX_MS)
-  within('backoff_ms', numbers.backoffMs, BACKOFF_MIN_MS, BACKOFF_MAX_MS)
+  checkRange('concurrency', numbers.concurrency, 1, CONCURRENCY_MAX)
+  checkRange('attempts_max', numbers.attemptsMax, 1, ATTEMPTS_MAX)
+  checkRange('timeout_ms', numbers.timeoutMs, TIMEOUT_MIN_MS, TIMEOUT_MAX_MS)
+  checkRange('backoff_ms', numbers.backoffMs, BACKOFF_MIN_MS, BACKOFF_MAX_MS)
 }
 
 function checkHeader(name: string, value: string): void {
   if (name.length > HEADER_NAME_LENGTH_MAX || !isHeaderName(name))
-    throw wrong(`${JSON.stringify(name.slice(0, 80))} cannot be the name of a header`)
+    throw invalidRequest(`invalid header name ${JSON.stringify(name.slice(0, 80))}`)
   if (/^(webhook-|tidemark-|content-length$|transfer-encoding$|connection$|host$)/i.test(name))
-    throw wrong(`the header ${name} is set by the node`)
+    throw invalidRequest(`the header ${name} is reserved: it is set by the node`)
   if (value.length > HEADER_LENGTH_MAX || !/^[\x20-\x7e]*$/.test(value))
-    throw wrong(`the value of the header ${name} is longer than ${HEADER_LENGTH_MAX}, or has characters that no header has`)
+    throw invalidRequest(`invalid value for the header ${name}: expected at most ${HEADER_LENGTH_MAX} printable ASCII characters`)
 }
 
-function within(field: string, value: number, min: number, max: number): void {
-  if (!(value >= min && value <= max)) throw wrong(`${field} is ${value}, allowed are ${min} to ${max}`)
-}
-
-/** Without what is secret. */
-function shownOf(stored: StoredSubscription): PushSubscription {
+/** Omits the secrets and the header values. */
+function redact(stored: StoredSubscription): WebhookSettings {
   const { name, topic, url, filter, headers, concurrency, attemptsMax, timeoutMs, backoffMs } = stored
   const hidden = Object.fromEntries(Object.keys(headers).map((header) => [header, '']))
   return { name, topic, url, filter, headers: hidden, concurrency, attemptsMax, timeoutMs, backoffMs }
 }
 
-function isSame(present: StoredSubscription, wanted: PushSubscription): boolean {
-  const asText = (one: PushSubscription): string => JSON.stringify({ ...shownOf(one as StoredSubscription), headers: one.headers })
-  return asText(present) === asText(wanted)
+function isSame(existing: StoredSubscription, requested: WebhookSettings): boolean {
+  const asText = (one: WebhookSettings): string => JSON.stringify({ ...redact(one as StoredSubscription), headers: one.headers })
+  return asText(existing) === asText(requested)
 }
 
-function unknown(name: string): TidemarkError {
-  return new TidemarkError('UNKNOWN_SUBSCRIPTION', `no push subscription named ${JSON.stringify(name)}`, { outcome: 'failed' })
+function unknownWebhook(name: string): TidemarkError {
+  return new TidemarkError('UNKNOWN_SUBSCRIPTION', `no webhook named ${JSON.stringify(name)}`, { outcome: 'failed' })
 }
 
-function wrong(problem: string): TidemarkError {
+function invalidRequest(problem: string): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', problem, { outcome: 'failed' })
 }

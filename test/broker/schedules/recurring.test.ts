@@ -76,12 +76,12 @@ it('what is asked twice is done once', () => {
 })
 
 it.each([
-  ['0 0 30 2 *', 'UTC', 'INVALID_SCHEDULE', /"0 0 30 2 \*" never comes/],
-  ['61 * * * *', 'UTC', 'INVALID_SCHEDULE', /is no cron line: Invalid value for minute: 61/],
-  ['at noon', 'UTC', 'INVALID_SCHEDULE', /"at noon" is no cron line/],
-  ['', 'UTC', 'INVALID_SCHEDULE', /"" is no cron line/],
-  ['2020-01-01T00:00:00', 'UTC', 'INVALID_SCHEDULE', /never comes/],
-  ['@daily', 'Mars/Base', 'INVALID_SCHEDULE', /"Mars\/Base" is no time zone/],
+  ['0 0 30 2 *', 'UTC', 'INVALID_SCHEDULE', /"0 0 30 2 \*" never matches/],
+  ['61 * * * *', 'UTC', 'INVALID_SCHEDULE', /invalid cron expression "61 \* \* \* \*": Invalid value for minute: 61/],
+  ['at noon', 'UTC', 'INVALID_SCHEDULE', /invalid cron expression "at noon"/],
+  ['', 'UTC', 'INVALID_SCHEDULE', /invalid cron expression ""/],
+  ['2020-01-01T00:00:00', 'UTC', 'INVALID_SCHEDULE', /never matches/],
+  ['@daily', 'Mars/Base', 'INVALID_SCHEDULE', /unknown time zone "Mars\/Base"/],
 ])('the line %j in %s is refused', (cron, zone, code, message) => {
   expect(() => create({ ...NIGHTLY, cron, zone }, Date.parse('2027-01-01'))).toThrow(
     expect.objectContaining({ code, outcome: 'failed', message: expect.stringMatching(message) as string }),
@@ -106,5 +106,5 @@ it('creating an identical schedule adopts it, unless it belongs to another user'
 })
 
 it('another schedule of the same name is refused', () => {
-  expect(() => create({ ...NIGHTLY, cron: '0 4 * * *' }, 0, created(0))).toThrow(/schedule nightly exists, and is not the same/)
+  expect(() => create({ ...NIGHTLY, cron: '0 4 * * *' }, 0, created(0))).toThrow(/schedule nightly already exists with different settings/)
 })

@@ -35,7 +35,7 @@ it('the last record of a schedule, which is all that compaction keeps, has its o
 })
 
 it('a key that no version has written is refused', () => {
-  expect(() => decodeKey(Buffer.alloc(9))).toThrow(/cannot be read: a key of 9 bytes/)
+  expect(() => decodeKey(Buffer.alloc(9))).toThrow(/cannot be read: its key has the invalid length 9/)
   expect(() => decodeKey(null)).toThrow(/cannot be read/)
 })
 

@@ -59,16 +59,16 @@ it('a network that is named is reached by whatever name stands for an address in
 
 it('an address that can never be reached is refused at once, with the way out', () => {
   expect(() => DEFAULT.check('http://hooks.example.com/')).toThrow(
-    'hooks.example.com is asked for without TLS: use https, or name it in `push.allow`',
+    'plain HTTP to hooks.example.com is not allowed: use https, or add the host to `push.allow`',
   )
   expect(() => DEFAULT.check('https://127.0.0.1:3000/')).toThrow(
-    '127.0.0.1:3000 is no public address: `push.allow` of the nodes has to name it',
+    '127.0.0.1:3000 is not a public address: add it to `push.allow` on every node',
   )
   // Other ways to write the same address.
-  expect(() => DEFAULT.check('https://2130706433/')).toThrow('127.0.0.1 is no public address')
-  expect(() => DEFAULT.check('https://0x7f.1/')).toThrow('127.0.0.1 is no public address')
-  expect(() => DEFAULT.check('ftp://hooks.example.com/')).toThrow('is no address such as https://example.com/hooks')
-  expect(() => DEFAULT.check('hooks')).toThrow('"hooks" is no address')
-  expect(() => DEFAULT.check('https://me:secret@hooks.example.com/')).toThrow('send them in a header')
+  expect(() => DEFAULT.check('https://2130706433/')).toThrow('127.0.0.1 is not a public address')
+  expect(() => DEFAULT.check('https://0x7f.1/')).toThrow('127.0.0.1 is not a public address')
+  expect(() => DEFAULT.check('ftp://hooks.example.com/')).toThrow('expected a URL such as https://example.com/hooks')
+  expect(() => DEFAULT.check('hooks')).toThrow('invalid webhook URL "hooks"')
+  expect(() => DEFAULT.check('https://me:secret@hooks.example.com/')).toThrow('send credentials in a header')
   expect(DEFAULT.check('https://hooks.example.com/a?b=c').pathname).toBe('/a')
 })

@@ -85,9 +85,9 @@ it('finds a number next to deeply nested JSON, and under __proto__', () => {
 })
 
 it('what is no condition is refused, with how to write one', () => {
-  expect(() => new Filter(['type=a'])).toThrow('"type=a" is no condition: write header.NAME=…, key=…')
-  expect(() => new Filter(['key'])).toThrow('is no condition')
+  expect(() => new Filter(['type=a'])).toThrow('invalid filter condition "type=a": expected header.NAME=…, key=…')
+  expect(() => new Filter(['key'])).toThrow('invalid filter condition "key": expected')
   for (const text of ['value.city!=Berlin', 'value.city = Berlin', 'key= c1'])
-    expect(() => new Filter([text])).toThrow('neither space nor !=')
+    expect(() => new Filter([text])).toThrow('the only operator is =, without spaces')
   expect(() => new Filter(Array.from({ length: 51 }, () => 'key=a'))).toThrow('at most 50')
 })

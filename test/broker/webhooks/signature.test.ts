@@ -20,5 +20,5 @@ it('signs with the former secret too, until its time is over', () => {
 
 it('refuses what is no secret without telling it', () => {
   for (const text of ['hunter2', 'whsec_', 'whsec_c2hvcnQ=', 'whsec_%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%%'])
-    expect(() => parseSecret(text)).toThrow('a secret is whsec_ and 24 to 64 bytes in base64')
+    expect(() => parseSecret(text)).toThrow('invalid signing secret: expected whsec_ followed by 24 to 64 bytes in base64')
 })

@@ -1,6 +1,6 @@
 /** Calls of the contract as JSON over HTTP. */
 import { beforeAll, describe, expect, it } from 'vitest'
-import { GRPC_RIGHTS } from '../../../broker/access/call-rights.ts'
+import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
 import { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
 import { DescribeTopicsRequest, DescribeTopicsResponse } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import { ADMIN, AS_ADMIN } from '../auth/auth-support.ts'
@@ -37,12 +37,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it('knows every call for clients that is no stream, and none of those between nodes', async () => {
-    const calls = [...Object.keys(GRPC_RIGHTS), 'Access/Authenticate']
+    const calls = [...Object.keys(GRPC_PERMISSIONS), 'Access/Authenticate']
     const streams = calls.filter((name) => name.endsWith('Stream'))
     for (const name of calls) {
       const { status, body } = await call(cluster, name, name === 'Groups/Heartbeat' ? { group: 'g', memberId: 'm' } : {})
       if (streams.includes(name))
-        expect(body, name).toMatchObject({ code: 'unimplemented', message: expect.stringContaining('is a stream') })
+        expect(body, name).toMatchObject({ code: 'unimplemented', message: expect.stringContaining('is a streaming method') })
       else expect([status, body], name).not.toEqual([501, expect.anything()])
     }
     for (const name of [
@@ -60,9 +60,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const wrong: [request: unknown, message: string][] = [
       [{ topics: [{ name: 'a', partitions: 'many' }] }, 'CreateTopic.partitions: expected number (uint32), got "many"'],
       [{ topic: [] }, 'key "topic" is unknown'],
-      ['{"topics": [', 'this is no JSON'],
+      ['{"topics": [', 'invalid JSON'],
       ['[]', 'the JSON is no CreateTopicsRequest'],
-      [new Uint8Array([0x22, 0xff, 0x22]), 'this is not encoded in UTF-8'],
+      [new Uint8Array([0x22, 0xff, 0x22]), 'not valid UTF-8'],
       [`[${'0,'.repeat(600_000)}0]`, 'more than 500000 values'],
     ]
     for (const [request, message] of wrong) {

@@ -86,14 +86,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   it('says what is wrong with a request', async () => {
     await fill(cluster, 'invalid', ['a'])
     const wrong: [path: string, body: object, status: number, message: string][] = [
-      ['invalid/receive', {}, 400, 'group is missing'],
-      ['invalid/receive', { group: 'g', maximum: 3 }, 400, 'only group, max'],
+      ['invalid/receive', {}, 400, 'group is required'],
+      ['invalid/receive', { group: 'g', maximum: 3 }, 400, 'expected one of group, max'],
       ['invalid/receive', { group: 'g', max: 5000 }, 400, '1000'],
       ['invalid/receive', { group: 'g', lease: 'long' }, 400, 'a duration such as'],
       ['none/receive', { group: 'g' }, 404, 'none'],
-      ['invalid/ack', {}, 400, 'no receipt'],
-      ['invalid/ack', { receipt: 'AAAA' }, 400, 'no receipt'],
-      ['invalid/extend', { receipt: 'AAAA' }, 400, 'lease is missing'],
+      ['invalid/ack', {}, 400, 'invalid receipt'],
+      ['invalid/ack', { receipt: 'AAAA' }, 400, 'invalid receipt'],
+      ['invalid/extend', { receipt: 'AAAA' }, 400, 'lease is required'],
     ]
     for (const [path, body, status, message] of wrong)
       expect(await post(cluster, `/queues/${path}`, body), message).toMatchObject({

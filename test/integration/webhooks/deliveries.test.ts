@@ -99,7 +99,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(found).toHaveLength(1)
       return found
     }, 50_000)
-    expect(letters[0]).toMatchObject({ attempts: 2, reason: 'answered 422: total is missing' })
+    expect(letters[0]).toMatchObject({ attempts: 2, reason: 'HTTP 422: total is missing' })
     expect(receiver.received).toHaveLength(2)
   })
 
@@ -129,7 +129,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await tm.producer().send(webhook.topic, { value: 'one' })
     await receiver.count(3)
     expect(other.received).toEqual([])
-    expect((await progressOf(webhook)).attempts[0]).toMatchObject({ status: 302, problem: 'answered 302, and redirects are not followed' })
+    expect((await progressOf(webhook)).attempts[0]).toMatchObject({ status: 302, problem: 'HTTP 302 (redirects are not followed)' })
   })
 
   it('a receiver that does not answer in time is tried again, and holds up no other key', async () => {
@@ -143,7 +143,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await receiver.count(3)
     expect(receiver.bodies.toSorted()).toEqual(['quick', 'slow', 'slow'])
     await expect.poll(() => progressOf(webhook)).toMatchObject({ delivered: 2, failed: 1 })
-    expect((await progressOf(webhook)).attempts.map(({ problem }) => problem)).toContain('no answer within 0.3 s')
+    expect((await progressOf(webhook)).attempts.map(({ problem }) => problem)).toContain('no response within 0.3 s')
   })
 
   const send = (count: number, value: string): Promise<unknown> =>

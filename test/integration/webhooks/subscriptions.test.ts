@@ -17,7 +17,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const other = { name: 'billing', topic: 'orders', url: receiver.url, concurrency: 2 }
     expect(await call(cluster, 'Push/CreateSubscription', { subscription: other })).toMatchObject({
       status: 409,
-      body: { message: expect.stringContaining('billing exists, and is not the same') },
+      body: { message: expect.stringContaining('billing already exists with different settings') },
     })
   })
 
@@ -29,15 +29,15 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const good = { name: 'billing', topic: 'orders', url: receiver.url }
     const refusals = {
       'no topic named "nothing"': { topic: 'nothing' },
-      'topic __consumer_offsets is internal': { topic: '__consumer_offsets' },
-      'is no address such as': { url: 'hooks' },
-      'is asked for without TLS': { url: receiver.url.replace('127.0.0.1', 'localhost') },
-      'is no condition': { filter: ['type=a'] },
-      'the header Host is set by the node': { headers: { Host: 'a' } },
-      'cannot be the name of a header': { headers: { 'a b': 'c' } },
-      'has characters that no header has': { headers: { a: 'b\r\nc: d' } },
-      'concurrency is 501, allowed are 1 to 500': { concurrency: 501 },
-      'timeout_ms is 1, allowed are 100 to 600000': { timeoutMs: 1 },
+      'the internal topic __consumer_offsets': { topic: '__consumer_offsets' },
+      'expected a URL such as': { url: 'hooks' },
+      'is not allowed: use https': { url: receiver.url.replace('127.0.0.1', 'localhost') },
+      'invalid filter condition': { filter: ['type=a'] },
+      'the header Host is reserved: it is set by the node': { headers: { Host: 'a' } },
+      'invalid header name': { headers: { 'a b': 'c' } },
+      'printable ASCII characters': { headers: { a: 'b\r\nc: d' } },
+      'concurrency is 501, but must be from 1 to 500': { concurrency: 501 },
+      'timeout_ms is 1, but must be from 100 to 600000': { timeoutMs: 1 },
     }
     for (const [message, wrong] of Object.entries(refusals)) {
       const answer = await call(cluster, 'Push/CreateSubscription', { subscription: { ...good, ...wrong } })
@@ -110,7 +110,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       .poll(async () => (await leader.fetch('/metrics')).text())
       .toContain('tidemark_push_delivered_total{subscription="billing",topic="orders"} 1')
     await cluster.tm.admin.deleteTopic('orders')
-    expect(await describeSubscription(webhook)).toMatchObject({ trouble: 'there is no topic orders' })
+    expect(await describeSubscription(webhook)).toMatchObject({ trouble: 'topic orders does not exist' })
   })
 
   it('what was written before is sent where that is wanted', async () => {
@@ -132,7 +132,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await cluster.tm.producer().send('orders', { value: 'one' })
     await expect.poll(async () => (await progressOf(webhook)).attempts).not.toEqual([])
     const problem = (await progressOf(webhook)).attempts[0]?.problem
-    expect(problem).toMatch(/^localhost:\d+ \((127\.0\.0\.1|::1)\) is no public address: `push\.allow` of the nodes has to name it$/)
+    expect(problem).toMatch(/^localhost:\d+ \((127\.0\.0\.1|::1)\) is not a public address: add it to `push\.allow` on every node$/)
     expect(receiver.connectionCount).toBe(0)
   })
 

@@ -1,45 +1,50 @@
 /**
- * Moves due records into one partition, one batch after the other, so that they keep the order of their times.
+ * Moves due records from `__scheduled` to one target partition, exactly once. It handles one batch (a "move") at a time, which preserves
+ * the due order:
  *
  * ```
- * begin   which records go there is committed to `__scheduled`, with producer id and sequence
- * write   the batch is committed in its partition, wherever that is led. It is sent again until that is so; a repeated one is known there
- * end     the records and the move end in `__scheduled`
+ * begin   commit the move to `__scheduled`: the offsets of its records, a producer id and a sequence
+ * write   produce the batch to the target partition's leader, retrying until it is committed; the leader deduplicates retries
+ * end     append tombstones for the records and the move to `__scheduled`
  * ```
- * Whoever leads the partition of `__scheduled` next repeats the moves that have begun and not ended.
+ * After a failover, the new leader of the `__scheduled` partition repeats the moves that have begun but not ended.
  */
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import type { Broker } from '../broker.ts'
 import { writeAsNode } from '../records/append.ts'
 import type { Position } from './due-index.ts'
 import { headersWhenMoved } from './reserved-headers.ts'
-import type { Move, WaitingRecord } from './schedule-records.ts'
+import type { Move } from './schedule-records.ts'
+import type { WaitingRecord } from './waiting-record.ts'
+import type { AppendDeps } from '../records/append.ts'
+import type { NodeServices } from '../membership/services.ts'
 
-/** One move. */
+export type LaneDeps = Pick<NodeServices, 'catchUp' | 'time'> & AppendDeps
+
+/** Limits of one move. */
 const RECORDS_MAX = 500
 const BATCH_BYTES_MAX = 1024 * 1024
 
-/** Between two attempts to write a batch. */
-const PAUSE_MIN_MS = 10
-const PAUSE_MAX_MS = 1000
+/** Backoff between attempts to write a batch. */
+const BACKOFF_MIN_MS = 10
+const BACKOFF_MAX_MS = 1000
 
-/** These refusals concern the producer and not the records, so a new producer id resolves them. */
-const PRODUCER_REFUSALS: readonly ErrorCode[] = ['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH']
+/** These errors concern the producer and not the records, so a new producer id resolves them. */
+const PRODUCER_ERRORS: readonly ErrorCode[] = ['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH']
 
-/** With these a log refuses a batch that it does not have, and will refuse it again. */
-const REFUSALS: ReadonlySet<ErrorCode> = new Set([
+/** After these errors the batch was not appended, and retrying the same batch would fail again. */
+const BATCH_REJECTIONS: ReadonlySet<ErrorCode> = new Set([
   'RECORD_TOO_LARGE',
   'INVALID_RECORD',
   'INVALID_TIMESTAMP',
   'CORRUPT_BATCH',
-  ...PRODUCER_REFUSALS,
+  ...PRODUCER_ERRORS,
 ])
 
-/** A record, read again when its turn has come. */
+/** A delayed record that was read from the log for delivery. */
 export interface DueRecord extends WaitingRecord, Position {}
 
 export interface FirstRecords {
@@ -48,8 +53,8 @@ export interface FirstRecords {
   readonly count: number
 }
 
-/** What a lane needs of the log in which its records wait. */
-export interface LaneHost {
+/** The part of `ScheduleShard` that a mover uses. */
+export interface MoverHost {
   readonly isClosed: boolean
   /** The records at these offsets, in this order. Omits cancelled records that compaction has removed. */
   read(offsets: readonly number[]): Promise<DueRecord[]>
@@ -57,9 +62,9 @@ export interface LaneHost {
   readFirst(offsets: readonly number[]): Promise<FirstRecords>
   /** False once the record is cancelled or the host is closed. */
   isPending(record: Position): boolean
-  /** Resolves with the offset of the move when it is committed. From the call on, its records cannot be cancelled. */
+  /** Resolves with the offset of the move when it is committed. Its records cannot be cancelled once this is called. */
   begin(move: Move): Promise<number>
-  /** Ends a move, and with it `records`. Resolves when that is written. */
+  /** Appends tombstones for the move and for `records`. Resolves when they are appended, without waiting for the commit. */
   end(moveOffset: number, records: readonly DueRecord[]): Promise<void>
   pause(ms: number): Promise<void>
 }
@@ -69,28 +74,28 @@ interface OpenMove {
   readonly move: Move
 }
 
-export class Lane {
-  readonly #broker: Broker
-  readonly #host: LaneHost
+export class PartitionMover {
+  readonly #broker: LaneDeps
+  readonly #host: MoverHost
   readonly #topicId: string
   readonly #partition: number
-  readonly #onRefused: (offset: number) => void
-  /** Those of a former leader. */
-  readonly #begun: OpenMove[] = []
+  readonly #onRejected: (offset: number) => void
+  /** Moves that have begun but not ended, including those of a previous leader. */
+  readonly #openMoves: OpenMove[] = []
   #offsets: number[] = []
-  #isAtWork = false
+  #isRunning = false
   #producer: { readonly id: number; readonly sequence: number } | undefined
-  /** Less after a refusal, so that the record that is refused does not hold up the others. */
+  /** Drops to 1 after a rejection, to isolate the rejected record so that it does not block the others. */
   #recordsMax = RECORDS_MAX
 
-  /** `onRefused` takes over a record that the topic rejects. */
+  /** `onRejected` takes over a record that the topic rejects. */
   constructor(
-    broker: Broker,
-    host: LaneHost,
+    broker: LaneDeps,
+    host: MoverHost,
     { topicId, partition }: Pick<Move, 'topicId' | 'partition'>,
-    onRefused: (offset: number) => void,
+    onRejected: (offset: number) => void,
   ) {
-    this.#onRefused = onRefused
+    this.#onRejected = onRejected
     this.#broker = broker
     this.#host = host
     this.#topicId = topicId
@@ -98,42 +103,42 @@ export class Lane {
   }
 
   get isIdle(): boolean {
-    return !this.#isAtWork
+    return !this.#isRunning
   }
 
   resume(offset: number, move: Move): void {
-    this.#begun.push({ offset, move })
-    this.#work()
+    this.#openMoves.push({ offset, move })
+    this.#start()
   }
 
   add(offsets: readonly number[]): void {
     for (const offset of offsets) this.#offsets.push(offset)
-    this.#work()
+    this.#start()
   }
 
-  #work(): void {
-    if (this.#isAtWork) return
-    this.#isAtWork = true
+  #start(): void {
+    if (this.#isRunning) return
+    this.#isRunning = true
     void this.#moveAll()
   }
 
   /** Never rejects. */
   async #moveAll(): Promise<void> {
-    for (let attempt = 0; !this.#host.isClosed && this.#begun.length + this.#offsets.length > 0; attempt++) {
+    for (let attempt = 0; !this.#host.isClosed && this.#openMoves.length + this.#offsets.length > 0; attempt++) {
       try {
-        const begun = this.#begun[0]
-        if (begun === undefined) await this.#moveNext()
+        const openMove = this.#openMoves[0]
+        if (openMove === undefined) await this.#moveNext()
         else {
-          await this.#carryOut(begun, await this.#host.read(begun.move.offsets))
-          this.#begun.shift()
+          await this.#completeMove(openMove, await this.#host.read(openMove.move.offsets))
+          this.#openMoves.shift()
         }
         attempt = -1
       } catch (error) {
-        this.#note(error)
-        await this.#host.pause(Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * 2 ** attempt))
+        this.#logFailure(error)
+        await this.#host.pause(Math.min(BACKOFF_MAX_MS, BACKOFF_MIN_MS * 2 ** attempt))
       }
     }
-    this.#isAtWork = false
+    this.#isRunning = false
   }
 
   async #moveNext(): Promise<void> {
@@ -147,19 +152,19 @@ export class Lane {
       this.#offsets = this.#offsets.slice(candidates.length)
       return
     }
-    const records = fitting(pending, topic)
+    const records = firstBatch(pending, topic)
     const offsets = records.map(({ offset }) => offset)
     const move = { topicId: this.#topicId, partition: this.#partition, producerId: producer.id, baseSequence: producer.sequence, offsets }
     const offset = await this.#host.begin(move)
     this.#offsets = this.#offsets.slice(candidates.indexOf(offsets.at(-1) as number) + 1)
     this.#producer = { id: producer.id, sequence: sequenceAfter(producer.sequence, offsets.length) }
-    // From here on it is repeated until it is done.
-    this.#begun.push({ offset, move })
-    await this.#carryOut({ offset, move }, records)
-    this.#begun.shift()
+    // From here on, the move is retried until it ends.
+    this.#openMoves.push({ offset, move })
+    await this.#completeMove({ offset, move }, records)
+    this.#openMoves.shift()
   }
 
-  async #carryOut({ offset, move }: OpenMove, records: readonly DueRecord[]): Promise<void> {
+  async #completeMove({ offset, move }: OpenMove, records: readonly DueRecord[]): Promise<void> {
     const topic = await this.#topic()
     if (topic !== undefined) {
       try {
@@ -170,8 +175,8 @@ export class Lane {
         })
       } catch (caught) {
         const error = TidemarkError.from(caught)
-        if (!REFUSALS.has(error.code) || this.#host.isClosed) throw error
-        await this.#giveBack(offset, records, error)
+        if (!BATCH_REJECTIONS.has(error.code) || this.#host.isClosed) throw error
+        await this.#abortMove(offset, records, error)
         return
       }
     }
@@ -180,41 +185,45 @@ export class Lane {
     this.#recordsMax = Math.min(RECORDS_MAX, this.#recordsMax * 2)
   }
 
-  /** The topic does not take the batch, whoever sends it. Its records are tried one by one. */
-  async #giveBack(moveOffset: number, records: readonly DueRecord[], error: TidemarkError): Promise<void> {
+  /**
+   * Ends a move whose batch was rejected, and requeues its records to be tried individually. A single record that the topic rejects goes to
+   * `onRejected`.
+   */
+  async #abortMove(moveOffset: number, records: readonly DueRecord[], error: TidemarkError): Promise<void> {
     await this.#host.end(moveOffset, [])
-    // The sequence of the refused batch will never come.
+    // The rejected batch leaves a gap in the sequence, so the producer id cannot be reused.
     this.#producer = undefined
     this.#recordsMax = 1
     const [first] = records
-    if (records.length > 1 || first === undefined || PRODUCER_REFUSALS.includes(error.code)) {
+    if (records.length > 1 || first === undefined || PRODUCER_ERRORS.includes(error.code)) {
       this.#offsets = [...records.map(({ offset }) => offset), ...this.#offsets]
       return
     }
-    this.#onRefused(first.offset)
+    this.#onRejected(first.offset)
     const { code, message } = error
     this.#broker.runtime.log.warn('schedule.refused', { topicId: this.#topicId, partition: this.#partition, code, error: message })
   }
 
-  /** Undefined: it was deleted. Rejects when this node cannot be sure of that. */
+  /** Undefined if the topic was deleted. Rejects if this node cannot confirm the deletion with the controller. */
   async #topic(): Promise<TopicMetadata | undefined> {
     const { view, catchUp } = this.#broker
     const find = (): TopicMetadata | undefined => topicById(view.image, this.#topicId)
     const known = find()
     if (known !== undefined) return known
-    if (!(await catchUp.present())) throw new TidemarkError('UNAVAILABLE', `nobody can say whether topic ${this.#topicId} still exists`)
+    if (!(await catchUp.sync()))
+      throw new TidemarkError('UNAVAILABLE', `cannot reach the controller to check whether topic ${this.#topicId} still exists`)
     return find()
   }
 
-  #note(caught: unknown): void {
+  #logFailure(caught: unknown): void {
     if (this.#host.isClosed) return
     const { code, message } = TidemarkError.from(caught)
     this.#broker.runtime.log.debug('schedule.delayed', { topicId: this.#topicId, partition: this.#partition, code, error: message })
   }
 }
 
-/** As many of the first records as one batch takes, and at least one. */
-function fitting(records: readonly DueRecord[], topic: TopicMetadata | undefined): readonly DueRecord[] {
+/** The longest prefix of `records` that fits into one batch, and at least one record. */
+function firstBatch(records: readonly DueRecord[], topic: TopicMetadata | undefined): readonly DueRecord[] {
   const bytesMax = Math.min(BATCH_BYTES_MAX, topic?.config.maxMessageBytes ?? BATCH_BYTES_MAX)
   let bytes = BATCH_HEADER_BYTES
   const count = records.findIndex(

@@ -1,0 +1,38 @@
+/** Delays the records that a `TopicWriter` receives with a due time. */
+import type { TopicMetadata } from '../../../controller/metadata/image.ts'
+import { DELAYED_RECORDS_MAX } from '../../../protocol/delays.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { NewRecord, WrittenRecord } from '../../records/topic-writer.ts'
+import { delayRecords } from './delayed-records.ts'
+import type { DelayedRecordsDeps } from './delayed-records.ts'
+
+/** Resolves with one result per record, in order. */
+export async function writeDelayed(
+  context: RequestContext,
+  broker: DelayedRecordsDeps,
+  topic: TopicMetadata,
+  records: readonly NewRecord[],
+): Promise<WrittenRecord[]> {
+  await broker.lazySchedules.load()
+  const results: WrittenRecord[] = []
+  for (let from = 0; from < records.length; from += DELAYED_RECORDS_MAX) {
+    const part = records.slice(from, from + DELAYED_RECORDS_MAX)
+    const delayed = part.map(({ due, ...record }) => ({ ...record, due: { atMs: due?.atMs ?? 0 }, originalDelayMs: due?.delayMs }))
+    const request = { topic: topic.name, topicId: topic.topicId, producer: undefined, records: delayed }
+    const dueTimes = await delayRecords(context, broker, request).catch(delayError)
+    for (const index of part.keys())
+      results.push({
+        partition: undefined,
+        offset: undefined,
+        ...(TidemarkError.is(dueTimes) ? { error: dueTimes } : { error: undefined, deliverAtMs: dueTimes[index] as number }),
+      })
+  }
+  return results
+}
+
+/** An error without an outcome comes from validation on this node, so nothing was written. The router sets the outcome of all others. */
+function delayError(caught: unknown): TidemarkError {
+  const error = TidemarkError.from(caught)
+  return withOutcome(error, error.outcome ?? 'failed')
+}

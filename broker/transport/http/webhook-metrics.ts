@@ -1,0 +1,31 @@
+/** The webhook metrics of this node. `limits.group_metrics` bounds their cardinality. */
+import type { TopicFilter } from '../../access/topic-visibility.ts'
+import type { Broker } from '../../broker.ts'
+import type { NamedProgress } from '../../webhooks/webhooks.ts'
+import { type Family, familyLines } from './metric-lines.ts'
+
+const FAMILIES: readonly Family<NamedProgress>[] = [
+  {
+    name: 'tidemark_push_delivered_total',
+    help: 'Records that a webhook delivered successfully',
+    type: 'counter',
+    read: ({ progress }) => progress.delivered,
+  },
+  {
+    name: 'tidemark_push_failed_total',
+    help: 'Webhook requests that failed',
+    type: 'counter',
+    read: ({ progress }) => progress.failed,
+  },
+  {
+    name: 'tidemark_push_held',
+    help: 'Whether the node is backing off from a failing webhook endpoint: 1 or 0',
+    read: ({ progress }) => Number(progress.heldUntilMs > 0),
+  },
+]
+
+export function renderWebhookMetrics({ lazyWebhooks, config }: Broker, isShown: TopicFilter): string {
+  const webhooks = (lazyWebhooks.present?.progress ?? []).filter(({ topic }) => isShown(topic)).slice(0, config.limits.groupMetricsMax)
+  if (webhooks.length === 0) return ''
+  return `${familyLines(FAMILIES, webhooks, ({ name, topic }) => ({ subscription: name, topic })).join('\n')}\n`
+}
