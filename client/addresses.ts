@@ -1,11 +1,11 @@
-/** Parses the addresses of nodes as users write them. */
+/** Parses bootstrap addresses. */
 import { TidemarkError } from '../protocol/errors.ts'
 
 export const PORT_DEFAULT = 9092
 
 /**
- * Takes `host`, `host:port` or `[::1]:port`, with or without `tidemark://`, or the port of a node on this machine. A text may have several,
- * separated by commas. Throws `USAGE`.
+ * Accepts `host`, `host:port` or `[::1]:port`, optionally prefixed with `tidemark://`, or just a local port. A string can list several
+ * addresses, separated by commas. Throws `USAGE`.
  */
 export function parseBootstrap(bootstrap: string | number | readonly string[]): string[] {
   const texts = (typeof bootstrap === 'string' || typeof bootstrap === 'number' ? String(bootstrap).split(',') : [...bootstrap])
@@ -16,11 +16,11 @@ export function parseBootstrap(bootstrap: string | number | readonly string[]): 
 }
 
 function parseAddress(text: string): string {
-  // A text of digits is a port: no machine has a number for its name.
-  const whole = /^\d+$/.test(text) ? `127.0.0.1:${text}` : text
-  const match = /^(?:tidemark:\/\/)?(\[[0-9a-fA-F:.]+\]|[^\s:/[\]]+)(?::(\d{1,5}))?\/?$/.exec(whole)
+  // Host names are never purely numeric, so this is a local port.
+  const address = /^\d+$/.test(text) ? `127.0.0.1:${text}` : text
+  const match = /^(?:tidemark:\/\/)?(\[[0-9a-fA-F:.]+\]|[^\s:/[\]]+)(?::(\d{1,5}))?\/?$/.exec(address)
   const port = Number(match?.[2] ?? PORT_DEFAULT)
   if (match === null || port === 0 || port > 65_535)
-    throw new TidemarkError('USAGE', `${JSON.stringify(text)} is not an address such as 127.0.0.1:9092, nor a port of this machine`)
+    throw new TidemarkError('USAGE', `${JSON.stringify(text)} is not an address such as 127.0.0.1:9092 or a port number`)
   return `${match[1]}:${port}`
 }

@@ -1,12 +1,12 @@
-/** What producers, consumers and administration share: calls to whichever node answers, and the metadata of the topics in use. */
+/** The core shared by producers, consumers and the admin API: calls with retries and node failover, and the topic metadata cache. */
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { DescribeTopicsResponse } from '../protocol/gen/tidemark/v1/cluster.ts'
 import { formatAddress } from '../protocol/addresses.ts'
-import { ChangeQueue } from './admin/changes.ts'
+import { ChangeQueue } from './admin/change-queue.ts'
 import { KnownNodes } from './known-nodes.ts'
-import { backoffMs, pause, type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
-import { type TopicInfo, TopicMetadata, topicsNow } from './topic-metadata.ts'
+import { backoffMs, sleep, type RetryRuntime, untilAborted, withRetries } from '../protocol/retry.ts'
+import { type TopicInfo, TopicMetadata, metadataRequest } from './topic-metadata.ts'
 import type { Connection, Transport, UnaryCalls } from './transport/transport.ts'
 import { linkAbort } from '../runtime/abort.ts'
 
@@ -16,17 +16,17 @@ export interface CallControl {
   readonly signal?: AbortSignal | undefined
   /** Default: the client's request timeout. */
   readonly timeoutMs?: number
-  /** How long one attempt may take before the next node is asked. A node that took too long gets twice the time when it is asked again. */
+  /** The timeout of one attempt, after which the next node is tried. It doubles each time that a node times out. */
   readonly attemptTimeoutMs?: number
-  /** The longest pause between two attempts, unless a node asks for more. Default: `BACKOFF_MAX_MS`. */
+  /** The maximum backoff, unless the node requests a longer one. Default: `BACKOFF_MAX_MS`. */
   readonly backoffMaxMs?: number
   /** Called before each attempt. */
   readonly onAttempt?: () => void
 }
 
-/** How long one attempt may take before another node is asked. */
+/** The default timeout of one attempt, after which the next node is tried. */
 const ATTEMPT_TIMEOUT_MS = 10_000
-/** Every node answers requests for metadata at once from memory, or within a second when it has to ask the controller. */
+/** Nodes serve metadata from memory, or within a second if they have to query the controller. */
 const METADATA_ATTEMPT_TIMEOUT_MS = 1500
 
 /** Errors after which another node may succeed. */
@@ -43,11 +43,10 @@ export class ClusterClient {
   readonly transport: Transport
   readonly requestTimeoutMs: number
   readonly changes: ChangeQueue
-  /** The name of the application. Empty: it gave none. */
+  /** Empty if the application did not set one. */
   readonly clientId: string
   readonly #nodes: KnownNodes
   readonly #metadata: TopicMetadata
-  /** See `metadataVersion`. */
   #metadataVersion = 0
   readonly #closed = new AbortController()
 
@@ -76,19 +75,18 @@ export class ClusterClient {
     return this.#closed.signal
   }
 
-  /** The newest version of the metadata that a node has answered with. 0: none has answered yet. */
+  /** The highest metadata version in any response so far, or 0 before the first response. */
   get metadataVersion(): number {
     return this.#metadataVersion
   }
 
-  /** The connection to a node. */
   connection(address: string): Connection {
     return this.transport.connection(address)
   }
 
   /**
-   * Calls one node after the other until one answers or time is up. If a node names the controller, that is called next. `check` may throw,
-   * which makes an answer a failed attempt.
+   * Sends a request to any node, and retries on other nodes until the deadline. Follows the controller hint in a `NOT_CONTROLLER` error.
+   * `check` can throw to treat a response as a failed attempt.
    */
   async call<Name extends keyof UnaryCalls>(
     name: Name,
@@ -99,16 +97,16 @@ export class ClusterClient {
     this.#checkOpen()
     const { clock } = this.runtime
     const deadlineMs = clock.monotonic() + (control.timeoutMs ?? this.requestTimeoutMs)
-    const longestMs = control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS
+    const attemptTimeoutMs = control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS
     const { signal, release } = linkAbort(control.signal, this.closed)
-    let named: string | undefined
-    /** More time for nodes that took too long before: a busy node would otherwise never answer. */
-    const patienceMs = new Map<string, number>()
+    let controllerAddress: string | undefined
+    /** Doubled timeouts for nodes that timed out, so that a slow node can eventually respond. */
+    const extendedTimeoutsMs = new Map<string, number>()
     try {
       const attempt = async (): Promise<UnaryCalls[Name][1]> => {
-        const address = named ?? this.#nodes.preferred
-        named = undefined
-        const timeoutMs = Math.max(1, Math.min(patienceMs.get(address) ?? longestMs, deadlineMs - clock.monotonic()))
+        const address = controllerAddress ?? this.#nodes.preferred
+        controllerAddress = undefined
+        const timeoutMs = Math.max(1, Math.min(extendedTimeoutsMs.get(address) ?? attemptTimeoutMs, deadlineMs - clock.monotonic()))
         control.onAttempt?.()
         try {
           const response = await untilAborted(this.connection(address).call(name, request, { timeoutMs, signal }), signal)
@@ -117,9 +115,9 @@ export class ClusterClient {
         } catch (caught) {
           const error = TidemarkError.from(caught)
           if (NODE_FAILURES.has(error.code)) this.#nodes.failed(address)
-          if (error.code === 'REQUEST_TIMED_OUT') patienceMs.set(address, 2 * timeoutMs)
+          if (error.code === 'REQUEST_TIMED_OUT') extendedTimeoutsMs.set(address, 2 * timeoutMs)
           if (error.code === 'NOT_CONTROLLER' && error.leader !== undefined && error.leader.host !== '')
-            named = formatAddress(error.leader.host, error.leader.port)
+            controllerAddress = formatAddress(error.leader.host, error.leader.port)
           throw error
         }
       }
@@ -132,7 +130,7 @@ export class ClusterClient {
     }
   }
 
-  /** Asks which nodes there are. */
+  /** Fetches the list of nodes and updates the known addresses. */
   async describeCluster(control: CallControl = {}): Promise<UnaryCalls['describeCluster'][1]> {
     const response = await this.call('describeCluster', {}, control)
     this.#nodes.learnAll(response.nodes)
@@ -140,59 +138,54 @@ export class ClusterClient {
     return response
   }
 
-  /** The metadata of a topic, from memory or from a node. Throws `UNKNOWN_TOPIC`. */
+  /** Returns the cached metadata of a topic, or fetches it. Throws `UNKNOWN_TOPIC`. */
   topic(name: string, control: CallControl = {}): Promise<TopicInfo> | TopicInfo {
     return this.knownTopic(name) ?? untilAborted(this.refresh(name), control.signal)
   }
 
-  /** The metadata of a topic from memory. Undefined also while its leaders are in doubt. */
+  /** The cached metadata of a topic. Undefined if there is none or its leaders are stale. */
   knownTopic(name: string): TopicInfo | undefined {
     return this.#metadata.known(name)
   }
 
-  /** The metadata of a topic from memory, even if its leaders may have moved. That is enough to choose a partition. */
+  /** The cached metadata of a topic, even if its leaders are stale. Sufficient for choosing a partition. */
   lastKnownTopic(name: string): TopicInfo | undefined {
     return this.#metadata.lastKnown(name)
   }
 
-  /** The metadata of a topic, from memory if it was asked for at `sinceMs` (monotonic) or later. */
+  /** Returns metadata that was requested at or after `sinceMs` (monotonic), fetching it if necessary. */
   topicSince(name: string, sinceMs: number): Promise<TopicInfo> | TopicInfo {
     return this.#metadata.since(name, sinceMs)
   }
 
-  /**
-   * Asks a node for the metadata of a topic. Simultaneous requests for the same topic are joined. `begins`: a first use, for which nodes
-   * may create the topic.
-   */
-  refresh(name: string, begins = false): Promise<TopicInfo> {
-    return this.#metadata.refresh(name, begins)
+  /** Fetches the metadata of a topic. Concurrent calls share a request. `allowAutoCreate` is set on the first use of a topic. */
+  refresh(name: string, allowAutoCreate = false): Promise<TopicInfo> {
+    return this.#metadata.refresh(name, allowAutoCreate)
   }
 
-  /** Puts the leaders of the topic in doubt: they are asked for again before the next request. */
-  forget(name: string): void {
-    this.#metadata.forget(name)
+  /** Marks the leaders of the topic as stale, so that they are fetched before the next request. */
+  invalidateLeaders(name: string): void {
+    this.#metadata.invalidateLeaders(name)
   }
 
-  /**
-   * A node told how many partitions the topic has, perhaps more than were known. Ignored if the topic now has another id than `topicId`.
-   */
-  learnGrowth(name: string, partitionCount: number, topicId?: Buffer): void {
-    this.#metadata.learnGrowth(name, partitionCount, topicId)
+  /** Updates the cache with a partition count from a response. Ignored if the cached topic has a different id than `topicId`. */
+  updatePartitionCount(name: string, partitionCount: number, topicId?: Buffer): void {
+    this.#metadata.updatePartitionCount(name, partitionCount, topicId)
   }
 
-  /** Learns the new leader of a partition from an error. If the error names none, the leaders are in doubt. */
-  learnLeader(topic: string, partition: number, error: TidemarkError): void {
-    this.#metadata.learnLeader(topic, partition, error)
+  /** Updates a partition's leader from the hint in an error. Without a hint, marks the topic's leaders as stale. */
+  updateLeader(topic: string, partition: number, error: TidemarkError): void {
+    this.#metadata.updateLeader(topic, partition, error)
   }
 
-  /** Notes whether the node that was asked had news. A node that never has any may be cut off from the others. */
-  toldNews(isNews: boolean): void {
-    this.#nodes.answered(isNews, this.runtime.clock.monotonic())
+  /** Records whether a response had new metadata. A node whose metadata never advances may be partitioned from the cluster. */
+  recordMetadataProgress(hasNewMetadata: boolean): void {
+    this.#nodes.onResponse(hasNewMetadata, this.runtime.clock.monotonic())
   }
 
-  /** Waits as long as before retry number `attempt`. Rejects when the client closes. */
+  /** Waits for the backoff of retry number `attempt`. Rejects if the client closes. */
   backoff(attempt: number, retryAfterMs?: number): Promise<void> {
-    return pause(backoffMs(attempt, this.runtime.random, retryAfterMs), this.runtime.timers, this.#closed.signal)
+    return sleep(backoffMs(attempt, this.runtime.random, retryAfterMs), this.runtime.timers, this.#closed.signal)
   }
 
   close(): void {
@@ -204,28 +197,28 @@ export class ClusterClient {
     const asOfVersion = this.#metadataVersion
     const response = await this.call(
       'describeTopics',
-      { ...topicsNow(names, create), asOfVersion },
+      { ...metadataRequest(names, create), asOfVersion },
       { attemptTimeoutMs: METADATA_ATTEMPT_TIMEOUT_MS },
-      (answer) => this.#checkAge(answer),
+      (candidate) => this.#checkFreshness(candidate),
     )
     this.#nodes.learn(response.nodes)
-    this.toldNews(response.metadataVersion > this.#metadataVersion)
+    this.recordMetadataProgress(response.metadataVersion > this.#metadataVersion)
     this.#metadataVersion = Math.max(this.#metadataVersion, response.metadataVersion)
-    // Nodes do not create a topic that was deleted after `asOfVersion`, because the request may be an old one. This one is not: it is
-    // repeated, knowing of the deletion.
+    // Nodes do not auto-create a topic that was deleted after `asOfVersion`, because the request could be a delayed one. This request is
+    // current, so repeat it with the newer version.
     const isMissing = response.topics.some(({ name, error }) => error?.code === 'UNKNOWN_TOPIC' && create.includes(name))
     return isMissing && asOfVersion < this.#metadataVersion ? this.#describe(names, create) : response
   }
 
   async #listTopics(): Promise<ReadonlySet<string>> {
-    const { topics } = await this.call('describeTopics', topicsNow(), {}, ({ metadataVersion }) => {
+    const { topics } = await this.call('describeTopics', metadataRequest(), {}, ({ metadataVersion }) => {
       if (metadataVersion < this.#metadataVersion) throw new TidemarkError('UNAVAILABLE', 'the node has older metadata than another node')
     })
     return new Set(topics.map(({ name }) => name))
   }
 
-  /** A node with older metadata than another is not believed when it says that a topic does not exist. */
-  #checkAge({ metadataVersion, topics }: DescribeTopicsResponse): void {
+  /** Retries if a node with outdated metadata reports that a known topic does not exist. */
+  #checkFreshness({ metadataVersion, topics }: DescribeTopicsResponse): void {
     if (metadataVersion >= this.#metadataVersion) return
     const missing = topics.find(({ name, error }) => error?.code === 'UNKNOWN_TOPIC' && this.#metadata.lastKnown(name) !== undefined)
     if (missing?.error === undefined) return

@@ -1,4 +1,4 @@
-/** The way in: `connect`, and the connection that makes producers and consumers. */
+/** The entry point of the library: `connect` and the `Tidemark` client that it returns. */
 import { TidemarkError } from '../protocol/errors.ts'
 import { parseDuration } from '../protocol/units.ts'
 import { emitWarning, environmentVariable, nodeClock, nodeRandom, nodeTimers } from '../runtime/node.ts'
@@ -17,7 +17,7 @@ import type { ReadTopic } from './topic.ts'
 import { unreachableReason } from './transport/unreachable.ts'
 import type { ConnectOptions, ConsumerOptions, ProducerOptions } from './types.ts'
 
-const KNOWN: KnownOptions<ConnectOptions> = {
+const KNOWN_OPTIONS: KnownOptions<ConnectOptions> = {
   clientId: true,
   requestTimeout: true,
   connectTimeout: true,
@@ -27,12 +27,12 @@ const KNOWN: KnownOptions<ConnectOptions> = {
   signal: true,
 }
 
-/** An application often starts together with its node, and waits for it. */
+/** Kept short because applications often start at the same time as their node. */
 const CONNECT_BACKOFF_MAX_MS = 100
 
-/** A connection to a cluster, made by `connect`. Its producers, consumers and `admin` share it. */
+/** A client for one cluster, created by `connect`. Its producers, consumers and `admin` share its connections. */
 export class Tidemark implements AsyncDisposable {
-  /** Creates topics, describes and changes them, and looks after consumer groups and the cluster. */
+  /** The admin API: topics, consumer groups, security and the cluster. */
   readonly admin: Admin
   readonly #client: ClusterClient
   readonly #producers = new Set<Producer>()
@@ -46,8 +46,8 @@ export class Tidemark implements AsyncDisposable {
   }
 
   /**
-   * Returns a producer. Without options it is always the same one, which all parts of an application share: its `close` sends what it
-   * holds, and leaves it open. With options, `{}` included, it is a new one.
+   * Without options, returns the shared producer of this client; closing that producer only flushes it. With options, even `{}`, creates a
+   * new producer.
    */
   producer(options?: ProducerOptions): Producer {
     if (options === undefined && this.#shared !== undefined) return this.#shared
@@ -59,14 +59,14 @@ export class Tidemark implements AsyncDisposable {
   }
 
   /**
-   * Returns a consumer that is a member of `options.group`. The members of a group divide the partitions among them, and the group
-   * remembers how far it has read. The consumer joins when the application begins to read.
+   * Creates a member of the consumer group `options.group`. The members share the partitions, and the cluster stores their committed
+   * offsets. The consumer joins the group when you start reading.
    */
   consumer<K = Buffer, V = Buffer>(
     topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
     options: GroupConsumerOptions,
   ): GroupConsumer<K, V>
-  /** Returns a consumer that reads all partitions from a position of your choice. The application keeps track of its offsets itself. */
+  /** Creates a consumer without a group. It starts at `options.start` and does not commit offsets. */
   consumer<K = Buffer, V = Buffer>(topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[], options: ConsumerOptions): Consumer<K, V>
   consumer<K, V>(
     topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp,
@@ -78,13 +78,11 @@ export class Tidemark implements AsyncDisposable {
       void member.ended.then(() => this.#members.delete(member))
       return member
     }
-    if (topics instanceof RegExp) throw new TidemarkError('USAGE', 'topics by regular expression need a group')
+    if (topics instanceof RegExp) throw new TidemarkError('USAGE', 'subscribing by regular expression requires a consumer group')
     return new Consumer<K, V>(this.#client, topics, options)
   }
 
-  /**
-   * Returns a topic as a queue. The workers of `options.group` share its records: each record is a job, which one of them has at a time.
-   */
+  /** Opens a topic as a job queue. Each record is a job, which is leased to one worker of `options.group` at a time. */
   queue<K = Buffer, V = Buffer>(topic: ReadTopic<K, V>, options: QueueOptions): Queue<K, V> {
     return new Queue<K, V>(this.#client, topic, options, {
       opened: (session) => {
@@ -96,16 +94,16 @@ export class Tidemark implements AsyncDisposable {
   }
 
   /**
-   * Sends what producers still hold, for up to 10 s. Closes consumers, and then the connections. Rejects with the first failure of a
-   * producer or consumer.
+   * Closes the consumers, flushes the producers for up to 10 s, and closes the connections. Rejects with the first error from a consumer or
+   * producer.
    */
   async close(): Promise<void> {
-    // If one member fails to close, the others still need the connections until they are done.
+    // Wait for all members even if one fails, because the others still need the connections.
     const members = await Promise.allSettled([...this.#members].map((member) => member.close()))
     this.#isClosing = true
     const producers = await Promise.allSettled([...this.#producers].map((producer) => producer.close()))
     this.#client.close()
-    const failed = [...members, ...producers].find((end) => end.status === 'rejected')
+    const failed = [...members, ...producers].find((result) => result.status === 'rejected')
     if (failed !== undefined) throw failed.reason
   }
 
@@ -115,13 +113,13 @@ export class Tidemark implements AsyncDisposable {
 }
 
 /**
- * Connects to a cluster. The address of one of its nodes is enough; of several, the first that answers is used. An address is `host`,
- * `host:port` (the default port is 9092), `tidemark://host`, or the port of a node on this machine.
+ * Connects to a cluster. One bootstrap address is enough; if there are several, the first that responds is used. An address is `host`,
+ * `host:port` (the default port is 9092), `tidemark://host`, or a local port.
  *
- * Rejects with `UNAVAILABLE` when no node answers within `connectTimeout` (10 s).
+ * Rejects with `UNAVAILABLE` if no node responds within `connectTimeout` (10 s).
  */
 export async function connect(bootstrap: string | number | readonly string[], options: ConnectOptions = {}): Promise<Tidemark> {
-  checkKnown(options, KNOWN, 'a connection')
+  checkKnown(options, KNOWN_OPTIONS, 'a connection')
   const addresses = parseBootstrap(bootstrap)
   const { createGrpcTransport } = await import('./transport/grpc-transport.ts')
   const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
@@ -134,14 +132,15 @@ export async function connect(bootstrap: string | number | readonly string[], op
   const { auth } = options
   const client = new ClusterClient({
     runtime,
-    transport: auth === undefined ? transport : (await import('./auth/authenticated-transport.ts')).logIn(transport, auth, runtime),
+    transport:
+      auth === undefined ? transport : (await import('./auth/authenticated-transport.ts')).withAuthentication(transport, auth, runtime),
     bootstrap: addresses,
     requestTimeoutMs: parseDuration(options.requestTimeout ?? '30s', 'requestTimeout'),
     clientId: options.clientId,
   })
   const timeoutMs = parseDuration(options.connectTimeout ?? '10s', 'connectTimeout')
   try {
-    // Every address gets its turn, even if nothing ever answers at the first ones.
+    // Split the timeout so that every address is tried, even if the first ones hang.
     const attemptTimeoutMs = Math.max(1, Math.floor(timeoutMs / (addresses.length + 1)))
     await client.describeCluster({ timeoutMs, attemptTimeoutMs, backoffMaxMs: CONNECT_BACKOFF_MAX_MS, signal: options.signal })
   } catch (caught) {
@@ -149,8 +148,8 @@ export async function connect(bootstrap: string | number | readonly string[], op
     const error = TidemarkError.from(caught)
     if (error.code !== 'UNAVAILABLE' && error.code !== 'REQUEST_TIMED_OUT') throw error
     if (isTokenCallbackFailure(error)) throw error
-    const reason = unreachableReason(error.message) ?? `nothing came within ${timeoutMs} ms`
-    throw new TidemarkError('UNAVAILABLE', `no node answered at ${addresses.join(', ')}: ${reason}`, { cause: error })
+    const reason = unreachableReason(error.message) ?? `timed out after ${timeoutMs} ms`
+    throw new TidemarkError('UNAVAILABLE', `cannot connect to ${addresses.join(', ')}: ${reason}`, { cause: error })
   }
   return new Tidemark(client)
 }

@@ -1,4 +1,4 @@
-/** Calls to the coordinator of a group. When the coordinator moves to another node, the calls follow. */
+/** Requests to a group's coordinator, with coordinator discovery and retries across failovers. */
 import { formatAddress } from '../protocol/addresses.ts'
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
@@ -18,19 +18,19 @@ export type GroupCallName =
 
 export interface GroupCallControl {
   readonly signal?: AbortSignal | undefined
-  /** How long the call may take, retries included. Default: the client's request timeout. */
+  /** The deadline for the call, including retries. Default: the client's request timeout. */
   readonly timeoutMs?: number | undefined
-  /** How long one attempt may take before the client looks for the coordinator again. */
+  /** The timeout of one attempt, after which the coordinator is looked up again. */
   readonly attemptTimeoutMs?: number
   /** Called before each attempt. */
   readonly onAttempt?: () => void
 }
 
-/** How long to wait for one node, which commits before it answers: another one may coordinate the group by now. */
+/** The default timeout of one attempt. It includes the time that the coordinator needs to commit. */
 const ATTEMPT_TIMEOUT_MS = 5000
 
-/** Errors after which the client looks for the coordinator again, because this node may not be it any more. */
-const ELSEWHERE: ReadonlySet<ErrorCode> = new Set([
+/** Errors after which the coordinator is looked up again. */
+const REDISCOVERY_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'NOT_COORDINATOR',
   'COORDINATOR_NOT_AVAILABLE',
   'UNAVAILABLE',
@@ -49,12 +49,12 @@ export class GroupCalls {
     this.group = group
   }
 
-  /** Makes the next call look for the coordinator again: the one that is known may have been deposed. */
+  /** Invalidates the cached coordinator, so that the next call looks it up. */
   forget(): void {
     this.#address = undefined
   }
 
-  /** Repeats the call until the coordinator answers or time is up. `check` may throw, which makes an answer a failed attempt. */
+  /** Retries the call until the deadline. `check` can throw to treat a response as a failed attempt. */
   async call<Name extends GroupCallName>(
     name: Name,
     request: UnaryCalls[Name][0],
@@ -65,15 +65,15 @@ export class GroupCalls {
     const deadlineMs = runtime.clock.monotonic() + (control.timeoutMs ?? requestTimeoutMs)
     return withAnySignal([control.signal, closed], (signal) =>
       withRetries(runtime, deadlineMs, signal, () => {
-        const leftMs = Math.max(1, deadlineMs - runtime.clock.monotonic())
+        const remainingMs = Math.max(1, deadlineMs - runtime.clock.monotonic())
         control.onAttempt?.()
-        const timeoutMs = Math.min(control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS, leftMs)
+        const timeoutMs = Math.min(control.attemptTimeoutMs ?? ATTEMPT_TIMEOUT_MS, remainingMs)
         return this.once(name, request, { signal, timeoutMs }, check)
       }),
     )
   }
 
-  /** Makes one attempt. If it fails because the coordinator moved, the next attempt looks for the new one. */
+  /** Makes a single attempt. If the coordinator has changed, the next attempt uses the new one. */
   async once<Name extends GroupCallName>(
     name: Name,
     request: UnaryCalls[Name][0],
@@ -89,16 +89,16 @@ export class GroupCalls {
       return response
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      if (!signal.aborted && ELSEWHERE.has(error.code)) this.#address = hintOf(error)
+      if (!signal.aborted && REDISCOVERY_ERRORS.has(error.code)) this.#address = hintOf(error)
       throw error
     }
   }
 
   async #find(signal: AbortSignal, timeoutMs: number): Promise<string> {
     const { coordinators } = await this.#client.call('findCoordinators', { groups: [this.group] }, { signal, timeoutMs })
-    // A client that was told the right coordinator does not ask again. So each question counts against the node that answered: it may be
-    // cut off from the others.
-    this.#client.toldNews(false)
+    // Repeated lookups suggest that the responding node returns an outdated coordinator, so each one counts as a response without new
+    // metadata.
+    this.#client.recordMetadataProgress(false)
     const [found] = coordinators
     if (found?.error !== undefined) throw fromErrorDetail(found.error)
     if (found === undefined || found.host === '') throw new TidemarkError('COORDINATOR_NOT_AVAILABLE')

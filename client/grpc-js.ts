@@ -1,4 +1,4 @@
-/** Loads grpc-js in the only moment in which there is a `require` for it. Whoever imports it later gets the same. */
+/** Loads grpc-js while the temporary `require` shim is installed, and then removes the shim. Later imports use the module cache. */
 import { dropRequire } from '../runtime/node-prerequisites.ts'
 import '@grpc/grpc-js'
 

@@ -1,4 +1,4 @@
-/** What an application imports as `tidemark`. */
+/** The public API of the `tidemark` package. */
 export type { CompressionName } from '../protocol/compression.ts'
 export { type ErrorCode, ERRORS, type Outcome, type RecordPlace, TidemarkError } from '../protocol/errors.ts'
 export type { Durability, PartitionerName } from '../protocol/topic-config.ts'

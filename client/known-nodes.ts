@@ -1,29 +1,28 @@
 /**
- * The nodes that a client may ask: the addresses that the user gave, and those that the cluster told. The client always asks the same node
- * until that one fails, or seems to be cut off from the others. Then it moves to the next.
+ * Chooses the node for requests that any node can serve, from the bootstrap addresses and the discovered nodes. The client stays with one
+ * node until it fails or appears to be partitioned from the cluster, and then switches to the next.
  */
 import type { NodeDescription } from '../protocol/gen/tidemark/v1/cluster.ts'
 import { formatAddress } from '../protocol/addresses.ts'
 
 /**
- * A node that tells nothing new for this long may be cut off from the others. After the death of a leader there is usually a new one
- * sooner, so that clients need not move.
+ * A node that returns no new metadata for this long may be partitioned. Failover usually completes sooner, so it does not cause a switch.
  */
-const QUIET_MS = 10_000
+const NO_PROGRESS_MAX_MS = 10_000
 /**
- * The time between two answers counts up to this much. So a client that looks at a quiet cluster every ten seconds moves to another node
- * only about once a minute.
+ * Caps how much each response adds to that time. A client that polls an idle cluster every ten seconds then switches nodes only about once
+ * a minute.
  */
-const QUIET_STEP_MS = 2000
+const NO_PROGRESS_STEP_MAX_MS = 2000
 
 export class KnownNodes {
   readonly bootstrap: readonly string[]
-  #told: readonly string[] = []
+  #discovered: readonly string[] = []
   #preferred: string
-  /** When a node last answered, monotonic. */
-  #answeredMs = 0
-  /** For how long the preferred node has told nothing new. */
-  #quietMs = 0
+  /** Monotonic time of the last response. */
+  #lastResponseMs = 0
+  /** How long the preferred node has returned no new metadata. */
+  #noProgressMs = 0
 
   /** `bootstrap` has at least one address. */
   constructor(bootstrap: readonly string[]) {
@@ -35,34 +34,34 @@ export class KnownNodes {
     return this.#preferred
   }
 
-  /** The node did not answer, or could not help. If it is the preferred one, the next node becomes that. */
+  /** Switches to the next node if `address` is the preferred one. */
   failed(address: string): void {
     if (address !== this.#preferred) return
-    this.#quietMs = 0
-    const all = [...new Set([...this.bootstrap, ...this.#told])]
+    this.#noProgressMs = 0
+    const all = [...new Set([...this.bootstrap, ...this.#discovered])]
     this.#preferred = all[(all.indexOf(address) + 1) % all.length] as string
   }
 
-  /** The preferred node has answered. `hasNews`: it knew something that the client did not. */
-  answered(hasNews: boolean, nowMs: number): void {
-    this.#quietMs = hasNews ? 0 : this.#quietMs + Math.min(nowMs - this.#answeredMs, QUIET_STEP_MS)
-    this.#answeredMs = nowMs
-    if (this.#quietMs >= QUIET_MS) this.failed(this.#preferred)
+  /** Records a response from the preferred node, and switches nodes if its metadata has not advanced for too long. */
+  onResponse(hasNewMetadata: boolean, nowMs: number): void {
+    this.#noProgressMs = hasNewMetadata ? 0 : this.#noProgressMs + Math.min(nowMs - this.#lastResponseMs, NO_PROGRESS_STEP_MAX_MS)
+    this.#lastResponseMs = nowMs
+    if (this.#noProgressMs >= NO_PROGRESS_MAX_MS) this.failed(this.#preferred)
   }
 
-  /** Learns all nodes of the cluster, and forgets those that are not among them. An empty list is ignored. */
+  /** Replaces the discovered nodes. An empty list is ignored. */
   learnAll(nodes: readonly NodeDescription[]): void {
-    if (nodes.length > 0) this.#told = addressesOf(nodes)
+    if (nodes.length > 0) this.#discovered = addressesOf(nodes)
   }
 
-  /** Learns some nodes of the cluster. Every client calls `learnAll` first, which keeps the list short. */
+  /** Adds discovered nodes. Every client calls `learnAll` first, which keeps the list short. */
   learn(nodes: readonly NodeDescription[]): void {
-    const fresh = addressesOf(nodes).filter((address) => !this.#told.includes(address))
-    if (fresh.length > 0) this.#told = [...this.#told, ...fresh].slice(-KNOWN_MAX)
+    const fresh = addressesOf(nodes).filter((address) => !this.#discovered.includes(address))
+    if (fresh.length > 0) this.#discovered = [...this.#discovered, ...fresh].slice(-KNOWN_MAX)
   }
 }
 
-/** More than the nodes of a cluster, because old addresses of nodes may be among them. */
+/** Larger than a cluster, because the list can also contain former addresses. */
 const KNOWN_MAX = 256
 
 function addressesOf(nodes: readonly NodeDescription[]): string[] {

@@ -1,18 +1,18 @@
-/** Refuses options with unknown names or values. A misspelt option would otherwise mean the default, and nobody would notice. */
+/** Rejects unknown option names and values. Otherwise a misspelled option would silently fall back to its default. */
 import { TidemarkError } from '../protocol/errors.ts'
 import { nearestName } from '../protocol/topic-config.ts'
 
-/** The name of every option. The compiler sees to it that none is missing. */
+/** The set of valid option names. The type ensures that it is complete. */
 export type KnownOptions<Options> = Readonly<Record<keyof Options, true>>
 
-/** Throws `USAGE` for an option that does not exist, and suggests the nearest name. `what` says whose options they are. */
-export function checkKnown<Options extends object>(options: Options, known: KnownOptions<Options>, what: string): void {
+/** Throws `USAGE` for an unknown option, and suggests a similar name. `owner` describes the object in the message. */
+export function checkKnown<Options extends object>(options: Options, known: KnownOptions<Options>, owner: string): void {
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(known, name)) continue
     const nearest = nearestName(name, Object.keys(known))
     throw new TidemarkError(
       'USAGE',
-      `${what} has no option ${JSON.stringify(name)}${nearest === undefined ? '' : `; did you mean ${nearest}?`}`,
+      `${owner} has no option ${JSON.stringify(name)}${nearest === undefined ? '' : `; did you mean ${nearest}?`}`,
     )
   }
 }

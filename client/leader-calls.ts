@@ -1,4 +1,4 @@
-/** Requests that only the leader of a partition can answer. The client finds the leaders, and their successors when they move. */
+/** Requests to partition leaders, with leader discovery and retries across failovers. */
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import type { ErrorDetail } from '../protocol/gen/tidemark/v1/errors.ts'
@@ -11,34 +11,33 @@ import type { CallOptions, Connection } from './transport/transport.ts'
 
 export interface LeaderCall {
   readonly signal?: AbortSignal | undefined
-  /** How long the call may take, retries included. Default: the client's request timeout. */
+  /** The deadline for the call, including retries. Default: the client's request timeout. */
   readonly timeoutMs?: number | undefined
 }
 
-/** How long to wait for one node: another one may lead by now. */
+/** The timeout of one attempt, after which the leader is looked up again. */
 const ATTEMPT_TIMEOUT_MS = 5000
 
 /**
- * The metadata has the partition, so a leader that does not know it may only not have heard of it yet. The request is repeated. If the
- * topic was deleted, the refreshed metadata says so.
+ * Retriable here, because the client's metadata has the partition and the leader's metadata may be lagging. If the topic was deleted, the
+ * metadata refresh reports that.
  */
-const NOT_HEARD_OF: ReadonlySet<ErrorCode> = new Set(['UNKNOWN_TOPIC', 'UNKNOWN_PARTITION'])
+const METADATA_LAG_ERRORS: ReadonlySet<ErrorCode> = new Set(['UNKNOWN_TOPIC', 'UNKNOWN_PARTITION'])
 
-/** The error with which a leader refused a request for a partition. */
-export function refusalOf(detail: ErrorDetail): TidemarkError {
-  return fromErrorDetail({ ...detail, retriable: detail.retriable || NOT_HEARD_OF.has(detail.code as ErrorCode) })
+/** Converts a leader's per-partition error. */
+export function partitionError(detail: ErrorDetail): TidemarkError {
+  return fromErrorDetail({ ...detail, retriable: detail.retriable || METADATA_LAG_ERRORS.has(detail.code as ErrorCode) })
 }
 
 export interface PartitionLogs {
   /** Sorted by partition. */
   readonly found: readonly PartitionLogDescription[]
-  /** Partitions whose leader refused, or gave no answer in time. */
+  /** Partitions whose leader returned an error or timed out. */
   readonly failed: ReadonlyMap<number, TidemarkError>
 }
 
 /**
- * Describes the logs of a topic's partitions (default: all of them), each as its leader has it. Throws `UNKNOWN_PARTITION`, `CANCELLED`,
- * and errors that concern the whole topic.
+ * Describes the leader's log of each partition (default: all partitions). Throws `UNKNOWN_PARTITION`, `CANCELLED`, and topic-level errors.
  */
 export async function describeLogs(
   client: ClusterClient,
@@ -50,32 +49,29 @@ export async function describeLogs(
   try {
     await retrying(client, topic, control, async () => {
       const info = await untilAborted(client.refresh(topic), control.signal)
-      const wanted = control.partitions ?? info.partitions.keys()
-      const missing = [...wanted].filter((partition) => !found.has(partition))
-      failed = await askLeaders(client, info, missing, found, control.signal)
-      const [refusal] = failed.values()
-      if (refusal !== undefined) throw refusal
+      const requested = control.partitions ?? info.partitions.keys()
+      const missing = [...requested].filter((partition) => !found.has(partition))
+      failed = await describeOnLeaders(client, info, missing, found, control.signal)
+      const [failure] = failed.values()
+      if (failure !== undefined) throw failure
     })
   } catch (error) {
-    if (![...failed.values()].some((refusal) => refusal === error)) throw error
+    if (![...failed.values()].some((failure) => failure === error)) throw error
   }
   return { found: [...found.values()].sort((a, b) => a.partition - b.partition), failed }
 }
 
-/**
- * Asks the leaders of these partitions and adds their answers to `found`. Returns the errors of the other partitions. Throws
- * `UNKNOWN_PARTITION`.
- */
-async function askLeaders(
+/** Queries the leaders and adds the results to `found`. Returns the errors of the remaining partitions. Throws `UNKNOWN_PARTITION`. */
+async function describeOnLeaders(
   client: ClusterClient,
   info: TopicInfo,
-  wanted: readonly number[],
+  requested: readonly number[],
   found: Map<number, PartitionLogDescription>,
   signal: AbortSignal | undefined,
 ): Promise<ReadonlyMap<number, TidemarkError>> {
   const failed = new Map<number, TidemarkError>()
   const byNode = new Map<string, number[]>()
-  for (const partition of wanted) {
+  for (const partition of requested) {
     try {
       const address = leaderAddress(info, partition)
       byNode.set(address, [...(byNode.get(address) ?? []), partition])
@@ -85,28 +81,29 @@ async function askLeaders(
       failed.set(partition, error)
     }
   }
-  const ask = async ([address, partitions]: readonly [string, readonly number[]]): Promise<void> => {
+  const send = async ([address, partitions]: readonly [string, readonly number[]]): Promise<void> => {
     try {
       const call = client.connection(address).call('describeLogs', { topics: [info.name] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
-      // A node describes every replica that it has. Only the answer of the leader counts, and only once it knows what is committed.
-      const answers = new Map((await untilAborted(call, signal)).partitions.map((one) => [one.partition, one]))
+      // A node describes all its replicas. Only the leader's result is used, and only once it has a high watermark.
+      const results = new Map((await untilAborted(call, signal)).partitions.map((log) => [log.partition, log]))
       for (const partition of partitions) {
-        const answer = answers.get(partition)
-        if (answer === undefined) failed.set(partition, new TidemarkError('UNAVAILABLE', `no node answered for ${info.name}-${partition}`))
-        else if (answer.error === undefined) found.set(partition, answer)
-        else failed.set(partition, refusalOf(answer.error))
+        const result = results.get(partition)
+        if (result === undefined)
+          failed.set(partition, new TidemarkError('UNAVAILABLE', `the response does not include ${info.name}-${partition}`))
+        else if (result.error === undefined) found.set(partition, result)
+        else failed.set(partition, partitionError(result.error))
       }
     } catch (caught) {
       for (const partition of partitions) failed.set(partition, TidemarkError.from(caught))
     }
   }
-  await Promise.all([...byNode].map(ask))
+  await Promise.all([...byNode].map(send))
   return failed
 }
 
 /**
- * Deletes the oldest records of a partition. Returns the offset at which the partition begins from then on. An attempt that arrives late
- * deletes nothing more, because it names an offset and the id of the topic.
+ * Deletes the records below an offset and returns the new log start offset. A delayed attempt is harmless, because it specifies the offset
+ * and the topic id.
  */
 export async function deleteRecords(
   client: ClusterClient,
@@ -118,25 +115,25 @@ export async function deleteRecords(
     const info = await untilAborted(client.refresh(topic), signal)
     const node = leaderAddress(info, partition)
     const target = { $case: 'beforeOffset', value: beforeOffset } as const
-    const wanted: DeleteRecordsPartition = { topic, topicId: info.topicId, partition, target }
-    const call = client.connection(node).call('deleteRecords', { partitions: [wanted] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
+    const requested: DeleteRecordsPartition = { topic, topicId: info.topicId, partition, target }
+    const call = client.connection(node).call('deleteRecords', { partitions: [requested] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal })
     const [result] = (await untilAborted(call, signal)).partitions
-    if (result?.error !== undefined) throw refusalOf(result.error)
+    if (result?.error !== undefined) throw partitionError(result.error)
     return result?.logStartOffset ?? 0
   })
 }
 
-/** Calls the leader of a partition, and its successor when it moves. */
-export function askLeader<Result>(
+/** Calls the leader of a partition, and retries on the new leader after a failover. */
+export function callLeader<Result>(
   client: ClusterClient,
   { topic, partition }: TopicPartition,
   control: LeaderCall,
-  ask: (connection: Connection, options: CallOptions) => Promise<Result>,
+  send: (connection: Connection, options: CallOptions) => Promise<Result>,
 ): Promise<Result> {
   const { signal } = control
   return retrying(client, topic, control, async () => {
     const node = leaderAddress(await untilAborted(client.refresh(topic), signal), partition)
-    return untilAborted(ask(client.connection(node), { timeoutMs: ATTEMPT_TIMEOUT_MS, signal }), signal)
+    return untilAborted(send(client.connection(node), { timeoutMs: ATTEMPT_TIMEOUT_MS, signal }), signal)
   })
 }
 
@@ -151,7 +148,7 @@ function retrying<Result>(
     try {
       return await attempt()
     } catch (error) {
-      client.forget(topic)
+      client.invalidateLeaders(topic)
       throw error
     }
   })

@@ -1,10 +1,10 @@
-/** What an error says, for people who look at what has failed. */
+/** Formats a thrown value as the failure reason of a job or dead letter. */
 import { inspect } from 'node:util'
 
-/** Nodes keep no more of it. */
+/** Nodes truncate longer reasons. */
 const REASON_LENGTH_MAX = 500
 
-/** Anything may be thrown, also what has no text of its own. */
+/** Accepts any value, because handlers can throw non-errors. */
 export function reasonOf(error: unknown): string {
   if (error === undefined) return ''
   const text = error instanceof Error ? error.message || error.name : typeof error === 'string' ? error : inspect(error, { depth: 1 })

@@ -1,9 +1,9 @@
 /**
- * The metadata of the topics in use: their partitions and leaders.
+ * The cache of topic metadata: partitions and their leaders.
  *
- * It is asked for when it is needed, and never by a timer: when an error shows that a leader has moved, when an answer tells of more
- * partitions, and before a record is refused by it. Topics that are asked for in the same turn share a request. Deleted topics are dropped
- * when many others have come.
+ * Metadata is refreshed on demand, not periodically: after a leader change error, when a response reports more partitions, and before a
+ * record is rejected based on cached data. Refreshes in the same event loop turn share a request. Deleted topics are evicted when the cache
+ * has grown.
  */
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -26,7 +26,7 @@ export interface PartitionLeader {
   readonly leaderEpoch: number
 }
 
-/** What a client knows of a topic. */
+/** The cached metadata of a topic. */
 export interface TopicInfo {
   readonly name: string
   /** 16 bytes. */
@@ -34,9 +34,9 @@ export interface TopicInfo {
   readonly partitioner: PartitionerName
   readonly maxMessageBytes: number
   readonly partitions: readonly PartitionLeader[]
-  /** When this was asked for, and when it was answered, monotonic. */
-  readonly askedMs: number
-  readonly toldMs: number
+  /** Monotonic times at which this metadata was requested and received. */
+  readonly requestedAtMs: number
+  readonly receivedAtMs: number
 }
 
 /** The address of the leader. Throws `UNKNOWN_PARTITION`, `LEADER_NOT_AVAILABLE`. */
@@ -48,40 +48,40 @@ export function leaderAddress({ name, partitions }: TopicInfo, partition: number
   return leader.address
 }
 
-/** The known leader epoch as requests carry it. 0: none is known. */
+/** The cached leader epoch in its wire encoding, in which 0 means unknown. */
 export function leaderEpochPlusOne(info: TopicInfo | undefined, partition: number): number {
   return (info?.partitions[partition]?.leaderEpoch ?? -1) + 1
 }
 
-/** A request for topics as they are now, by default for all. Only those in `create` may be created by it. */
-export function topicsNow(names?: readonly string[], create: readonly string[] = []): DescribeTopicsRequest {
+/** Builds a metadata request without long polling, for all topics by default. Only the topics in `create` may be auto-created. */
+export function metadataRequest(names?: readonly string[], create: readonly string[] = []): DescribeTopicsRequest {
   return { topics: [...(names ?? [])], all: names === undefined, afterVersion: 0, maxWaitMs: 0, create: [...create], current: false }
 }
 
-/** For a partition of which only the number is known. */
+/** Placeholder for a new partition whose leader has not been fetched yet. */
 const UNKNOWN_LEADER: PartitionLeader = { address: undefined, leaderEpoch: -1 }
 
-/** Topics in one request. */
+/** The maximum number of topics per request. */
 const NAMES_MAX = 500
-/** Look for deleted topics only after so many new topics. */
-const NEW_MIN = 100
+/** The minimum cache growth between two evictions of deleted topics. */
+const EVICTION_GROWTH_MIN = 100
 
 export class TopicMetadata {
   readonly #clock: Clock
   readonly #describe: (names: readonly string[], create: readonly string[]) => Promise<DescribeTopicsResponse>
   readonly #list: () => Promise<ReadonlySet<string>>
   readonly #topics = new Map<string, TopicInfo>()
-  /** With so many topics, the deleted ones are looked for and dropped. */
-  #crowdedAt = NEW_MIN
-  /** Topics whose leaders are in doubt. Their other metadata still holds. */
+  /** The cache size that triggers the next eviction of deleted topics. */
+  #evictAtSize = EVICTION_GROWTH_MIN
+  /** Topics whose cached leaders are stale. Their other metadata is still valid. */
   readonly #stale = new Set<string>()
-  /** Topics to ask for at the end of this turn. */
-  #wanted = new Map<string, Deferred<TopicInfo>>()
-  /** Those of them that are used for the first time: nodes may create them. */
-  #begun = new Set<string>()
+  /** Topics to request at the end of this event loop turn. */
+  #queued = new Map<string, Deferred<TopicInfo>>()
+  /** The queued topics that nodes may auto-create. */
+  #autoCreate = new Set<string>()
   readonly #refreshes = new Map<string, Promise<TopicInfo>>()
 
-  /** `describe` asks the nodes for topics, `list` for the names of all topics. */
+  /** `describe` fetches the metadata of the given topics; `list` fetches the names of all topics. */
   constructor(
     clock: Clock,
     describe: (names: readonly string[], create: readonly string[]) => Promise<DescribeTopicsResponse>,
@@ -92,7 +92,7 @@ export class TopicMetadata {
     this.#list = list
   }
 
-  /** Undefined also while the leaders are in doubt. */
+  /** Undefined if the topic is not cached or its leaders are stale. */
   known(name: string): TopicInfo | undefined {
     return this.#stale.has(name) ? undefined : this.#topics.get(name)
   }
@@ -102,36 +102,33 @@ export class TopicMetadata {
   }
 
   /**
-   * Asks the nodes for a topic. Simultaneous requests for the same topic are joined. `begins`: a first use, for which nodes may create the
-   * topic; any other use would bring back a deleted topic. Throws `UNKNOWN_TOPIC`, and `UNAVAILABLE` when no sound answer comes.
+   * Fetches the metadata of a topic. Concurrent calls share a request. Set `allowAutoCreate` only on first use; later it would recreate a
+   * deleted topic. Throws `UNKNOWN_TOPIC`, or `UNAVAILABLE` if there is no valid response.
    */
-  refresh(name: string, begins = false): Promise<TopicInfo> {
+  refresh(name: string, allowAutoCreate = false): Promise<TopicInfo> {
     const running = this.#refreshes.get(name)
-    // A request that has left cannot be changed any more.
-    if (begins && (running === undefined || this.#wanted.has(name))) this.#begun.add(name)
+    // The flag cannot be added to a request that was already sent.
+    if (allowAutoCreate && (running === undefined || this.#queued.has(name))) this.#autoCreate.add(name)
     if (running !== undefined) return running
-    const wanted = createDeferred<TopicInfo>()
-    if (this.#wanted.size === 0) queueMicrotask(() => this.#ask())
-    this.#wanted.set(name, wanted)
-    const refresh = wanted.promise.finally(() => this.#refreshes.delete(name))
+    const queued = createDeferred<TopicInfo>()
+    if (this.#queued.size === 0) queueMicrotask(() => this.#sendQueued())
+    this.#queued.set(name, queued)
+    const refresh = queued.promise.finally(() => this.#refreshes.delete(name))
     this.#refreshes.set(name, refresh)
     return refresh
   }
 
-  /** The known metadata if it was asked for at `sinceMs` (monotonic) or later. Otherwise asks for it again. */
+  /** Returns the cached metadata if it was requested at or after `sinceMs` (monotonic), and otherwise refreshes it. */
   since(name: string, sinceMs: number): Promise<TopicInfo> | TopicInfo {
     const info = this.#topics.get(name)
-    if (info !== undefined && info.askedMs >= sinceMs) return info
+    if (info !== undefined && info.requestedAtMs >= sinceMs) return info
     const running = this.#refreshes.get(name)
-    // A request that is under way may have left before `sinceMs`.
+    // The request in flight may have been sent before `sinceMs`.
     return running === undefined ? this.refresh(name) : running.then(() => this.since(name, sinceMs))
   }
 
-  /**
-   * The topic has more partitions: keys are distributed over all of them from now on. The leaders of the new ones are still to be asked
-   * for.
-   */
-  learnGrowth(name: string, partitionCount: number, topicId?: Buffer): void {
+  /** Adds partitions to the cached topic, so that keys are partitioned by the new count. Their leaders are fetched later. */
+  updatePartitionCount(name: string, partitionCount: number, topicId?: Buffer): void {
     const info = this.#topics.get(name)
     if (info === undefined || partitionCount <= info.partitions.length || partitionCount > FIELDS_MAX) return
     if (topicId?.equals(info.topicId) === false) return
@@ -140,39 +137,39 @@ export class TopicMetadata {
     this.#stale.add(name)
   }
 
-  forget(name: string): void {
+  invalidateLeaders(name: string): void {
     if (this.#topics.has(name)) this.#stale.add(name)
   }
 
-  /** Learns the new leader of a partition from an error. If the error names none, the leaders are in doubt. */
-  learnLeader(topic: string, partition: number, error: TidemarkError): void {
+  /** Updates a partition's leader from the hint in an error. Without a newer hint, marks the topic's leaders as stale. */
+  updateLeader(topic: string, partition: number, error: TidemarkError): void {
     const info = this.known(topic)
     const hint = error.leader
     const known = info?.partitions[partition]
     if (info === undefined || known === undefined || hint === undefined || hint.host === '' || hint.leaderEpoch <= known.leaderEpoch) {
-      this.forget(topic)
+      this.invalidateLeaders(topic)
       return
     }
     const leader = { address: formatAddress(hint.host, hint.port), leaderEpoch: hint.leaderEpoch }
     this.#topics.set(topic, { ...info, partitions: info.partitions.with(partition, leader) })
   }
 
-  #ask(): void {
-    const wanted = [...this.#wanted]
-    this.#wanted = new Map()
-    const begun = this.#begun
-    this.#begun = new Set()
-    const askedMs = this.#clock.monotonic()
-    for (const part of inRequests(wanted, NAMES_MAX)) {
+  #sendQueued(): void {
+    const queued = [...this.#queued]
+    this.#queued = new Map()
+    const autoCreate = this.#autoCreate
+    this.#autoCreate = new Set()
+    const requestedAtMs = this.#clock.monotonic()
+    for (const part of inRequests(queued, NAMES_MAX)) {
       const names = part.map(([name]) => name)
       this.#describe(
         names,
-        names.filter((name) => begun.has(name)),
+        names.filter((name) => autoCreate.has(name)),
       ).then(
         (response) => {
           for (const [index, [name, { resolve, reject }]] of part.entries()) {
             try {
-              resolve(this.#take(name, response.topics[index], response.nodes, askedMs))
+              resolve(this.#store(name, response.topics[index], response.nodes, requestedAtMs))
             } catch (error) {
               reject(error)
             }
@@ -185,49 +182,50 @@ export class TopicMetadata {
     }
   }
 
-  #take(name: string, description: TopicDescription | undefined, nodes: readonly NodeDescription[], askedMs: number): TopicInfo {
+  #store(name: string, description: TopicDescription | undefined, nodes: readonly NodeDescription[], requestedAtMs: number): TopicInfo {
     if (description === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(name)}`)
     if (description.error !== undefined) {
       this.#topics.delete(name)
       this.#stale.delete(name)
       throw fromErrorDetail(description.error, 'failed')
     }
-    // Every topic has partitions, so this answer is wrong.
-    if (description.partitions.length === 0) throw new TidemarkError('UNAVAILABLE', `a node knows no partition of topic ${name}`)
-    const info = newest(this.#topics.get(name), infoOf(description, nodes, askedMs, this.#clock.monotonic()))
+    // Every topic has at least one partition, so the response is invalid.
+    if (description.partitions.length === 0) throw new TidemarkError('UNAVAILABLE', `a node returned no partitions for topic ${name}`)
+    const info = mergeMetadata(this.#topics.get(name), infoOf(description, nodes, requestedAtMs, this.#clock.monotonic()))
     this.#topics.set(name, info)
     this.#stale.delete(name)
-    if (this.#topics.size >= this.#crowdedAt) void this.#dropGone()
+    if (this.#topics.size >= this.#evictAtSize) void this.#evictDeleted()
     return info
   }
 
   /**
-   * Asks for the list of all topics, because a node may create a topic that is asked for by name. The longer that list, the rarer this is.
+   * Evicts deleted topics. Lists all topics, because requesting them by name could auto-create them. The larger the list, the less often
+   * this runs.
    */
-  async #dropGone(): Promise<void> {
+  async #evictDeleted(): Promise<void> {
     const known = [...this.#topics.keys()]
-    this.#crowdedAt = Number.POSITIVE_INFINITY
-    const present = await this.#list().catch(() => undefined)
+    this.#evictAtSize = Number.POSITIVE_INFINITY
+    const existing = await this.#list().catch(() => undefined)
     for (const name of known) {
-      if (present?.has(name) !== false) continue
+      if (existing?.has(name) !== false) continue
       this.#topics.delete(name)
       this.#stale.delete(name)
     }
-    this.#crowdedAt = this.#topics.size + Math.max(NEW_MIN, present?.size ?? 0)
+    this.#evictAtSize = this.#topics.size + Math.max(EVICTION_GROWTH_MIN, existing?.size ?? 0)
   }
 }
 
-/** Joins what a node told with what is known: a node that lags behind may tell of an earlier leader, or of fewer partitions. */
-function newest(known: TopicInfo | undefined, told: TopicInfo): TopicInfo {
-  if (known === undefined || !known.topicId.equals(told.topicId)) return told
-  const later = (leader: PartitionLeader, partition: number): PartitionLeader => {
-    const own = known.partitions[partition]
-    return own !== undefined && own.leaderEpoch > leader.leaderEpoch ? own : leader
+/** Merges a response into the cache entry. A lagging node may report an older leader or fewer partitions, which are ignored. */
+function mergeMetadata(known: TopicInfo | undefined, received: TopicInfo): TopicInfo {
+  if (known === undefined || !known.topicId.equals(received.topicId)) return received
+  const newerLeader = (leader: PartitionLeader, partition: number): PartitionLeader => {
+    const cached = known.partitions[partition]
+    return cached !== undefined && cached.leaderEpoch > leader.leaderEpoch ? cached : leader
   }
-  return { ...told, partitions: [...told.partitions.map(later), ...known.partitions.slice(told.partitions.length)] }
+  return { ...received, partitions: [...received.partitions.map(newerLeader), ...known.partitions.slice(received.partitions.length)] }
 }
 
-function infoOf(description: TopicDescription, nodes: readonly NodeDescription[], askedMs: number, toldMs: number): TopicInfo {
+function infoOf(description: TopicDescription, nodes: readonly NodeDescription[], requestedAtMs: number, receivedAtMs: number): TopicInfo {
   const addresses = new Map(nodes.map((node) => [node.nodeId, formatAddress(node.host, node.port)]))
   return {
     name: description.name,
@@ -235,7 +233,7 @@ function infoOf(description: TopicDescription, nodes: readonly NodeDescription[]
     partitioner: description.partitioner as PartitionerName,
     maxMessageBytes: description.maxMessageBytes,
     partitions: description.partitions.map(({ leader, leaderEpoch }) => ({ address: addresses.get(leader), leaderEpoch })),
-    askedMs,
-    toldMs,
+    requestedAtMs,
+    receivedAtMs,
   }
 }

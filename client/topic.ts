@@ -1,11 +1,11 @@
-/** Topics with types: the name of a topic, with the codecs that turn its keys and values into bytes and back. */
+/** Typed topics: a topic name together with codecs for its keys and values. */
 import { TidemarkError } from '../protocol/errors.ts'
 import { checkKnown } from './known-options.ts'
 import { parseLossless, stringifyLossless } from './lossless-json.ts'
 
 /**
- * Turns keys or values into bytes and back. The type that is written may differ from the type that is read. Both functions may be
- * asynchronous. What they throw becomes the reason of a `SERIALIZATION_FAILED`.
+ * Serializes and deserializes keys or values. The produced type (`Written`) can differ from the consumed type (`T`). Both methods can be
+ * asynchronous. An exception is reported as `SERIALIZATION_FAILED`.
  */
 export interface Codec<T, Written = T> {
   encode(value: Written): Buffer | Promise<Buffer>
@@ -31,30 +31,27 @@ type StandardResult<T> =
       }[]
     }
 
-/**
- * A topic with typed keys and values, made by `topic`. `K` and `V` are the types that are read, `KeyWritten` and `ValueWritten` those that
- * are written.
- */
+/** A typed topic, created by `topic`. `K` and `V` are the consumed types; `KeyWritten` and `ValueWritten` are the produced types. */
 export interface TopicRef<K, V, KeyWritten = K, ValueWritten = V> {
   readonly name: string
   readonly key: Codec<K, KeyWritten>
   readonly value: Codec<V, ValueWritten>
 }
 
-/** A topic, by reference or by name. By name alone, keys and values are read as bytes. Strings are written as UTF-8. */
+/** A typed topic or a topic name. With a name, keys and values are consumed as bytes, and produced strings are encoded as UTF-8. */
 export type TopicLike<K, V, KeyWritten = K, ValueWritten = V> = TopicRef<K, V, KeyWritten, ValueWritten> | string
 
-/** The topics that a consumer of `K` and `V` takes, whatever types are written to them. */
+/** A topic from which `K` and `V` are consumed, regardless of its produced types. */
 export type ReadTopic<K, V> = TopicLike<K, V, never, never>
 
-/** The topics that a producer of `K` and `V` takes, whatever types are read from them. */
+/** A topic to which `K` and `V` are produced, regardless of its consumed types. */
 export type WrittenTopic<K, V> = TopicLike<unknown, unknown, K, V>
 
 export type CodecLike<T> = Codec<T> | (T extends string ? 'string' : never) | (T extends Buffer ? 'bytes' : never)
 
-/** Text in UTF-8. `'string'` means this codec. */
+/** The codec for UTF-8 strings. Equivalent to `'string'`. */
 export const stringCodec: Codec<string> = { encode: (value) => Buffer.from(value), decode: (bytes) => bytes.toString() }
-/** Bytes as they are. `'bytes'` means this codec. */
+/** The codec that passes bytes through unchanged. Equivalent to `'bytes'`. */
 export const bytesCodec: Codec<Buffer> = { encode: (value) => value, decode: (bytes) => bytes }
 
 export interface JsonOptions {
@@ -65,13 +62,13 @@ export interface JsonOptions {
   readonly lossless?: boolean | undefined
 }
 
-/** A codec for JSON without a schema. Nothing checks the type `T`. */
+/** Creates a JSON codec without a schema. The type `T` is not checked at run time. */
 export function json<T = unknown>(options: JsonOptions & { readonly '~standard'?: never }): Codec<T>
 /**
- * A codec for JSON.
+ * Creates a JSON codec.
  *
- * With a schema, a value that does not fit is refused with `SERIALIZATION_FAILED`, in writing and in reading. A value is stored as it was
- * given, and read as the schema returns it. Without a schema nothing checks the type `T`.
+ * With a schema, invalid values fail with `SERIALIZATION_FAILED` on both produce and consume. The original value is stored, and consumers
+ * receive the output of the schema. Without a schema, the type `T` is not checked at run time.
  */
 export function json<T = unknown, Input = unknown>(
   schema?: StandardSchema<T, Input>,
@@ -84,7 +81,7 @@ export function json<T>(first?: StandardSchema<T> | JsonOptions, second?: JsonOp
   const [parse, stringify] = options.lossless === true ? [parseLossless, stringifyLossless] : [JSON.parse, JSON.stringify]
   return {
     encode: (value) => {
-      // The application may change the value before an asynchronous schema has checked it.
+      // Serialize first, because the application may modify the value during asynchronous validation.
       const bytes = Buffer.from(stringify(value))
       const checked = schema === undefined ? value : check(schema, value)
       return checked instanceof Promise ? checked.then(() => bytes) : bytes
@@ -104,20 +101,20 @@ type ReadBy<C extends CodecOption> = C extends Codec<infer T, never> ? T : C ext
 type WrittenBy<C extends CodecOption> = C extends Codec<unknown, infer T> ? T : C extends 'string' ? string : Buffer
 
 /**
- * Describes a topic by its name and the codecs of its keys and values: `'string'`, `'bytes'` (the default), `json(...)` or one of your own.
- * It does not create the topic in the cluster.
+ * Defines a typed topic from its name and its key and value codecs: `'string'`, `'bytes'` (the default), `json(...)` or a custom codec.
+ * This does not create the topic in the cluster.
  */
 export function topic<K extends CodecOption = 'bytes', V extends CodecOption = 'bytes'>(
   name: string,
   codecs?: { readonly key?: K; readonly value?: V },
 ): TopicRef<ReadBy<K>, ReadBy<V>, WrittenBy<K>, WrittenBy<V>>
-/** The same, with the types named: `topic<string, Order>('orders', ...)`. */
+/** Defines a typed topic with explicit type arguments: `topic<string, Order>('orders', ...)`. */
 export function topic<K, V>(name: string, codecs: { readonly key?: CodecLike<K>; readonly value?: CodecLike<V> }): TopicRef<K, V>
 export function topic<K, V>(name: string, codecs: { readonly key?: CodecLike<K>; readonly value?: CodecLike<V> } = {}): TopicRef<K, V> {
   return { name, key: codecOf(codecs.key), value: codecOf(codecs.value) }
 }
 
-/** The reference that a plain name stands for. */
+/** Converts a topic name to a `TopicRef` with the default codecs. */
 export function refOf<K, V, KeyWritten, ValueWritten>(
   like: TopicLike<K, V, KeyWritten, ValueWritten>,
 ): TopicRef<K, V, KeyWritten, ValueWritten> {
@@ -160,7 +157,7 @@ function valueOf<T>(result: StandardResult<T>): T {
   const path = first?.path?.map((part) => String(typeof part === 'object' ? part.key : part)).join('.')
   throw new TidemarkError(
     'SERIALIZATION_FAILED',
-    `a value does not fit the schema${path ? ` at ${path}` : ''}: ${first?.message ?? 'invalid'}`,
+    `a value does not match the schema${path ? ` at ${path}` : ''}: ${first?.message ?? 'invalid'}`,
     { outcome: 'failed' },
   )
 }

@@ -1,7 +1,4 @@
-/**
- * The options of producers and consumers, and the records they send and get. Offsets are `bigint`. Points in time are milliseconds since
- * 1970.
- */
+/** Public option and record types of the client. Offsets are `bigint`. Timestamps are Unix time in milliseconds. */
 import type { CompressionName } from '../protocol/compression.ts'
 import type { RecordJson } from '../protocol/record-json.ts'
 import type { Time } from '../protocol/times.ts'
@@ -11,7 +8,7 @@ import type { TidemarkError } from '../protocol/errors.ts'
 /** The value of a header. A string is stored as UTF-8. */
 export type HeaderValue = string | Buffer | null
 
-/** Headers by name, or a list of them, in which a name may occur more than once. The headers of a message can be sent on as they are. */
+/** Headers as an object, a map, or a list of pairs that may repeat names. You can pass the `headers` of a consumed message directly. */
 export type OutgoingHeaders =
   | Readonly<Record<string, HeaderValue | Uint8Array>>
   | ReadonlyMap<string, HeaderValue | Uint8Array>
@@ -20,62 +17,65 @@ export type OutgoingHeaders =
 /** A record to send. */
 export interface OutgoingRecord<K, V> {
   /**
-   * Picks the partition: records with the same key go to the same partition, in order. Records without a key are spread over all
+   * Determines the partition: records with the same key go to the same partition, in order. Records without a key are spread across
    * partitions.
    */
   readonly key?: K | null
   /** In a compacted topic, null deletes the key. Such a record is called a tombstone. */
   readonly value: V | null
   readonly headers?: OutgoingHeaders
-  /** Milliseconds since 1970. Default: now. */
+  /** Unix time in milliseconds. Default: now. */
   readonly timestamp?: number
-  /** Sends the record to this partition, whatever its key. Records of that key may then be in several partitions. */
+  /** Sends the record to this partition regardless of its key. Records with the same key can then end up in different partitions. */
   readonly partition?: number
-  /** Writes the record so much later: milliseconds or a text such as `'15m'`, at most ten years. */
+  /** Delays the record by this duration, in milliseconds or as a string such as `'15m'`. At most ten years. */
   readonly delay?: Duration
-  /** Writes the record at this time, or at once if it is over: a Date, milliseconds since 1970, or a text such as `2027-01-31T08:00:00Z`. */
+  /**
+   * Delays the record until this time: a Date, Unix time in milliseconds, or a string such as `2027-01-31T08:00:00Z`. If the time is in the
+   * past, the record is written immediately.
+   */
   readonly deliverAt?: Time
 }
 
-/** Where a record was stored. */
+/** The result of a send: where the record was stored. */
 export interface Receipt {
   readonly topic: string
-  /** -1: the record is delayed, and gets its place when it is due. */
+  /** -1 for a delayed record, whose partition is assigned when it is due. */
   readonly partition: number
-  /** -1n with `acks: 'none'`, which does not wait until the record has an offset, and for a delayed record. */
+  /** -1n for a delayed record, and with `acks: 'none'`, which does not wait for an offset. */
   readonly offset: bigint
-  /** The timestamp of the record. In a topic with the timestamp type `append` it is the time at which the node stored the record. */
+  /** The record's timestamp. If the topic has `message.timestamp.type=append`, this is the log append time. */
   readonly timestamp: number
-  /** When a delayed record is due, in milliseconds since 1970. Undefined for a record that is written. */
+  /** When a delayed record is due, as Unix time in milliseconds. Undefined for other records. */
   readonly deliverAt?: number
 }
 
-/** A record that a consumer has read. */
+/** A consumed record. */
 export interface Message<K, V> {
   readonly topic: string
   readonly partition: number
   readonly offset: bigint
-  /** Milliseconds since 1970. */
+  /** Unix time in milliseconds. */
   readonly timestamp: number
-  /** The decoded key. Null: the record has none. */
+  /** The decoded key, or null if the record has none. */
   readonly key: K | null
-  /** The decoded value. Null: the record is a tombstone. */
+  /** The decoded value, or null for a tombstone. */
   readonly value: V | null
-  /** Headers by name. Of headers with the same name, this has the last. */
+  /** Headers by name. If a name is repeated, the last value wins. */
   readonly headers: ReadonlyMap<string, Buffer | null>
-  /** The bytes of the value, as they are stored. */
+  /** The undecoded value. */
   readonly raw: Buffer | null
-  /** The bytes of the key, as they are stored. */
+  /** The undecoded key. */
   readonly rawKey: Buffer | null
-  /** The record as it is stored. `JSON.stringify` calls this. */
+  /** Returns the undecoded record as JSON. Called by `JSON.stringify`. */
   toJSON?(): MessageJson
 }
 
 /**
- * A record as JSON, in the form in which `tidemark consume -o jsonl` prints it.
+ * A record in the JSON format of `tidemark consume -o jsonl`.
  *
- * JSON has no bytes. So a key or value that is not UTF-8 is left out, and its bytes are in `keyBase64` or `valueBase64`. The same holds for
- * headers. A header that occurs more than once is a list.
+ * A key, value or header that is not valid UTF-8 appears as base64 in `keyBase64`, `valueBase64` or `headersBase64` instead. A repeated
+ * header becomes an array.
  */
 export interface MessageJson extends RecordJson {
   readonly topic: string
@@ -85,58 +85,52 @@ export interface MessageJson extends RecordJson {
 }
 
 /**
- * What to do with a record that the codecs of its topic cannot decode: `fail` ends reading with an error, `skip` skips the record, a
- * function gets it.
+ * How to handle a record that the topic's codecs cannot decode: `fail` stops the consumer with an error, `skip` ignores the record, and a
+ * function handles it.
  *
- * The function gets the error, which says where the record is, and the record as it is stored. It is called when the record's turn comes,
- * as a handler would be. The record counts as done when the function returns. If the function throws, reading ends with that error.
+ * The function receives the error, which includes the record's location, and the undecoded record. It is called in record order, in place
+ * of the handler. The record counts as processed when the function returns. If the function throws, the consumer fails with that error.
  */
 export type OnDecodeError = 'fail' | 'skip' | ((error: TidemarkError, record: Message<Buffer, Buffer>) => void | Promise<void>)
 
 /**
- * When a sent record is acknowledged. `all`: all replicas that are in sync have it. `leader`: the leader has it. `none`: the leader has
- * received it, and reports no failure to store it. What "has" means is up to the `durability` of the topic.
+ * When a record is acknowledged. `all`: all in-sync replicas have stored it. `leader`: the leader has stored it. `none`: the leader has
+ * received it, and storage failures are not reported. The topic's `durability` determines whether "stored" means on disk or in memory.
  */
 export type Acks = 'all' | 'leader' | 'none'
 
-/** The options of a producer. Durations are milliseconds or a text such as `'30s'`. Sizes are bytes or a text such as `'1MiB'`. */
+/** Producer options. Durations are milliseconds or strings such as `'30s'`. Sizes are bytes or strings such as `'1MiB'`. */
 export interface ProducerOptions {
   /** When a record is acknowledged. Default `all`. */
   readonly acks?: Acks
-  /** Makes sure that retries never write a record twice. Needs `acks: 'all'`, and is then the default. */
+  /** Prevents duplicates caused by retries. Requires `acks: 'all'`, and is enabled by default in that case. */
   readonly idempotent?: boolean
   /**
-   * How long a batch waits for more records before it is sent. Default 0: a batch is sent at once, unless another one of its partition is
-   * still under way.
+   * How long a batch waits for more records before it is sent. Default 0: a batch is sent immediately, unless another batch for its
+   * partition is in flight.
    */
   readonly linger?: Duration
-  /**
-   * A batch of this size is sent without waiting for more records. Default 256 KiB, and never more than the `max.message.bytes` of the
-   * topic.
-   */
+  /** A batch is sent when it reaches this size. Default 256 KiB, capped at the topic's `max.message.bytes`. */
   readonly batchBytes?: Size
-  /**
-   * How many bytes of records may wait for their acknowledgement. When there are more, `send` waits for room and `enqueue` returns false.
-   * Default 32 MiB.
-   */
+  /** The size of the buffer for unacknowledged records. When it is full, `send` waits and `enqueue` returns false. Default 32 MiB. */
   readonly bufferBytes?: Size
   /**
-   * How long `send` waits for room before it fails with `BUFFER_FULL`. When some of its records find room, the others may wait as long
-   * again. Default 60 s.
+   * How long `send` waits for buffer space before it fails with `BUFFER_FULL`. For a send with several records, the timeout restarts
+   * whenever one of them enters the buffer. Default 60 s.
    */
   readonly maxBlock?: Duration
-  /** How batches are compressed. Default `none`. */
+  /** The compression codec for batches. Default `none`. */
   readonly compression?: CompressionName
-  /** How many batches of one partition may be under way at once: 1 to 16. Default 16. Of large batches there are fewer. */
+  /** The maximum number of in-flight batches per partition, 1 to 16. Default 16. The effective limit is lower for large batches. */
   readonly maxInFlight?: number
   /**
-   * How long a record may take from its place in a batch to its acknowledgement, retries included. Then it fails with `DELIVERY_TIMED_OUT`.
-   * Waiting for room and looking up the topic do not count. Default 2 min.
+   * The time allowed from adding a record to a batch until its acknowledgement, including retries. After that, the record fails with
+   * `DELIVERY_TIMED_OUT`. Waiting for buffer space or topic metadata does not count. Default 2 min.
    */
   readonly deliveryTimeout?: Duration
-  /** How long one request may take before it is repeated. Default 30 s. */
+  /** The timeout of a single produce request, after which it is retried. Default 30 s. */
   readonly requestTimeout?: Duration
-  /** Called when records that were given to `enqueue` are lost. The next `flush` reports the first such failure as well. */
+  /** Called when records passed to `enqueue` cannot be delivered. The next `flush` also rejects with the first such error. */
   readonly onFailure?: (
     error: TidemarkError,
     lost: { readonly topic: string; readonly partition: number; readonly recordCount: number },
@@ -147,8 +141,8 @@ export interface ProducerOptions {
  * Where to start reading:
  *
  * - `earliest`, `latest`: at the start or the end of each partition.
- * - `at`: at the first record at or after a time, or at the end where there is none.
- * - `last`: that many records before the end of each partition.
+ * - `at`: at the first record at or after this time, or at the end if there is none.
+ * - `last`: this many records before the end of each partition.
  * - `offset`: at the offset that the function returns for the partition.
  */
 export type StartPosition =
@@ -159,27 +153,27 @@ export type StartPosition =
   | { readonly offset: (topic: string, partition: number) => bigint }
 
 /**
- * Where to stop reading. `now`: at the end that each partition has when reading starts. `offset`: before the offset that the function
- * returns for the partition.
+ * Where to stop reading. `now`: at the end offset that each partition has when reading starts. `offset`: before the offset that the
+ * function returns for the partition.
  */
 export type EndPosition = 'never' | 'now' | { readonly offset: (topic: string, partition: number) => bigint }
 
 /**
- * The options that consumers with and without a group share. Durations are milliseconds or a text such as `'30s'`. Sizes are bytes or a
- * text such as `'1MiB'`.
+ * Options for all consumers, with or without a group. Durations are milliseconds or strings such as `'30s'`. Sizes are bytes or strings
+ * such as `'1MiB'`.
  */
 export interface ReadingOptions {
-  /** How many bytes are read ahead of the application, over all partitions. Default 16 MiB. */
+  /** The maximum amount of prefetched data across all partitions. Default 16 MiB. */
   readonly prefetchBytes?: Size
-  /** How many bytes one request may bring. Default 8 MiB. */
+  /** The maximum size of a fetch response. Default 8 MiB. */
   readonly fetchBytes?: Size
-  /** How long a request may wait at the node for new records. Default 60 s. */
+  /** How long the node holds a fetch request while waiting for records (long poll). Default 60 s. */
   readonly maxWait?: Duration
-  /** How many bytes of new records the node waits for before it answers a request. Default 1. */
+  /** The minimum amount of data that the node waits for before it responds to a fetch. Default 1. */
   readonly minBytes?: Size
   /**
-   * What to do when the records at the position were deleted: fail with `OFFSET_OUT_OF_RANGE`, or continue at the start or the end of the
-   * partition. A consumer never goes back behind what it has read: that always fails. Default `error`.
+   * What to do when the position is out of range: fail with `OFFSET_OUT_OF_RANGE`, or reset to the start or end of the partition. A reset
+   * that would move back to already consumed offsets fails regardless. Default `error`.
    */
   readonly onOutOfRange?: 'error' | 'earliest' | 'latest'
   /** What to do with a record that cannot be decoded. Default `fail`. */
@@ -187,23 +181,23 @@ export interface ReadingOptions {
   /** Verifies the checksum of every batch. Default true. */
   readonly checkCrc?: boolean
   /**
-   * How long the consumer may go without progress although there is something to read. Then it fails with `STALLED`. `false`: for ever.
-   * Default 5 min, in a group 15 min.
+   * Fails the consumer with `STALLED` if it has lag but makes no progress for this long. `false` disables the check. Default 5 min, or 15
+   * min in a group.
    */
   readonly stallTimeout?: Duration | false
-  /** Ends reading. The iterator then throws `CANCELLED`, and `run` resolves. */
+  /** Stops the consumer. The iterator then throws `CANCELLED`, and `run` resolves. */
   readonly signal?: AbortSignal
 }
 
 /** The options of a consumer without a group. */
 export interface ConsumerOptions extends ReadingOptions {
-  /** Only for consumers in a group, which have other options. */
+  /** Not allowed here. To consume in a group, see `GroupConsumerOptions`. */
   readonly group?: never
   /** Where to start reading. There is no default. */
   readonly start: StartPosition
   /** Where to stop reading. Default `never`. */
   readonly end?: EndPosition
-  /** Reads only these partitions of every topic. Default: all partitions, and new ones as they are added. */
+  /** Reads only these partitions of each topic. Default: all partitions, including those added later. */
   readonly partitions?: readonly number[]
 }
 
@@ -214,27 +208,27 @@ export interface PartitionPosition {
   readonly offset: bigint
 }
 
-/** How far behind a consumer is in a partition. */
+/** The lag of a consumer in one partition. */
 export interface PartitionLag {
   readonly topic: string
   readonly partition: number
-  /** The offset of the next record that the application gets. */
+  /** The offset of the next record that the application will receive. */
   readonly position: bigint
-  /** One past the last record that can be read. */
+  /** The offset after the last readable record. */
   readonly highWatermark: bigint
-  /** How many offsets lie between the two. In a compacted topic some of them have no record. */
+  /** `highWatermark - position`. In a compacted topic, this includes offsets whose records were removed. */
   readonly lag: bigint
 }
 
-/** Whom a connection with TLS believes, and what it shows of itself. Everything is PEM: the text of a file, not its path. */
+/** TLS options. Certificates and keys are PEM contents, not file paths. */
 export interface TlsOptions {
-  /** The authorities whose certificates count. Default: those that Node.js knows. */
+  /** The CA certificates to trust. Default: the CA certificates of Node.js. */
   readonly ca?: string | Buffer
-  /** The certificate of the application, for nodes that want to see one. */
+  /** The client certificate, for mTLS. */
   readonly cert?: string | Buffer
-  /** The key of `cert`. */
+  /** The private key of `cert`. */
   readonly key?: string | Buffer
-  /** The name that the certificates of the nodes have. Default: the host that is dialled. */
+  /** The host name to verify in the nodes' certificates. Default: the host of each connection. */
   readonly serverName?: string
 }
 
@@ -244,26 +238,26 @@ export interface TlsOptions {
  */
 export type TokenCallback = () => string | Promise<string>
 
-/** Who logs in: a user with a password, which never crosses the network, or whoever has a token. */
+/** Credentials: a user name and password (SCRAM, so the password is never sent), or a token. */
 export type AuthOptions = { readonly user: string; readonly password: string } | { readonly token: string | TokenCallback }
 
-/** The options of `connect`. Durations are milliseconds or a text such as `'30s'`. */
+/** Options for `connect`. Durations are milliseconds or strings such as `'30s'`. */
 export interface ConnectOptions {
-  /** The name of the application, for the logs of the nodes and for quotas. */
+  /** Identifies the application in node logs and for quotas. */
   readonly clientId?: string
-  /** How long a call may take, retries included. Default 30 s. */
+  /** The deadline for each call, including retries. Default 30 s. */
   readonly requestTimeout?: Duration
   /** How long `connect` may take before it fails with `UNAVAILABLE`. Default 10 s. */
   readonly connectTimeout?: Duration
   /**
-   * Connects through the HTTP proxy that `grpc_proxy`, `https_proxy` or `http_proxy` names in the environment. Hosts in `no_grpc_proxy` or
-   * `no_proxy` and this machine are reached directly. Default: true if `grpc_proxy` is set.
+   * Connects through the HTTP proxy in the environment variable `grpc_proxy`, `https_proxy` or `http_proxy`. The local machine and hosts in
+   * `no_grpc_proxy` or `no_proxy` are reached directly. Default: true if `grpc_proxy` is set.
    */
   readonly proxy?: boolean
-  /** Connects with TLS. Default: without. */
+  /** Enables TLS. Default: plaintext. */
   readonly tls?: boolean | TlsOptions
-  /** Logs in. Default: without, as a node wants it on which nobody has to. */
+  /** The credentials to authenticate with. Default: none. */
   readonly auth?: AuthOptions
-  /** Gives up connecting. It does not close the connection later. */
+  /** Cancels the connection attempt. Has no effect after `connect` has resolved. */
   readonly signal?: AbortSignal
 }

@@ -1,7 +1,7 @@
-/** Says what values a setting of a node or a topic may have, for people. */
+/** Describes the allowed values of a node or topic setting for help output and documentation. */
 import { formatDuration, formatSize } from './units.ts'
 
-/** The part of a setting's type that says what is allowed. */
+/** The fields of a setting's type that constrain its value. */
 export interface AllowedType {
   readonly kind: string
   readonly min?: number
@@ -10,7 +10,7 @@ export interface AllowedType {
   readonly unlimited?: boolean
 }
 
-/** A range such as `100ms to 1h`, or the kind of value, and the words that are allowed besides. */
+/** A range such as `100ms to 1h` (or the name of the type), plus the allowed keywords. */
 export interface AllowedValues {
   readonly range: string | undefined
   readonly words: readonly string[]

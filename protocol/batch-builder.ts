@@ -1,6 +1,6 @@
 /**
- * Builds one record batch. Records are encoded as they come into one growing buffer, without an object per record. The header is written in
- * front of them at the end.
+ * Builds a record batch. Records are encoded directly into one growing buffer, without allocating an object per record. The header is
+ * written last.
  */
 import { BATCH_HEADER_BYTES, writeBatchHeader } from './batch-header.ts'
 import { type CompressionName, codecNumber, loadCodec, loadedCodec } from './compression.ts'
@@ -11,7 +11,7 @@ import { varintSize, writeVarint } from './varint.ts'
 /** A record header: a name and a value that may be absent. */
 export type HeaderEntry = readonly [name: string, value: Buffer | null]
 
-/** Who writes a batch, for idempotence. */
+/** The producer fields of a batch header, used for idempotence. */
 export interface ProducerStamp {
   readonly id: number
   readonly epoch: number
@@ -20,11 +20,11 @@ export interface ProducerStamp {
 
 export const NO_PRODUCER: ProducerStamp = { id: NO_PRODUCER_ID, epoch: NO_PRODUCER_EPOCH, baseSequence: NO_SEQUENCE }
 
-/** The first size of the buffer, when the caller expects no more. */
+/** The default and minimum initial buffer size. */
 export const BATCH_BYTES_INITIAL = 1024
 const NO_HEADERS: readonly HeaderEntry[] = []
 
-/** A record takes at most so many bytes beside key, value and headers: for its length, attributes, two deltas and three counts. */
+/** Upper bound on a record's size excluding key, value and headers: its length, attributes, two deltas and three counts. */
 export const RECORD_OVERHEAD_BYTES_MAX = 32
 
 export class BatchBuilder {
@@ -34,9 +34,9 @@ export class BatchBuilder {
   #baseTimestamp = 0
   #maxTimestamp = 0
 
-  /** `room`: the expected bytes, or a buffer to build the batch in. A batch that outgrows it moves to a larger buffer. */
-  constructor(room: number | Buffer = BATCH_BYTES_INITIAL) {
-    this.#buffer = typeof room === 'number' ? Buffer.allocUnsafe(Math.max(BATCH_BYTES_INITIAL, room)) : room
+  /** `capacity` is the expected size in bytes, or a buffer to build the batch in. The buffer is replaced if the batch outgrows it. */
+  constructor(capacity: number | Buffer = BATCH_BYTES_INITIAL) {
+    this.#buffer = typeof capacity === 'number' ? Buffer.allocUnsafe(Math.max(BATCH_BYTES_INITIAL, capacity)) : capacity
   }
 
   /** The buffer that holds the batch, unless the batch is compressed. */
@@ -48,7 +48,7 @@ export class BatchBuilder {
     return this.#recordCount
   }
 
-  /** Uncompressed, header included. */
+  /** The uncompressed size, including the header. */
   get sizeBytes(): number {
     return this.#end
   }
@@ -57,7 +57,7 @@ export class BatchBuilder {
     return this.#maxTimestamp
   }
 
-  /** The most bytes that one more record would add. */
+  /** Upper bound on the bytes that appending this record adds. */
   static sizeBoundBytes(key: Buffer | null, value: Buffer | null, headers: readonly HeaderEntry[] = NO_HEADERS): number {
     let bytes = RECORD_OVERHEAD_BYTES_MAX + (key?.length ?? 0) + (value?.length ?? 0)
     for (const [name, headerValue] of headers) bytes += 10 + name.length * 3 + (headerValue?.length ?? 0)
@@ -94,7 +94,7 @@ export class BatchBuilder {
     this.#recordCount++
   }
 
-  /** The finished batch. The builder is used up. */
+  /** Returns the finished batch. The builder must not be used afterwards. */
   async build(compression: CompressionName = 'none', producer: ProducerStamp = NO_PRODUCER): Promise<Buffer> {
     if (compression !== 'none') await loadCodec(compression)
     return this.buildSync(compression, producer)
@@ -119,9 +119,9 @@ export class BatchBuilder {
   #compressed(compression: CompressionName): Buffer {
     const codec = loadedCodec(compression)
     if (codec === undefined) throw new TidemarkError('UNSUPPORTED_COMPRESSION', `${compression} is not loaded`)
-    const packed = codec.compress(this.#buffer.subarray(BATCH_HEADER_BYTES, this.#end))
-    const batch = Buffer.allocUnsafe(BATCH_HEADER_BYTES + packed.length)
-    packed.copy(batch, BATCH_HEADER_BYTES)
+    const compressed = codec.compress(this.#buffer.subarray(BATCH_HEADER_BYTES, this.#end))
+    const batch = Buffer.allocUnsafe(BATCH_HEADER_BYTES + compressed.length)
+    compressed.copy(batch, BATCH_HEADER_BYTES)
     return batch
   }
 
@@ -154,8 +154,8 @@ function fieldSize(field: Buffer | null): number {
   return field === null ? 1 : varintSize(field.length) + field.length
 }
 
-/** Short fields are copied by hand: a call into the runtime costs more than a few bytes. */
-const COPY_BY_HAND_BYTES = 24
+/** Fields up to this size are copied in a loop, which is faster than calling `Buffer.set`. */
+const LOOP_COPY_BYTES_MAX = 24
 
 function writeBytes(buffer: Buffer, field: Buffer | null, position: number): number {
   if (field === null) {
@@ -164,7 +164,7 @@ function writeBytes(buffer: Buffer, field: Buffer | null, position: number): num
   }
   const { length } = field
   const at = writeVarint(buffer, length, position)
-  if (length <= COPY_BY_HAND_BYTES) for (let index = 0; index < length; index++) buffer[at + index] = field[index] as number
+  if (length <= LOOP_COPY_BYTES_MAX) for (let index = 0; index < length; index++) buffer[at + index] = field[index] as number
   else buffer.set(field, at)
   return at + length
 }

@@ -1,6 +1,6 @@
 /**
- * The record batch (format v2, magic 2): where the fields of its header lie, how they are read, written and patched, and what a batch must
- * be before a log takes it. All numbers are big-endian.
+ * The header of a Kafka record batch (format v2, magic 2): layout, accessors, and validation of produced batches. All numbers are
+ * big-endian.
  *
  * ```
  * position  bytes  field
@@ -20,8 +20,8 @@
  *       61      …  records
  * ```
  *
- * The checksum covers neither of the two fields that the leader sets. So an append costs one check of the batch and two writes of a few
- * bytes, and the bytes on disk are the bytes the client sent.
+ * The checksum does not cover the two fields that the leader sets. An append therefore validates the batch once, patches those fields in
+ * place, and stores the rest as the client sent it.
  */
 import { crc32c } from './crc32c.ts'
 import { TidemarkError } from './errors.ts'
@@ -60,29 +60,29 @@ const KNOWN_BITS = 0x7f
 /** The smallest record: its length and six more fields, of one byte each. */
 const RECORD_MIN_BYTES = 7
 
-/** Of a record that its producer gave no time. Kafka's clients send such records; ours never do. */
+/** Marks a record without a timestamp. Kafka clients can send this; tidemark's client does not. */
 const NO_TIMESTAMP = -1
 
 /** The range of a JavaScript `Date`, before and after 1970. */
 const TIMESTAMP_MAX = 8.64e15
 
-/** A header of two bytes takes about 250 once decoded. Readers allow more, because a dead letter adds headers to those of its record. */
+/** A two-byte header takes about 250 bytes once decoded. The limit for reads is higher, because dead-lettering adds headers. */
 const PRODUCED_HEADERS_MAX = 100_000
 
 /** Sequences and offset deltas are 31-bit. */
 const INT31_MAX = 0x7fffffff
 
 /**
- * Producer ids from here on mark a batch that a node has built itself: dead letters and redriven records. The controller never allocates
- * such an id and a leader refuses it from clients, so the record headers in a marked batch are trustworthy. To Kafka clients and older nodes
- * it is an ordinary producer id, and compaction preserves it.
+ * Producer ids at or above this value mark batches built by a node: dead letters and redriven records. The controller never allocates such
+ * ids and leaders reject them from clients, so the record headers in these batches can be trusted. Kafka clients and older nodes see an
+ * ordinary producer id, and compaction preserves it.
  */
 export const NODE_PRODUCER_ID_MIN: number = 2 ** 52
 
 /** The fields of a batch header. Timestamps in milliseconds since 1970. */
 export interface BatchHeader {
   readonly baseOffset: number
-  /** Of the whole batch, header included. */
+  /** The size of the batch, including the header. */
   readonly sizeBytes: number
   readonly leaderEpoch: number
   readonly crc: number
@@ -97,7 +97,7 @@ export interface BatchHeader {
   readonly recordCount: number
 }
 
-/** Reads the header of a batch that is known to be whole. Throws `CORRUPT_BATCH` when a 64-bit field passes 2^53. */
+/** Reads the header of a complete batch. Throws `CORRUPT_BATCH` if a 64-bit field exceeds 2^53. */
 export function readBatchHeader(buffer: Buffer, at = 0): BatchHeader {
   const baseOffset = readBaseOffset(buffer, at)
   return {
@@ -120,7 +120,7 @@ export function readBaseOffset(buffer: Buffer, at = 0): number {
   return readInt64(buffer, at + AT.baseOffset)
 }
 
-/** The size of the whole batch, as its header claims. `batchSizeAt` reads a claim that is not trusted yet. */
+/** The batch size according to the header, without validation. Use `batchSizeAt` for untrusted data. */
 export function readBatchSize(buffer: Buffer, at = 0): number {
   return buffer.readInt32BE(at + AT.batchLength) + BATCH_LENGTH_OVERHEAD_BYTES
 }
@@ -180,7 +180,7 @@ export function codecOf(attributes: number): number {
   return attributes & CODEC_MASK
 }
 
-/** True when the node stamped the batch: `maxTimestamp` is the time of every record in it. */
+/** Whether the batch uses log append time, in which case `maxTimestamp` is the timestamp of all its records. */
 export function isAppendTime(attributes: number): boolean {
   return (attributes & APPEND_TIME_BIT) !== 0
 }
@@ -190,20 +190,19 @@ export function isControl(attributes: number): boolean {
 }
 
 /**
- * The size that the batch at `at` claims, between the size of a header and `maxBytes`. Undefined when `buffer[at, end)` ends before the
- * length field does. Throws `CORRUPT_BATCH` on a claim that cannot be true.
+ * Reads and validates the size of the batch at `at`. Returns undefined if the length field extends past `end`. Throws `CORRUPT_BATCH` if
+ * the size is smaller than a header or larger than `maxBytes`.
  */
 export function batchSizeAt(buffer: Buffer, at: number, end: number, maxBytes: number): number | undefined {
   if (end - at < BATCH_LENGTH_OVERHEAD_BYTES) return undefined
   const sizeBytes = readBatchSize(buffer, at)
   if (sizeBytes < BATCH_HEADER_BYTES || sizeBytes > maxBytes) {
-    throw new TidemarkError('CORRUPT_BATCH', `a batch claims ${sizeBytes} bytes instead of ${BATCH_HEADER_BYTES} to ${maxBytes}`)
+    throw new TidemarkError('CORRUPT_BATCH', `a batch claims ${sizeBytes} bytes, expected ${BATCH_HEADER_BYTES} to ${maxBytes}`)
   }
   return sizeBytes
 }
 
-/** True when the checksum of the whole batch at `at` is right. */
-export function isChecksumRight(buffer: Buffer, at = 0): boolean {
+export function isChecksumValid(buffer: Buffer, at = 0): boolean {
   return crc32c(buffer, at + AT.attributes, at + readBatchSize(buffer, at)) === buffer.readUInt32BE(at + AT.crc)
 }
 
@@ -215,20 +214,20 @@ export interface ProducedBatchRules {
 }
 
 /**
- * Validates one batch as a producer sent it, including its records, so that no client can store what consumers cannot read. `buffer` is
- * exactly the batch. Throws `CORRUPT_BATCH`, `INVALID_RECORD`, `INVALID_TIMESTAMP` or `UNSUPPORTED_COMPRESSION` with the broken rule.
+ * Validates a produced batch, including its records, so that clients cannot store data that consumers cannot read. `buffer` must contain
+ * exactly one batch. Throws `CORRUPT_BATCH`, `INVALID_RECORD`, `INVALID_TIMESTAMP` or `UNSUPPORTED_COMPRESSION`.
  *
- * Returns the earliest timestamp of a record, or infinity if none has one.
+ * Returns the earliest record timestamp, or infinity if no record has one.
  */
 export function validateProducedBatch(buffer: Buffer, { needsKeys = false, decompress }: ProducedBatchRules = {}): number {
   if (buffer.length < BATCH_HEADER_BYTES)
     throw corrupt(`a batch of ${buffer.length} bytes is shorter than its header (${BATCH_HEADER_BYTES})`)
   const claimedBytes = readBatchSize(buffer)
   if (claimedBytes !== buffer.length)
-    throw corrupt(`a batch claims ${claimedBytes} bytes and has ${buffer.length}; one batch per partition and request`)
+    throw corrupt(`a batch claims ${claimedBytes} bytes but has ${buffer.length}; send one batch per partition in each request`)
   const magic = buffer[AT.magic]
   if (magic !== MAGIC) throw corrupt(`record format ${magic} is not supported, only ${MAGIC}`)
-  if (!isChecksumRight(buffer)) throw corrupt('the checksum of a batch is wrong')
+  if (!isChecksumValid(buffer)) throw corrupt('the checksum of a batch is wrong')
   validateAttributes(readAttributes(buffer))
   validateCounts(buffer)
   validateTimestamps(buffer)
@@ -275,12 +274,11 @@ function validateProducer(buffer: Buffer): void {
 }
 
 /**
- * Checks the records of `batch`, which `cursor` holds uncompressed. It follows them by their lengths and allocates nothing. Every record
- * lies within the batch and has its index as offset delta, and nothing is left over. Throws `CORRUPT_BATCH`, `INVALID_TIMESTAMP` or
- * `INVALID_RECORD` with the record that breaks the rule.
+ * Validates the records of `batch` without allocating; `cursor` points at the uncompressed records. Each record must lie within the batch
+ * and have its index as offset delta, and no bytes may remain. Throws `CORRUPT_BATCH`, `INVALID_TIMESTAMP` or `INVALID_RECORD`.
  *
- * Some Kafka clients claim a latest timestamp that is earlier than that of a record. Whoever looks for a time would pass over such a
- * batch, so its header gets the right one. Returns the earliest timestamp.
+ * Some Kafka clients send a `maxTimestamp` that is lower than a record's timestamp. Lookups by timestamp would skip such a batch, so the
+ * header is corrected. Returns the earliest timestamp.
  */
 function validateRecords(batch: Buffer, cursor: Cursor, needsKeys: boolean): number {
   const recordCount = readRecordCount(batch)
@@ -299,17 +297,17 @@ function validateRecords(batch: Buffer, cursor: Cursor, needsKeys: boolean): num
     if (timestamp > maxTimestamp) maxTimestamp = timestamp
     const offsetDelta = readVarint(cursor)
     if (offsetDelta !== index) throw corrupt(`record ${index} has the offset delta ${offsetDelta}`)
-    if (skipBytes(cursor, recordEnd, index) < 0 && needsKeys) throw keyless(index)
+    if (skipBytes(cursor, recordEnd, index) < 0 && needsKeys) throw missingKey(index)
     skipBytes(cursor, recordEnd, index)
     const headerCount = readVarint(cursor)
     if (headerCount !== 0) skipHeaders(cursor, recordEnd, headerCount, index)
     if (headerCount > PRODUCED_HEADERS_MAX && !hasNodeProducerId(batch)) throw tooManyHeaders(index, headerCount)
-    if (cursor.position !== recordEnd) throw corrupt(`record ${index} does not end where it says`)
+    if (cursor.position !== recordEnd) throw corrupt(`record ${index} does not match its declared length`)
   }
   if (cursor.position !== cursor.end) throw corrupt(`${cursor.end - cursor.position} bytes are left after the last record`)
   if (maxTimestamp !== claimedMaxTimestamp) {
     writeInt64(batch, maxTimestamp, AT.maxTimestamp)
-    renewChecksum(batch, 0)
+    updateChecksum(batch, 0)
   }
   return minTimestamp
 }
@@ -323,7 +321,7 @@ function skipHeaders(cursor: Cursor, recordEnd: number, count: number, index: nu
   }
 }
 
-/** Skips a length and as many bytes. Returns the length: -1 is null. */
+/** Skips a length-prefixed field and returns its length, or -1 for null. */
 function skipBytes(cursor: Cursor, recordEnd: number, index: number): number {
   const length = readVarint(cursor)
   if (length < -1 || cursor.position + length > recordEnd) throw corrupt(`a field of record ${index} claims ${length} bytes`)
@@ -341,12 +339,10 @@ function tooManyHeaders(index: number, count: number): TidemarkError {
   return new TidemarkError('INVALID_RECORD', message, { outcome: 'failed' })
 }
 
-function keyless(index: number): TidemarkError {
-  return new TidemarkError(
-    'INVALID_RECORD',
-    `record ${index} has no key, and the topic is compacted: it keeps the newest record of each key`,
-    { outcome: 'failed' },
-  )
+function missingKey(index: number): TidemarkError {
+  return new TidemarkError('INVALID_RECORD', `record ${index} has no key, but the topic is compacted and requires a key in every record`, {
+    outcome: 'failed',
+  })
 }
 
 /** Writes the two fields that the leader sets. `baseOffset + lastOffsetDelta` must stay below 2^53. */
@@ -355,14 +351,14 @@ export function patchBatch(buffer: Buffer, at: number, baseOffset: number, leade
   buffer.writeInt32BE(leaderEpoch, at + AT.leaderEpoch)
 }
 
-/** Marks the batch as stamped by the node at `timestampMs`, and renews the checksum. */
+/** Sets the log append time of the batch and updates the checksum. */
 export function stampAppendTime(buffer: Buffer, at: number, timestampMs: number): void {
   buffer.writeInt16BE(readAttributes(buffer, at) | APPEND_TIME_BIT, at + AT.attributes)
   writeInt64(buffer, timestampMs, at + AT.maxTimestamp)
-  renewChecksum(buffer, at)
+  updateChecksum(buffer, at)
 }
 
-/** Gives a built batch another producer id, epoch and sequence, and renews the checksum. */
+/** Replaces the producer id, epoch and sequence of a batch and updates the checksum. */
 export function patchProducer(
   buffer: Buffer,
   at: number,
@@ -371,10 +367,10 @@ export function patchProducer(
   writeInt64(buffer, producer.id, at + AT.producerId)
   buffer.writeInt16BE(producer.epoch, at + AT.producerEpoch)
   buffer.writeInt32BE(producer.baseSequence, at + AT.baseSequence)
-  renewChecksum(buffer, at)
+  updateChecksum(buffer, at)
 }
 
-/** Writes a whole header at `at`, with the checksum of the records that already lie behind it. */
+/** Writes a complete header at `at`. The records must already be in place, because the checksum covers them. */
 export function writeBatchHeader(
   buffer: Buffer,
   at: number,
@@ -401,11 +397,11 @@ export function writeBatchHeader(
   buffer.writeInt16BE(fields.producerEpoch, at + AT.producerEpoch)
   buffer.writeInt32BE(fields.baseSequence, at + AT.baseSequence)
   buffer.writeInt32BE(fields.recordCount, at + AT.recordCount)
-  renewChecksum(buffer, at)
+  updateChecksum(buffer, at)
 }
 
-/** To be called after a change of anything that the checksum covers. */
-export function renewChecksum(buffer: Buffer, at: number): void {
+/** Call this after changing any bytes that the checksum covers. */
+export function updateChecksum(buffer: Buffer, at: number): void {
   buffer.writeUInt32BE(crc32c(buffer, at + AT.attributes, at + readBatchSize(buffer, at)), at + AT.crc)
 }
 
@@ -415,11 +411,11 @@ export function sequenceAfter(sequence: number, count: number): number {
   return sum > INT31_MAX ? sum - INT31_MAX - 1 : sum
 }
 
-/** Throws `CORRUPT_BATCH` when the number passes 2^53 - 1 either way. */
+/** Throws `CORRUPT_BATCH` if the value is not a safe integer. */
 function readInt64(buffer: Buffer, at: number): number {
   const value = readRoundedInt64(buffer, at)
   if (value > OFFSET_MAX || value < -OFFSET_MAX)
-    throw new TidemarkError('CORRUPT_BATCH', `the 64-bit number at byte ${at} passes 2^53`, { outcome: 'failed' })
+    throw new TidemarkError('CORRUPT_BATCH', `the 64-bit number at byte ${at} exceeds 2^53`, { outcome: 'failed' })
   return value
 }
 

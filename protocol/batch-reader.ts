@@ -1,13 +1,11 @@
-/**
- * Reads records out of record batches as they come from a log: slices, no copies.
- */
+/** Decodes the records of stored batches. Keys and values are slices of the batch, not copies. */
 import {
   BATCH_HEADER_BYTES,
   type BatchHeader,
   batchSizeAt,
   codecOf,
   isAppendTime,
-  isChecksumRight,
+  isChecksumValid,
   isControl,
   NODE_PRODUCER_ID_MIN,
   readBatchHeader,
@@ -16,7 +14,7 @@ import { compressionOfNumber, DECOMPRESSED_BYTES_MAX_DEFAULT, loadCodec } from '
 import { TidemarkError } from './errors.ts'
 import { type Cursor, readVarint } from './varint.ts'
 
-/** A record as it lies in a batch. Its buffers are slices of the batch: they keep the batch in memory, and must not be changed. */
+/** A decoded record. Its buffers are slices of the batch, so they keep the batch in memory and must not be modified. */
 export interface RecordView {
   readonly offset: number
   readonly timestampMs: number
@@ -30,16 +28,16 @@ export interface RecordView {
 export interface BatchReadOptions {
   /** Default true. */
   readonly checkCrc?: boolean
-  /** One batch may decompress to so many bytes. Default 64 MiB. */
+  /** The maximum decompressed size of a batch. Default 64 MiB. */
   readonly maxDecompressedBytes?: number
 }
 
-/** A batch that claims more is damaged. */
+/** A larger declared size indicates corruption. */
 const BATCH_BYTES_MAX = 2 ** 31 - 1
 
 const NO_HEADERS: RecordView['headers'] = []
 
-/** The batches that lie back to back in `buffer`, in order. Throws `CORRUPT_BATCH` when one is cut off. */
+/** Splits concatenated batches. Throws `CORRUPT_BATCH` if one is truncated. */
 export function splitBatches(buffer: Buffer): Buffer[] {
   const batches: Buffer[] = []
   for (let at = 0; at < buffer.length; ) {
@@ -53,8 +51,8 @@ export function splitBatches(buffer: Buffer): Buffer[] {
 }
 
 /**
- * All records of one batch at once. A control batch has none for readers. Throws `CORRUPT_BATCH` and the errors of codecs. The result can be
- * thousands of times larger than the batch, so batches from producers are read with `RecordScanner`.
+ * Decodes all records of a batch; a control batch yields none. Throws `CORRUPT_BATCH` and codec errors. The result can be thousands of
+ * times larger than the batch, so use `RecordScanner` for batches from producers.
  */
 export async function readRecords(batch: Buffer, options: BatchReadOptions = {}): Promise<RecordView[]> {
   const header = checkedHeader(batch, options)
@@ -66,17 +64,17 @@ export async function readRecords(batch: Buffer, options: BatchReadOptions = {})
   return decodeRecords(plain, 0, header)
 }
 
-/** Like `readRecords`, for an uncompressed batch that this process has made. */
+/** Like `readRecords`, for an uncompressed batch built by this process. */
 export function readPlainRecords(batch: Buffer): RecordView[] {
   return decodeRecords(batch, BATCH_HEADER_BYTES, readBatchHeader(batch))
 }
 
-/** The header of a whole batch. Throws `CORRUPT_BATCH` if its length or its checksum is wrong. */
+/** Reads the header of a batch. Throws `CORRUPT_BATCH` if the length or checksum is invalid. */
 export function checkedHeader(batch: Buffer, options: BatchReadOptions): BatchHeader {
   const sizeBytes = batchSizeAt(batch, 0, batch.length, batch.length)
   if (sizeBytes !== batch.length) throw new TidemarkError('CORRUPT_BATCH', `a batch claims ${sizeBytes} bytes and has ${batch.length}`)
   const header = readBatchHeader(batch)
-  if ((options.checkCrc ?? true) && !isChecksumRight(batch)) {
+  if ((options.checkCrc ?? true) && !isChecksumValid(batch)) {
     throw new TidemarkError('CORRUPT_BATCH', `the checksum of the batch at offset ${header.baseOffset} is wrong`)
   }
   return header
@@ -84,7 +82,7 @@ export function checkedHeader(batch: Buffer, options: BatchReadOptions): BatchHe
 
 function decodeRecords(bytes: Buffer, start: number, header: BatchHeader): RecordView[] {
   const { recordCount } = header
-  // Every record takes at least seven bytes, so a larger count is wrong, whatever the checksum says.
+  // Every record takes at least seven bytes, so a larger count is invalid even if the checksum matches.
   if (recordCount < 0 || recordCount > (bytes.length - start) / 7) {
     throw new TidemarkError(
       'CORRUPT_BATCH',
@@ -97,7 +95,7 @@ function decodeRecords(bytes: Buffer, start: number, header: BatchHeader): Recor
   let previousOffset = header.baseOffset - 1
   for (let index = 0; index < recordCount; index++) {
     const record = decodeRecord(cursor, header, fixedTimestamp)
-    // A reader goes on after the last offset it was given. With a wrong offset it would skip or repeat records.
+    // A consumer continues after the last offset it received, so an invalid offset would make it skip or repeat records.
     if (record.offset <= previousOffset || record.offset > header.lastOffset) throw badOffset(header, record.offset)
     previousOffset = record.offset
     records[index] = record
@@ -127,7 +125,7 @@ export function readHeaderCount(cursor: Cursor, end: number, header: BatchHeader
   return count
 }
 
-/** The headers of a record, which must reach exactly to its `end`. */
+/** Reads the headers of a record, which must end exactly at `end`. */
 export function readHeaders(cursor: Cursor, end: number, count: number, header: BatchHeader): RecordView['headers'] {
   const headers =
     count === 0
@@ -156,5 +154,5 @@ export function badOffset(header: BatchHeader, offset: number): TidemarkError {
 }
 
 export function badRecord(header: BatchHeader): TidemarkError {
-  return new TidemarkError('CORRUPT_BATCH', `a record of the batch at offset ${header.baseOffset} does not fit its lengths`)
+  return new TidemarkError('CORRUPT_BATCH', `a record of the batch at offset ${header.baseOffset} has inconsistent lengths`)
 }

@@ -1,4 +1,4 @@
-/** The same memory as a buffer. */
+/** Wraps the bytes in a Buffer without copying. */
 export function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 }

@@ -7,7 +7,7 @@ import { checkKept, type KeptSetting, keptSetting } from './kept-settings.ts'
 import { checkTopicConfig, nearestName, parseTopicSetting, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
 
 export interface ClusterSetting extends ValueRules {
-  /** Empty: the node's configuration has the default. */
+  /** Empty if the default comes from the node's configuration. */
   readonly defaultText: string
   /** A node can override the cluster-wide value. */
   readonly perNode?: boolean
@@ -25,12 +25,12 @@ export const CLUSTER_SETTINGS: Readonly<Record<string, ClusterSetting>> = {
   'num.partitions': {
     type: { kind: 'integer', min: 1, max: 10_000 },
     defaultText: '',
-    text: 'Partitions of a topic that is created without a count. Overrides default_partitions.',
+    text: 'The default partition count for new topics. Overrides default_partitions.',
   },
   'default.replication.factor': {
     type: { kind: 'integer', min: 1, max: 32_767 },
     defaultText: '',
-    text: 'Replicas of a topic that is created without a replication factor. Overrides default_replicas.',
+    text: 'The default replication factor for new topics. Overrides default_replicas.',
   },
   'leader.replication.throttled.rate': { ...RATE, text: 'Bytes per second that a node sends to throttled replicas.' },
   'follower.replication.throttled.rate': { ...RATE, text: 'Bytes per second that a node fetches for its throttled replicas.' },
@@ -58,7 +58,7 @@ const KEPT_BROKER_SETTINGS: ReadonlyMap<string, KeptSetting['kind']> = new Map([
   ['sasl.kerberos.ticket.renew.window.factor', 'string'],
 ])
 
-/** By topic setting, the name of its default in Kafka's broker configuration. */
+/** Maps each topic setting to the Kafka broker setting that holds its default. */
 const BROKER_NAMES: ReadonlyMap<string, string> = new Map([
   ['cleanup.policy', 'log.cleanup.policy'],
   ['compression.gzip.level', 'compression.gzip.level'],

@@ -1,22 +1,22 @@
 /**
- * LZ4 frames.
+ * The LZ4 frame format.
  *
- * No package does all that is needed. The fast ones are native add-ons, which a client must not need. The WebAssembly ones know no frames.
- * `lz4js`, pure JavaScript and finished years ago, makes frames of linked blocks, which Java's clients refuse, reads block checksums in the
- * wrong place, checks no bound and allocates 4 MiB for the smallest frame. So the compressor of blocks and the hash are those of `lz4js`;
- * the frame and the decompressor, which must withstand hostile input, are written here.
+ * No existing package fits. The fast ones are native add-ons, which the client must not require, and the WebAssembly ones do not support
+ * frames. `lz4js` (pure JavaScript) writes linked blocks, which Java clients reject, misreads block checksums, has no bounds checks and
+ * allocates 4 MiB per frame. This module therefore uses only its block compressor and hash, and implements the framing and a decompressor
+ * that is safe for untrusted input.
  *
  * ```
  * uint32 magic, FLG, BD, [uint64 content size], header checksum
  * { uint32 length with the top bit for "stored", block, [uint32 block checksum] } …, uint32 0, [uint32 content checksum]
  * ```
- * All little-endian. Checksums of content are not verified: a record batch has its own. Frames that need a dictionary are refused.
+ * All numbers are little-endian. Content checksums are not verified, because the record batch has its own. Frames that need a dictionary
+ * are rejected.
  *
- * A block is a row of sequences: a token (two lengths of four bits), literals, a two-byte distance, and how much to repeat from there. A
- * length of 15 continues in further bytes. The last sequence has literals only.
+ * A block is a list of sequences. Each has a token (two 4-bit lengths), literals, a two-byte match distance and a match length. A length of
+ * 15 continues in additional bytes. The last sequence has only literals.
  */
-import type { Codec } from './compression.ts'
-import { corruptStream, tooLarge } from './compression.ts'
+import { type Codec, corruptStream, tooLarge } from './compression-codec.ts'
 import { TidemarkError } from './errors.ts'
 import { literalCopy, repeatCopy } from './repeat-copy.ts'
 
@@ -28,30 +28,30 @@ const FLG_RESERVED = 0x02
 const FLG_DICTIONARY = 0x01
 const BD_RESERVED = 0x8f
 
-/** Largest block by the number in bits 4 to 6 of BD. */
+/** Maximum block size, indexed by bits 4 to 6 of BD. */
 const BLOCK_BYTES_OF: Readonly<Record<number, number>> = { 4: 1 << 16, 5: 1 << 18, 6: 1 << 20, 7: 1 << 22 }
 const STORED_BIT = 0x8000_0000
 
 const WRITTEN_BLOCK_ID = 5
 /**
- * The reference decoder wants the last match to begin 12 bytes before the end of the block's room, `lz4js` ends
- * it up to 10 before the end of the data: blocks are therefore never quite full.
+ * Slightly below the maximum block size: the reference decoder requires the last match to start at least 12 bytes before the end of the
+ * block's capacity, but `lz4js` can end a match as close as 10 bytes before the end of the data.
  */
 const WRITTEN_BLOCK_BYTES = (1 << 18) - 16
 const HASH_ENTRIES = 1 << 16
 
-/** A byte of a block stands for at most so many bytes. */
+/** The maximum compression ratio of a block. */
 const EXPANSION_MAX = 255
 
 /** A distance has two bytes, so a block refers to at most this much earlier output. */
 const HISTORY_BYTES = 1 << 16
 
 const REPEAT_BYTES_MIN = 4
-const LENGTH_GOES_ON = 15
+const LENGTH_CONTINUES = 15
 const OUTPUT_BYTES_INITIAL = 1024
 
 interface Lz4Js {
-  /** The bytes written, or 0 when nothing was found to compress. */
+  /** Returns the number of bytes written, or 0 if the input is incompressible. */
   compressBlock(source: Uint8Array, target: Uint8Array, start: number, length: number, hashTable: Uint32Array): number
   compressBound(length: number): number
 }
@@ -67,34 +67,34 @@ export async function openLz4(): Promise<Codec> {
   ]
   const hashTable = new Uint32Array(HASH_ENTRIES)
   return {
-    compress: (plain) => compressFrame(lz4, xxHash, hashTable, plain),
-    decompress: (packed, maxBytes) => decompressLz4(xxHash, packed, maxBytes),
-    decompressChunks: (packed) => decompressBlocks(xxHash, packed),
+    compress: (uncompressed) => compressFrame(lz4, xxHash, hashTable, uncompressed),
+    decompress: (compressed, maxBytes) => decompressLz4(xxHash, compressed, maxBytes),
+    decompressChunks: (compressed) => decompressBlocks(xxHash, compressed),
   }
 }
 
-function compressFrame(lz4: Lz4Js, xxHash: XxHash32, hashTable: Uint32Array, plain: Buffer): Buffer {
+function compressFrame(lz4: Lz4Js, xxHash: XxHash32, hashTable: Uint32Array, uncompressed: Buffer): Buffer {
   const header = Buffer.alloc(15)
   header.writeUInt32LE(MAGIC)
   header[DESCRIPTOR_AT] = FLG.version | FLG.independent | FLG.contentSize
   header[DESCRIPTOR_AT + 1] = WRITTEN_BLOCK_ID << 4
-  header.writeUIntLE(plain.length, DESCRIPTOR_AT + 2, 6)
+  header.writeUIntLE(uncompressed.length, DESCRIPTOR_AT + 2, 6)
   header[14] = (xxHash.hash(0, header, DESCRIPTOR_AT, 10) >>> 8) & 0xff
   const parts: Buffer[] = [header]
-  for (let start = 0; start < plain.length; start += WRITTEN_BLOCK_BYTES)
-    parts.push(compressBlock(lz4, hashTable, plain.subarray(start, start + WRITTEN_BLOCK_BYTES)))
+  for (let start = 0; start < uncompressed.length; start += WRITTEN_BLOCK_BYTES)
+    parts.push(compressBlock(lz4, hashTable, uncompressed.subarray(start, start + WRITTEN_BLOCK_BYTES)))
   parts.push(Buffer.alloc(4))
   return Buffer.concat(parts)
 }
 
-/** The block with its length in front. Blocks are independent, so the hash table starts empty. */
-function compressBlock(lz4: Lz4Js, hashTable: Uint32Array, plain: Buffer): Buffer {
+/** Returns the block with its length prefix. Blocks are independent, so the hash table is reset. */
+function compressBlock(lz4: Lz4Js, hashTable: Uint32Array, uncompressed: Buffer): Buffer {
   hashTable.fill(0)
-  const target = Buffer.allocUnsafe(4 + lz4.compressBound(plain.length))
-  const packedBytes = lz4.compressBlock(plain, target.subarray(4), 0, plain.length, hashTable)
-  const isStored = packedBytes === 0 || packedBytes >= plain.length
-  if (isStored) plain.copy(target, 4)
-  const length = isStored ? plain.length : packedBytes
+  const target = Buffer.allocUnsafe(4 + lz4.compressBound(uncompressed.length))
+  const compressedBytes = lz4.compressBlock(uncompressed, target.subarray(4), 0, uncompressed.length, hashTable)
+  const isStored = compressedBytes === 0 || compressedBytes >= uncompressed.length
+  if (isStored) uncompressed.copy(target, 4)
+  const length = isStored ? uncompressed.length : compressedBytes
   target.writeUInt32LE(isStored ? length + STORED_BIT : length)
   return target.subarray(0, 4 + length)
 }
@@ -108,10 +108,10 @@ interface FrameHeader {
   readonly contentChecksumBytes: number
 }
 
-function readFrameHeader(xxHash: XxHash32, packed: Buffer): FrameHeader {
-  if (packed.length < DESCRIPTOR_AT + 3 || packed.readUInt32LE() !== MAGIC) throw corruptStream('lz4', 'this is not a frame')
-  const flags = packed[DESCRIPTOR_AT] as number
-  const blockDescriptor = packed[DESCRIPTOR_AT + 1] as number
+function readFrameHeader(xxHash: XxHash32, compressed: Buffer): FrameHeader {
+  if (compressed.length < DESCRIPTOR_AT + 3 || compressed.readUInt32LE() !== MAGIC) throw corruptStream('lz4', 'this is not a frame')
+  const flags = compressed[DESCRIPTOR_AT] as number
+  const blockDescriptor = compressed[DESCRIPTOR_AT + 1] as number
   if ((flags & FLG.versionMask) !== FLG.version || (flags & FLG_RESERVED) !== 0 || (blockDescriptor & BD_RESERVED) !== 0)
     throw corruptStream('lz4', 'the frame is of an unknown version')
   if ((flags & FLG_DICTIONARY) !== 0) throw new TidemarkError('UNSUPPORTED_COMPRESSION', 'an lz4 frame needs a dictionary')
@@ -119,47 +119,47 @@ function readFrameHeader(xxHash: XxHash32, packed: Buffer): FrameHeader {
   if (blockBytesMax === undefined) throw corruptStream('lz4', `block size ${blockDescriptor >>> 4} is unknown`)
   const hasContentSize = (flags & FLG.contentSize) !== 0
   const checksumAt = DESCRIPTOR_AT + 2 + (hasContentSize ? 8 : 0)
-  if (checksumAt >= packed.length) throw corruptStream('lz4', 'the frame header is cut off')
-  const checksum = (xxHash.hash(0, packed, DESCRIPTOR_AT, checksumAt - DESCRIPTOR_AT) >>> 8) & 0xff
-  if (packed[checksumAt] !== checksum) throw corruptStream('lz4', 'the checksum of the frame header is wrong')
+  if (checksumAt >= compressed.length) throw corruptStream('lz4', 'the frame header is cut off')
+  const checksum = (xxHash.hash(0, compressed, DESCRIPTOR_AT, checksumAt - DESCRIPTOR_AT) >>> 8) & 0xff
+  if (compressed[checksumAt] !== checksum) throw corruptStream('lz4', 'the checksum of the frame header is wrong')
   return {
     position: checksumAt + 1,
     blockBytesMax,
     isIndependent: (flags & FLG.independent) !== 0,
-    contentBytes: hasContentSize ? Number(packed.readBigUInt64LE(DESCRIPTOR_AT + 2)) : undefined,
+    contentBytes: hasContentSize ? Number(compressed.readBigUInt64LE(DESCRIPTOR_AT + 2)) : undefined,
     blockChecksumBytes: (flags & FLG.blockChecksum) === 0 ? 0 : 4,
     contentChecksumBytes: (flags & FLG.contentChecksum) === 0 ? 0 : 4,
   }
 }
 
-export function decompressLz4(xxHash: XxHash32, packed: Buffer, maxBytes: number): Buffer {
-  const frame = readFrameHeader(xxHash, packed)
+export function decompressLz4(xxHash: XxHash32, compressed: Buffer, maxBytes: number): Buffer {
+  const frame = readFrameHeader(xxHash, compressed)
   const { contentBytes } = frame
   if (contentBytes !== undefined && contentBytes > maxBytes) throw tooLarge('lz4', maxBytes)
-  if (contentBytes !== undefined && contentBytes > packed.length * EXPANSION_MAX)
-    throw corruptStream('lz4', `a frame of ${packed.length} bytes claims to hold ${contentBytes}`)
-  const output = new Output(contentBytes ?? packed.length * 4, maxBytes)
-  for (const block of blocksOf(frame, packed)) appendBlock(frame, block, output)
+  if (contentBytes !== undefined && contentBytes > compressed.length * EXPANSION_MAX)
+    throw corruptStream('lz4', `a frame of ${compressed.length} bytes claims to hold ${contentBytes}`)
+  const output = new Output(contentBytes ?? compressed.length * 4, maxBytes)
+  for (const block of blocksOf(frame, compressed)) appendBlock(frame, block, output)
   checkContentBytes(frame, output.length)
   return output.finish()
 }
 
 /** Decompresses one block at a time, and keeps only the history that the next block may refer to. */
-function* decompressBlocks(xxHash: XxHash32, packed: Buffer): Generator<Buffer> {
-  const frame = readFrameHeader(xxHash, packed)
+function* decompressBlocks(xxHash: XxHash32, compressed: Buffer): Generator<Buffer> {
+  const frame = readFrameHeader(xxHash, compressed)
   let history: Buffer = Buffer.alloc(0)
-  let plainBytes = 0
-  for (const block of blocksOf(frame, packed)) {
+  let uncompressedBytes = 0
+  for (const block of blocksOf(frame, compressed)) {
     const expectedBytes = Math.min(frame.blockBytesMax, block.bytes.length * EXPANSION_MAX)
     const output = new Output(history.length + expectedBytes, history.length + frame.blockBytesMax)
     output.append(history)
     appendBlock(frame, block, output)
-    const plain = output.finish()
-    plainBytes += plain.length - history.length
-    yield plain.subarray(history.length)
-    if (!frame.isIndependent) history = plain.subarray(-HISTORY_BYTES)
+    const uncompressed = output.finish()
+    uncompressedBytes += uncompressed.length - history.length
+    yield uncompressed.subarray(history.length)
+    if (!frame.isIndependent) history = uncompressed.subarray(-HISTORY_BYTES)
   }
-  checkContentBytes(frame, plainBytes)
+  checkContentBytes(frame, uncompressedBytes)
 }
 
 interface Block {
@@ -167,21 +167,21 @@ interface Block {
   readonly isStored: boolean
 }
 
-function* blocksOf(frame: FrameHeader, packed: Buffer): Generator<Block> {
+function* blocksOf(frame: FrameHeader, compressed: Buffer): Generator<Block> {
   let { position } = frame
   for (;;) {
-    if (packed.length - position < 4) throw corruptStream('lz4', 'the frame is cut off')
-    const word = packed.readUInt32LE(position)
+    if (compressed.length - position < 4) throw corruptStream('lz4', 'the frame is cut off')
+    const word = compressed.readUInt32LE(position)
     position += 4
     if (word === 0) break
     const length = word & ~STORED_BIT
-    if (length > packed.length - position || length > frame.blockBytesMax)
-      throw corruptStream('lz4', `a block claims ${length} bytes, ${packed.length - position} are left`)
-    yield { bytes: packed.subarray(position, position + length), isStored: word >= STORED_BIT }
+    if (length > compressed.length - position || length > frame.blockBytesMax)
+      throw corruptStream('lz4', `a block claims ${length} bytes, ${compressed.length - position} are left`)
+    yield { bytes: compressed.subarray(position, position + length), isStored: word >= STORED_BIT }
     position += length + frame.blockChecksumBytes
   }
   position += frame.contentChecksumBytes
-  if (position !== packed.length) throw corruptStream('lz4', `the frame ends at byte ${position} of ${packed.length}`)
+  if (position !== compressed.length) throw corruptStream('lz4', `the frame ends at byte ${position} of ${compressed.length}`)
 }
 
 function appendBlock(frame: FrameHeader, { bytes, isStored }: Block, output: Output): void {
@@ -189,12 +189,12 @@ function appendBlock(frame: FrameHeader, { bytes, isStored }: Block, output: Out
   else decompressBlock(bytes, output, { isIndependent: frame.isIndependent, maxBytes: frame.blockBytesMax })
 }
 
-function checkContentBytes({ contentBytes }: FrameHeader, plainBytes: number): void {
-  if (contentBytes !== undefined && contentBytes !== plainBytes)
-    throw corruptStream('lz4', `the frame claims ${contentBytes} bytes and holds ${plainBytes}`)
+function checkContentBytes({ contentBytes }: FrameHeader, uncompressedBytes: number): void {
+  if (contentBytes !== undefined && contentBytes !== uncompressedBytes)
+    throw corruptStream('lz4', `the frame claims ${contentBytes} bytes and holds ${uncompressedBytes}`)
 }
 
-/** What is decompressed so far. It grows up to `maxBytes`. */
+/** The output buffer of the decompressor. Grows up to `maxBytes`. */
 class Output {
   #bytes: Buffer
   #length = 0
@@ -236,7 +236,7 @@ class Output {
   }
 }
 
-/** Appends the plain bytes of `block`. A block that is not independent may repeat bytes of earlier ones. */
+/** Decompresses `block` into `output`. A linked block may refer to the output of earlier blocks. */
 function decompressBlock(block: Buffer, output: Output, limits: { readonly isIndependent: boolean; readonly maxBytes: number }): void {
   const blockStart = output.length
   const historyStart = limits.isIndependent ? blockStart : 0
@@ -244,7 +244,7 @@ function decompressBlock(block: Buffer, output: Output, limits: { readonly isInd
   while (at < block.length) {
     const token = block[at++] as number
     let literalBytes = token >>> 4
-    if (literalBytes === LENGTH_GOES_ON) {
+    if (literalBytes === LENGTH_CONTINUES) {
       let byte: number
       do {
         byte = byteAt(block, at++)
@@ -260,7 +260,7 @@ function decompressBlock(block: Buffer, output: Output, limits: { readonly isInd
     const distance = (block[at] as number) | ((block[at + 1] as number) << 8)
     at += 2
     let repeatBytes = (token & 15) + REPEAT_BYTES_MIN
-    if ((token & 15) === LENGTH_GOES_ON) {
+    if ((token & 15) === LENGTH_CONTINUES) {
       let byte: number
       do {
         byte = byteAt(block, at++)

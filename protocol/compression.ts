@@ -1,20 +1,19 @@
 /**
- * The codecs of record batches. gzip and zstd are Node's own. snappy and lz4 come from packages that are loaded when first used; an
- * application that uses neither never loads them.
+ * Compression codecs for record batches. gzip and zstd come from Node; snappy and lz4 come from packages that are loaded on first use.
  *
- * snappy is written in the framing of Java's library, as Kafka's clients do, and read with or without it. lz4 is the LZ4 frame format.
- * Decompression never makes more bytes than the caller allows.
+ * snappy is written with snappy-java framing, as Kafka clients do, and read with or without it. lz4 uses the LZ4 frame format.
+ * Decompression stops at the caller's size limit.
  */
 import type { Transform } from 'node:stream'
+import { type Codec, type CompressionName, corruptStream, tooLarge } from './compression-codec.ts'
 import { TidemarkError } from './errors.ts'
 
-/** How a record batch is compressed. */
-export type CompressionName = 'none' | 'gzip' | 'snappy' | 'lz4' | 'zstd'
+export type { Codec, CompressionName }
 
-/** Position = the number in a batch's attributes. */
+/** Indexed by the codec number in the batch attributes. */
 export const COMPRESSIONS: readonly CompressionName[] = ['none', 'gzip', 'snappy', 'lz4', 'zstd']
 
-/** What one batch may decompress to when the caller does not say. */
+/** The default limit on the decompressed size of a batch. */
 export const DECOMPRESSED_BYTES_MAX_DEFAULT: number = 64 * 1024 * 1024
 
 export function codecNumber(name: CompressionName): number {
@@ -22,22 +21,9 @@ export function codecNumber(name: CompressionName): number {
   if (number < 0)
     throw new TidemarkError(
       'UNSUPPORTED_COMPRESSION',
-      `compression ${JSON.stringify(name)} is unknown, there is ${COMPRESSIONS.join(', ')}`,
+      `compression ${JSON.stringify(name)} is unknown, expected one of ${COMPRESSIONS.join(', ')}`,
     )
   return number
-}
-
-/**
- * Synchronous once loaded. Handing the work to the thread pool keeps the event loop as busy as doing it here (0.1 to 3 ms either way, from
- * 4 KiB to 1 MiB) and takes longer. Compressing with gzip is the exception: 64 KiB of text take 1 to 4 ms, and 1 MiB up to 40. zstd and lz4
- * are quicker.
- */
-export interface Codec {
-  compress(plain: Buffer): Buffer
-  /** Throws `CORRUPT_BATCH` for a broken stream, `LIMIT_EXCEEDED` for one that grows beyond `maxBytes`. */
-  decompress(packed: Buffer, maxBytes: number): Buffer
-  /** Decompresses on demand, however large the result is. gzip and zstd use the thread pool. Throws as `decompress` does. */
-  decompressChunks(packed: Buffer): Iterable<Buffer> | AsyncIterable<Buffer>
 }
 
 /** The size of the chunks that zlib produces for `decompressChunks`. */
@@ -45,21 +31,21 @@ const CHUNK_BYTES = 256 * 1024
 
 const loaded = new Map<CompressionName, Codec>()
 
-/** The codec when it is already loaded. */
+/** Returns the codec if it is already loaded. */
 export function loadedCodec(name: CompressionName): Codec | undefined {
   return loaded.get(name)
 }
 
 /** Loads a codec. Throws `UNSUPPORTED_COMPRESSION` when its package is missing. */
 export async function loadCodec(name: CompressionName): Promise<Codec> {
-  const present = loaded.get(name)
-  if (present !== undefined) return present
-  const codec = guarded(name, await openCodec(name))
+  const cached = loaded.get(name)
+  if (cached !== undefined) return cached
+  const codec = withErrorMapping(name, await openCodec(name))
   loaded.set(name, codec)
   return codec
 }
 
-/** The codec that the attributes of a batch name by its number. Throws `UNSUPPORTED_COMPRESSION` for an unknown number. */
+/** Maps the codec number of a batch to its name. Throws `UNSUPPORTED_COMPRESSION` for an unknown number. */
 export function compressionOfNumber(number: number): CompressionName {
   const name = COMPRESSIONS[number]
   if (name === undefined) throw new TidemarkError('UNSUPPORTED_COMPRESSION', `compression codec ${number} is unknown`)
@@ -67,22 +53,22 @@ export function compressionOfNumber(number: number): CompressionName {
 }
 
 /**
- * Compresses without holding up the event loop: gzip and zstd work on the thread pool, whatever the size. snappy and lz4 can only work
- * here, and take a few milliseconds a MiB.
+ * Compresses gzip and zstd in the thread pool, regardless of size. snappy and lz4 run on the event loop and take a few milliseconds per
+ * MiB.
  */
-export async function compressAside(name: CompressionName, plain: Buffer): Promise<Buffer> {
-  if (name !== 'gzip' && name !== 'zstd') return (await loadCodec(name)).compress(plain)
+export async function compressAsync(name: CompressionName, uncompressed: Buffer): Promise<Buffer> {
+  if (name !== 'gzip' && name !== 'zstd') return (await loadCodec(name)).compress(uncompressed)
   const [{ gzip, zstdCompress }, { promisify }] = await Promise.all([import('node:zlib'), import('node:util')])
-  return name === 'gzip' ? promisify(gzip)(plain) : promisify(zstdCompress)(plain)
+  return name === 'gzip' ? promisify(gzip)(uncompressed) : promisify(zstdCompress)(uncompressed)
 }
 
-/** Decompresses as `Codec` does, without holding up the event loop where that is possible. */
-export async function decompressAside(name: CompressionName, packed: Buffer, maxBytes: number): Promise<Buffer> {
-  if (name !== 'gzip' && name !== 'zstd') return (await loadCodec(name)).decompress(packed, maxBytes)
+/** Like `Codec.decompress`, but uses the thread pool for gzip and zstd. */
+export async function decompressAsync(name: CompressionName, compressed: Buffer, maxBytes: number): Promise<Buffer> {
+  if (name !== 'gzip' && name !== 'zstd') return (await loadCodec(name)).decompress(compressed, maxBytes)
   const [{ gunzip, zstdDecompress }, { promisify }] = await Promise.all([import('node:zlib'), import('node:util')])
   const limits = { maxOutputLength: maxBytes }
   try {
-    return await (name === 'gzip' ? promisify(gunzip)(packed, limits) : promisify(zstdDecompress)(packed, limits))
+    return await (name === 'gzip' ? promisify(gunzip)(compressed, limits) : promisify(zstdDecompress)(compressed, limits))
   } catch (error) {
     throw asCodecError(name, error, maxBytes)
   }
@@ -91,21 +77,25 @@ export async function decompressAside(name: CompressionName, packed: Buffer, max
 async function openCodec(name: CompressionName): Promise<Codec> {
   switch (name) {
     case 'none':
-      return { compress: (plain) => plain, decompress: (packed) => packed, decompressChunks: (packed) => [packed] }
+      return {
+        compress: (uncompressed) => uncompressed,
+        decompress: (compressed) => compressed,
+        decompressChunks: (compressed) => [compressed],
+      }
     case 'gzip': {
       const { gzipSync, gunzipSync, createGunzip } = await import('node:zlib')
       return {
-        compress: (plain) => gzipSync(plain, roomFor(plain.length)),
-        decompress: (packed, maxBytes) => gunzipSync(packed, zlibLimits(packed, maxBytes)),
-        decompressChunks: (packed) => outputOf(createGunzip({ chunkSize: CHUNK_BYTES }), packed),
+        compress: (uncompressed) => gzipSync(uncompressed, chunkOptions(uncompressed.length)),
+        decompress: (compressed, maxBytes) => gunzipSync(compressed, zlibLimits(compressed, maxBytes)),
+        decompressChunks: (compressed) => outputOf(createGunzip({ chunkSize: CHUNK_BYTES }), compressed),
       }
     }
     case 'zstd': {
       const { zstdCompressSync, zstdDecompressSync, createZstdDecompress } = await import('node:zlib')
       return {
-        compress: (plain) => zstdCompressSync(plain, roomFor(plain.length)),
-        decompress: (packed, maxBytes) => zstdDecompressSync(packed, zlibLimits(packed, maxBytes)),
-        decompressChunks: (packed) => outputOf(createZstdDecompress({ chunkSize: CHUNK_BYTES }), packed),
+        compress: (uncompressed) => zstdCompressSync(uncompressed, chunkOptions(uncompressed.length)),
+        decompress: (compressed, maxBytes) => zstdDecompressSync(compressed, zlibLimits(compressed, maxBytes)),
+        decompressChunks: (compressed) => outputOf(createZstdDecompress({ chunkSize: CHUNK_BYTES }), compressed),
       }
     }
     case 'snappy': {
@@ -119,7 +109,7 @@ async function openCodec(name: CompressionName): Promise<Codec> {
     default:
       throw new TidemarkError(
         'UNSUPPORTED_COMPRESSION',
-        `compression ${JSON.stringify(name)} is unknown, there is ${COMPRESSIONS.join(', ')}`,
+        `compression ${JSON.stringify(name)} is unknown, expected one of ${COMPRESSIONS.join(', ')}`,
       )
   }
 }
@@ -129,38 +119,38 @@ function outputOf(stream: Transform, input: Buffer): AsyncIterable<Buffer> {
   return stream.end(input)
 }
 
-/** Text and JSON are seldom compressed to less than one part in eight. */
+/** Text and JSON rarely compress better than 8:1. */
 const USUAL_RATIO = 8
-const ROOM_BYTES_MIN = 1024
-const ROOM_BYTES_MAX = 16 * 1024
+const OUTPUT_CHUNK_BYTES_MIN = 1024
+const OUTPUT_CHUNK_BYTES_MAX = 16 * 1024
 
 /**
- * The size of the buffers that zlib puts its result into. By default it takes 16 KiB for the smallest batch: with a thousand small batches
- * a second a client then stops twice a second for a full garbage collection.
+ * Sizes zlib's output buffers. The default is 16 KiB even for tiny batches, which at 1,000 batches per second causes two full garbage
+ * collections per second.
  */
-function roomFor(bytes: number): { readonly chunkSize: number } {
-  return { chunkSize: Math.min(ROOM_BYTES_MAX, Math.max(ROOM_BYTES_MIN, bytes)) }
+function chunkOptions(bytes: number): { readonly chunkSize: number } {
+  return { chunkSize: Math.min(OUTPUT_CHUNK_BYTES_MAX, Math.max(OUTPUT_CHUNK_BYTES_MIN, bytes)) }
 }
 
-/** The options with which zlib decompresses `packed` to at most `maxBytes`. */
-export function zlibLimits(packed: Buffer, maxBytes: number): { readonly chunkSize: number; readonly maxOutputLength: number } {
-  return { ...roomFor(packed.length * USUAL_RATIO), maxOutputLength: maxBytes }
+/** The zlib options for decompressing to at most `maxBytes`. */
+export function zlibLimits(compressed: Buffer, maxBytes: number): { readonly chunkSize: number; readonly maxOutputLength: number } {
+  return { ...chunkOptions(compressed.length * USUAL_RATIO), maxOutputLength: maxBytes }
 }
 
-/** Turns whatever a library throws into a `TidemarkError`. */
-function guarded(name: CompressionName, codec: Codec): Codec {
+/** Converts errors from the compression library to `TidemarkError`. */
+function withErrorMapping(name: CompressionName, codec: Codec): Codec {
   return {
-    compress: (plain) => codec.compress(plain),
-    decompress(packed, maxBytes) {
+    compress: (uncompressed) => codec.compress(uncompressed),
+    decompress(compressed, maxBytes) {
       try {
-        return codec.decompress(packed, maxBytes)
+        return codec.decompress(compressed, maxBytes)
       } catch (error) {
         throw asCodecError(name, error, maxBytes)
       }
     },
-    async *decompressChunks(packed) {
+    async *decompressChunks(compressed) {
       try {
-        yield* codec.decompressChunks(packed)
+        yield* codec.decompressChunks(compressed)
       } catch (error) {
         throw asCodecError(name, error, Number.POSITIVE_INFINITY)
       }
@@ -172,12 +162,4 @@ export function asCodecError(name: CompressionName, error: unknown, maxBytes: nu
   if (TidemarkError.is(error)) return error
   if (error instanceof Error && 'code' in error && error.code === 'ERR_BUFFER_TOO_LARGE') return tooLarge(name, maxBytes)
   return corruptStream(name, error instanceof Error ? error.message : String(error), error)
-}
-
-export function corruptStream(name: CompressionName, detail: string, cause?: unknown): TidemarkError {
-  return new TidemarkError('CORRUPT_BATCH', `a ${name} stream cannot be decompressed: ${detail}`, { cause })
-}
-
-export function tooLarge(name: CompressionName, maxBytes: number): TidemarkError {
-  return new TidemarkError('LIMIT_EXCEEDED', `a ${name} stream decompresses to more than ${maxBytes} bytes`)
 }

@@ -1,11 +1,11 @@
 /**
- * Closes a connection on which nothing moves any more.
+ * Detects and closes dead connections.
  *
- * HTTP/2 has a ping for this, but over a slow link its answer may wait behind megabytes, for longer than a dead node may go unnoticed. So
- * any byte that arrives or leaves counts as a sign of life here, not the answer to a ping.
+ * HTTP/2 pings are not enough: on a slow link, the ping acknowledgement can be queued behind megabytes of data for longer than the
+ * detection timeout. Instead, any byte sent or received counts as activity.
  */
 
-/** The part of a socket that is used. */
+/** The subset of `net.Socket` that this module uses. */
 export interface WatchedSocket {
   readonly bytesRead: number
   setTimeout(ms: number): unknown
@@ -14,56 +14,56 @@ export interface WatchedSocket {
 }
 
 export interface WatchRules {
-  /** The connection is closed when nothing moves for this long. */
+  /** The connection is closed after this long without activity. */
   readonly quietMs: number
-  /** The limit while the system has yet to take sent bytes. It takes megabytes at a time, and Node reads nothing in between. */
+  /** Replaces `quietMs` while there are unsent bytes. The OS accepts them megabytes at a time, and Node reads nothing in between. */
   readonly sendingMs: number
-  /** How long the first byte may take. */
+  /** The timeout for the first received byte. */
   readonly firstByteMs: number
-  /** Whether an answer is due. Without one the other end may stay silent. */
+  /** Whether a response is outstanding. Otherwise the peer is allowed to be idle. */
   isAwaited(): boolean
-  /** Asks the other end for a sign of life: an answer is due, and half of `quietMs` has gone by. For protocols that do not do this themselves. */
-  ask?(): void
+  /** Sends a ping, for protocols without their own keepalive. Called when a response is outstanding and half of `quietMs` has elapsed. */
+  ping?(): void
 }
 
-/** Stands for "no timeout": 24 days, the longest that a timer of Node runs. */
+/** Effectively no timeout: 24 days, the maximum delay of a Node timer. */
 export const NEVER_MS = 2 ** 31 - 1
 
-/** A connection is checked at least so often within the time that it may be quiet. */
-const LOOKS_MIN = 16
-const LOOK_EVERY_MAX_MS = 2000
+/** The minimum number of checks per timeout period. */
+const CHECKS_MIN = 16
+const CHECK_INTERVAL_MAX_MS = 2000
 
-/** Uses the timeout of the socket, which HTTP/2 leaves alone: every `timeout` event is a check. */
-export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, firstByteMs, isAwaited, ask }: WatchRules): void {
-  const everyMs = Math.min(LOOK_EVERY_MAX_MS, Math.ceil(Math.min(quietMs, firstByteMs) / LOOKS_MIN))
+/** Runs a check on each `timeout` event of the socket. HTTP/2 does not use that timeout itself. */
+export function watchConnection(socket: WatchedSocket, { quietMs, sendingMs, firstByteMs, isAwaited, ping }: WatchRules): void {
+  const intervalMs = Math.min(CHECK_INTERVAL_MAX_MS, Math.ceil(Math.min(quietMs, firstByteMs) / CHECKS_MIN))
   const bytesBefore = socket.bytesRead
   let readBytes = bytesBefore
   let unsentBytes = 0
-  let quietLooks = 0
-  const looksBeforeAsking = Math.floor(quietMs / everyMs / 2)
+  let idleChecks = 0
+  const checksBeforePing = Math.floor(quietMs / intervalMs / 2)
   socket.on('timeout', () => {
-    const hasSpoken = socket.bytesRead !== bytesBefore
+    const hasReceived = socket.bytesRead !== bytesBefore
     const stillUnsentBytes = unsentBytesOf(socket)
-    const hasMoved = socket.bytesRead !== readBytes || stillUnsentBytes !== unsentBytes
+    const hasActivity = socket.bytesRead !== readBytes || stillUnsentBytes !== unsentBytes
     readBytes = socket.bytesRead
     unsentBytes = stillUnsentBytes
-    // Checks are counted, not time: a process that was busy has not yet read what arrived meanwhile.
-    // The count pauses between calls. If it restarted, calls with short deadlines would never detect a half-open connection.
-    if (hasMoved) quietLooks = 0
-    else if (!hasSpoken || isAwaited()) quietLooks++
-    const limitMs = !hasSpoken ? firstByteMs : unsentBytes > 0 ? sendingMs : quietMs
-    // The last movement may have been up to one check earlier than it was seen.
-    if ((quietLooks + 1) * everyMs >= limitMs) {
+    // Count checks instead of measuring time, because a process that was blocked has not yet read the data that arrived meanwhile. The
+    // count is paused between calls, not reset; otherwise calls with short deadlines would never detect a half-open connection.
+    if (hasActivity) idleChecks = 0
+    else if (!hasReceived || isAwaited()) idleChecks++
+    const limitMs = !hasReceived ? firstByteMs : unsentBytes > 0 ? sendingMs : quietMs
+    // The last activity may have happened up to one interval before it was observed.
+    if ((idleChecks + 1) * intervalMs >= limitMs) {
       socket.destroy()
       return
     }
-    if (hasSpoken && quietLooks === looksBeforeAsking) ask?.()
-    socket.setTimeout(everyMs)
+    if (hasReceived && idleChecks === checksBeforePing) ping?.()
+    socket.setTimeout(intervalMs)
   })
-  socket.setTimeout(everyMs)
+  socket.setTimeout(intervalMs)
 }
 
-/** The bytes that the system has yet to take. Node keeps this number for its own timeouts. Without it only arriving bytes count. */
+/** The bytes that the OS has not accepted yet, from a Node internal. If that is unavailable, only received bytes count as activity. */
 export function unsentBytesOf(socket: Pick<WatchedSocket, 'bytesRead'>): number {
   const { _handle: handle } = socket as { readonly _handle?: { readonly writeQueueSize?: number } | null }
   return handle?.writeQueueSize ?? 0

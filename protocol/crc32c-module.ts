@@ -1,5 +1,5 @@
 /**
- * The WebAssembly module behind `crc32c.ts`, assembled here instruction by instruction so that it can be read.
+ * The WebAssembly module for `crc32c.ts`, assembled from named instructions to keep it readable.
  *
  * ```
  * memory: 16 tables of 256 int32, then the window with the input
@@ -11,7 +11,7 @@
  *     at += 16
  *   return register
  * ```
- * Loading a byte is one instruction where taking it out of a word is two: a fourth faster than with two words of eight bytes.
+ * Loading a byte takes one instruction and extracting it from a word takes two, so this is 25% faster than loading two 64-bit words.
  */
 
 export const CRC_BLOCK_BYTES = 16
@@ -21,7 +21,7 @@ const TABLE_BYTES = 1024
 const REGISTER_BYTES = 4
 const PAGE_COUNT = 2
 
-/** Where the window begins; it goes to the end of memory and is a whole number of blocks. */
+/** The start of the input window, which extends to the end of memory and holds a whole number of blocks. */
 export const CRC_WINDOW_AT: number = CRC_TABLE_COUNT * TABLE_BYTES
 
 const TYPE = { i32: 0x7f, func: 0x60, noResult: 0x40 }
@@ -47,10 +47,10 @@ const OP = {
   i32ShiftRightUnsigned: 0x76,
 }
 
-/** The parameters come first. */
+/** Indexes of the locals; parameters come first. */
 const LOCAL = { register: 0, end: 1, at: 2 }
 
-/** log2 of the alignment that a load promises: none, as the input may lie anywhere; tables are aligned. */
+/** Alignment hints (log2) for loads. The input can be unaligned; the tables are aligned. */
 const UNALIGNED = 0
 const ALIGNED_32 = 2
 
@@ -90,14 +90,14 @@ function step(): number[] {
   ]
 }
 
-/** All of them in one, pairwise so that they do not wait for each other. */
+/** XORs the terms as a balanced tree, so that the CPU can evaluate them in parallel. */
 function combine(terms: readonly number[][]): number[] {
   if (terms.length === 1) return terms[0] as number[]
   const half = terms.length / 2
   return [...combine(terms.slice(0, half)), ...combine(terms.slice(half)), OP.i32Xor]
 }
 
-/** Pushes the entry for one byte of the block, found at four times the byte's value in the table of its place. */
+/** Pushes the table entry for one byte of the block. Each byte position has its own table of 4-byte entries. */
 function lookUp(byte: number): number[] {
   const table = unsigned((CRC_TABLE_COUNT - 1 - byte) * TABLE_BYTES)
   return [

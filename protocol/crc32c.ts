@@ -1,18 +1,18 @@
 /**
  * CRC-32C (Castagnoli), the checksum of record batches.
  *
- * Slicing by sixteen: one look-up per byte, sixteen of them independent. The loop over whole blocks of sixteen bytes is a WebAssembly
- * function, which is made on first use (`crc32c-module.ts`). The bytes that are left over are done here.
+ * Uses slicing-by-16. Whole 16-byte blocks are processed by a WebAssembly function that is instantiated on first use (`crc32c-module.ts`);
+ * the remaining bytes are processed in JavaScript.
  *
- * Measured on a 2-core machine under Node 24, MB/s for inputs of 64 B, 256 B, 1 KiB, 4 KiB, 1 MiB, the copy into the
- * module's memory included:
+ * Throughput in MB/s on a 2-core machine with Node 24, for inputs of 64 B, 256 B, 1 KiB, 4 KiB and 1 MiB, including the copy into
+ * WebAssembly memory:
  *
  * ```
  * JavaScript, slicing by 8      960   810   840   840   840
  * JavaScript, slicing by 16    1110  1340  1390  1420  1430
  * WebAssembly, slicing by 16    850  1950  2840  3300  3560
  * ```
- * `scripts/bench/codec.ts` measures it again beside a memory copy.
+ * To measure it, run `scripts/bench/codec.ts`.
  */
 import { CRC_BLOCK_BYTES, CRC_TABLE_COUNT, CRC_WINDOW_AT, crcModule } from './crc32c-module.ts'
 
@@ -21,36 +21,36 @@ const POLYNOMIAL = 0x82f63b78
 
 const BYTE_VALUES = 256
 
-/** The part of WebAssembly that is used. Only the types of browsers have it, not those of Node. */
+/** Declared here because the WebAssembly types are part of the DOM library, not of Node's types. */
 declare const WebAssembly: {
   readonly Module: new (bytes: Uint8Array) => object
   readonly Instance: new (module: object) => { readonly exports: unknown }
 }
 
 interface BlockLoop {
-  /** Holds a piece of the input. */
+  /** The input buffer in WebAssembly memory. */
   readonly window: Uint8Array
-  /** Carries the register over `window[0, length)`, a whole number of blocks. */
+  /** Updates the CRC register with `window[0, length)`. `length` must be a multiple of the block size. */
   run(register: number, length: number): number
 }
 
 let blockLoop: BlockLoop | undefined
 
-/** The same checksum from somewhere else: of all of `bytes`, and `seed` is the checksum of what came before. */
+/** An external CRC-32C implementation. `seed` is the checksum of the preceding data. */
 export type Crc32c = (bytes: Uint8Array, seed?: number) => number
 
-/** A call into native code costs as much as the checksum of some hundred bytes. */
+/** The overhead of a native call equals the cost of checksumming a few hundred bytes. */
 const NATIVE_BYTES_MIN = 1024
 
 let native: Crc32c | undefined
-let atFirstLong: (() => void) | undefined
+let firstLargeInputCallback: (() => void) | undefined
 
-/** Calls `call` once, at the first input that native code would be faster with. A process that has none need not load it. */
+/** Invokes `call` on the first input that is large enough to benefit from native code, so that the add-on can be loaded lazily. */
 export function onFirstLongCrc32c(call: () => void): void {
-  atFirstLong = call
+  firstLargeInputCallback = call
 }
 
-/** From now on `candidate` computes the checksums of longer inputs, if it computes what this file does. Returns whether it does. */
+/** Uses `candidate` for large inputs if it matches this implementation on test data. Returns whether it was accepted. */
 export function useNativeCrc32c(candidate: Crc32c): boolean {
   native = undefined
   const bytes = Uint8Array.from({ length: 3 * NATIVE_BYTES_MIN + 5 }, (_, at) => (at * at) >>> 3)
@@ -61,15 +61,15 @@ export function useNativeCrc32c(candidate: Crc32c): boolean {
   return isSame
 }
 
-/** The effect of each byte value when nothing follows it. Bytes outside whole blocks go through this table. */
+/** The standard byte-wise CRC table, used for the bytes after the last whole block. */
 const BYTE_TABLE = makeByteTable()
 
-/** The checksum of `bytes[start, end)`, unsigned. `seed` is the checksum of what came before. */
+/** The unsigned checksum of `bytes[start, end)`. `seed` is the checksum of the preceding data. */
 export function crc32c(bytes: Uint8Array, start = 0, end: number = bytes.length, seed = 0): number {
   if (end - start >= NATIVE_BYTES_MIN) {
     if (native !== undefined) return native(bytes.subarray(start, end), seed)
-    const call = atFirstLong
-    atFirstLong = undefined
+    const call = firstLargeInputCallback
+    firstLargeInputCallback = undefined
     call?.()
   }
   let register = ~seed
@@ -94,7 +94,7 @@ function openBlockLoop(): BlockLoop {
   const { memory, run } = exports as { memory: { buffer: ArrayBuffer }; run: BlockLoop['run'] }
   const tables = new Int32Array(memory.buffer, 0, CRC_TABLE_COUNT * BYTE_VALUES)
   tables.set(BYTE_TABLE)
-  // Each table is the one before it with one more byte of zeros behind.
+  // Each table is the previous one advanced by one zero byte.
   for (let at = BYTE_VALUES; at < tables.length; at++) {
     const previous = tables[at - BYTE_VALUES] as number
     tables[at] = (previous >>> 8) ^ (BYTE_TABLE[previous & 0xff] as number)

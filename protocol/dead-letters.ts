@@ -21,16 +21,16 @@ export const DEAD_HEADERS = {
   count: 'tidemark-dead-count',
   /** `partition-offset` of the record when it was first dead-lettered. It identifies the record after a redrive. */
   first: 'tidemark-dead-first',
-  /** Only in letters that a node wrote. It distinguishes the topic from a later one with the same name. */
+  /** Set only in dead letters that a node wrote. Distinguishes the source topic from a recreated topic with the same name. */
   topicId: 'tidemark-dead-topic-id',
 } as const
 
-const OWN: ReadonlySet<string> = new Set(Object.values(DEAD_HEADERS))
+const DEAD_HEADER_NAMES: ReadonlySet<string> = new Set(Object.values(DEAD_HEADERS))
 
-/** The dead-letter headers that a redriven record has. */
+/** The dead-letter headers that remain on a redriven record. */
 export const KEPT_HEADERS: readonly string[] = [DEAD_HEADERS.count, DEAD_HEADERS.first]
 
-/** Why a redrive or drop leaves a letter unresolved. */
+/** The reasons why a redrive or drop can skip a dead letter. */
 export const SKIP_REASONS = ['exhausted', 'superseded', 'unverifiable', 'no-key', 'too-large', 'no-partition', 'leased'] as const
 export type SkipReason = (typeof SKIP_REASONS)[number]
 
@@ -39,7 +39,7 @@ const SUFFIX = '.dead'
 /** Dead letters should be rare, so their topic needs few partitions. */
 const PARTITIONS_MAX = 12
 
-/** `<topic>.<group>.dead`. If that is no valid topic name, `fallbackDeadLetterTopic`. */
+/** Returns `<topic>.<group>.dead`, or `fallbackDeadLetterTopic` if that is not a valid topic name. */
 export function deadLetterTopic(topic: string, group: string): string {
   const name = `${topic}.${group}${SUFFIX}`
   return /^[a-zA-Z0-9._-]+$/.test(name) && name.length <= TOPIC_NAME_MAX_LENGTH ? name : fallbackDeadLetterTopic(topic, group)
@@ -56,14 +56,14 @@ export function fallbackDeadLetterTopic(topic: string, group: string): string {
   return `${clean.slice(0, TOPIC_NAME_MAX_LENGTH - SUFFIX.length - hash.length - 1)}-${hash}${SUFFIX}`
 }
 
-/** Every topic that can hold letters of the queue. New letters go to the first that exists. */
+/** The candidate dead-letter topics of a queue. New dead letters go to the first one that exists. */
 export function deadLetterTopics(topic: string, group: string): string[] {
   return [...new Set([deadLetterTopic(topic, group), fallbackDeadLetterTopic(topic, group)])]
 }
 
 /**
- * The topics whose dead-letter topic `name` can be. Topic names and group ids may both contain dots, so `a.b.c.dead` belongs to topic `a`
- * (group `b.c`) as well as to topic `a.b` (group `c`). Empty if `name` is not the name of a dead-letter topic.
+ * The possible source topics of the dead-letter topic `name`. Topic names and group ids may both contain dots, so `a.b.c.dead` can belong
+ * to topic `a` (group `b.c`) or topic `a.b` (group `c`). Empty if `name` is not a dead-letter topic name.
  */
 export function deadLetterSources(name: string): string[] {
   if (!name.endsWith(SUFFIX) || name.length > TOPIC_NAME_MAX_LENGTH) return []
@@ -71,7 +71,7 @@ export function deadLetterSources(name: string): string[] {
   return [...stem.matchAll(/(?<=.)\.(?=.)/g)].map(({ index }) => stem.slice(0, index))
 }
 
-/** If `deadLetterTopic` may have truncated `name`, the part that it kept: any topic whose name starts with it can be the source. */
+/** If `name` may be a truncated dead-letter topic name, returns the remaining prefix. Any topic with that prefix can be the source. */
 export function truncatedDeadLetterSource(name: string): string | undefined {
   return name.length === TOPIC_NAME_MAX_LENGTH ? /^(.+)-[0-9a-f]{8}\.dead$/.exec(name)?.[1] : undefined
 }
@@ -83,8 +83,8 @@ export interface SourceTopic {
 }
 
 /**
- * How to create the dead-letter topic of `source`. It inherits only settings that make letters safer: `min.insync.replicas`, and a
- * `retention.ms` above the default. Others, such as `retention.bytes` or `durability`, could make it lose or refuse letters.
+ * The creation options for the dead-letter topic of `source`. It inherits only settings that improve durability: `min.insync.replicas`, and
+ * a `retention.ms` above the default. Others, such as `retention.bytes` or `durability`, could make it lose or reject records.
  */
 export function deadLetterTopicOptions(source: SourceTopic): { partitions: number; replicas: number; configs: Record<string, string> } {
   const { 'min.insync.replicas': minInsync } = source.configs
@@ -127,16 +127,16 @@ export async function createDeadLetterTopic(names: readonly string[], create: (n
 
 type Headers = RecordView['headers']
 
-/** What is known about the earlier redrives of a record. */
+/** The earlier redrives of a record. */
 export interface RedriveHistory {
-  /** `partition-offset` of the first incarnation of the record. Undefined: unknown, or this is the first. */
+  /** `partition-offset` of the original record. Undefined if it is unknown or this is the original. */
   readonly first: string | undefined
   readonly redriven: number
 }
 
 export const NO_HISTORY: RedriveHistory = { first: undefined, redriven: 0 }
 
-/** The history of a record that a node has redriven. Any other record has none, whatever its headers say. */
+/** Returns the redrive history only for records that a node wrote. The headers of other records are not trusted. */
 export function verifiedHistory({ headers, isFromNode }: Pick<RecordView, 'headers' | 'isFromNode'>): RedriveHistory {
   // Nodes write dead letters too. Their headers describe a record of another topic.
   return isFromNode === true && textOf(headers, 'topic') === undefined ? claimedHistory(headers) : NO_HISTORY
@@ -147,7 +147,7 @@ export function claimedHistory(headers: Headers): RedriveHistory {
   return { first: textOf(headers, 'first'), redriven: countOf(headers, 'count') }
 }
 
-export interface Death {
+export interface DeadLetterCause {
   readonly topic: string
   readonly topicId?: string
   readonly partition: number
@@ -158,9 +158,13 @@ export interface Death {
   readonly timestampMs: number
 }
 
-/** The headers of the dead letter of a record: its own, with the dead-letter headers replaced. */
-export function deadHeaders(headers: Headers, { timestampMs, ...death }: Death, { first, redriven }: RedriveHistory): HeaderEntry[] {
-  const values = { ...death, timestamp: timestampMs, count: redriven + 1, first: first ?? `${death.partition}-${death.offset}` }
+/** Builds the headers of a dead letter: the record's application headers plus new dead-letter headers. */
+export function deadHeaders(
+  headers: Headers,
+  { timestampMs, ...cause }: DeadLetterCause,
+  { first, redriven }: RedriveHistory,
+): HeaderEntry[] {
+  const values = { ...cause, timestamp: timestampMs, count: redriven + 1, first: first ?? `${cause.partition}-${cause.offset}` }
   const all = applicationHeaders(headers)
   for (const [field, name] of Object.entries(DEAD_HEADERS)) {
     const value = values[field as keyof typeof DEAD_HEADERS]
@@ -179,10 +183,10 @@ export function redrivenHeaders(headers: Headers, { first, redriven }: RedriveHi
 
 /** All headers except the dead-letter headers. */
 export function applicationHeaders(headers: Headers): HeaderEntry[] {
-  return headers.filter(([name]) => !OWN.has(name))
+  return headers.filter(([name]) => !DEAD_HEADER_NAMES.has(name))
 }
 
-/** What the headers of a dead letter say. Unless a node wrote the letter, these are unverified claims. */
+/** The origin of a dead letter according to its headers. Unverified unless a node wrote the record. */
 export interface DeadLetterOrigin {
   readonly topic: string
   readonly topicId: string | undefined
@@ -195,7 +199,7 @@ export interface DeadLetterOrigin {
   readonly history: RedriveHistory
 }
 
-/** Undefined: the record is not a dead letter. */
+/** Returns undefined if the record is not a dead letter. */
 export function originOf(headers: Headers): DeadLetterOrigin | undefined {
   const [topic, group] = [textOf(headers, 'topic'), textOf(headers, 'group')]
   const [partition, offset] = [numberOf(headers, 'partition', INT31_MAX), numberOf(headers, 'offset', Number.MAX_SAFE_INTEGER)]

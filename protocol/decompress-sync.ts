@@ -6,17 +6,17 @@ import { decompressLz4, type XxHash32 } from './compression-lz4.ts'
 import { decompressSnappy } from './compression-snappy.ts'
 
 const DECOMPRESSORS: Readonly<Record<CompressionName, Codec['decompress']>> = {
-  none: (packed) => packed,
-  gzip: (packed, maxBytes) => gunzipSync(packed, zlibLimits(packed, maxBytes)),
+  none: (compressed) => compressed,
+  gzip: (compressed, maxBytes) => gunzipSync(compressed, zlibLimits(compressed, maxBytes)),
   snappy: decompressSnappy,
-  lz4: (packed, maxBytes) => decompressLz4(xxHash as XxHash32, packed, maxBytes),
-  zstd: (packed, maxBytes) => zstdDecompressSync(packed, zlibLimits(packed, maxBytes)),
+  lz4: (compressed, maxBytes) => decompressLz4(xxHash as XxHash32, compressed, maxBytes),
+  zstd: (compressed, maxBytes) => zstdDecompressSync(compressed, zlibLimits(compressed, maxBytes)),
 }
 
-/** Throws `CORRUPT_BATCH` for a broken stream, and `LIMIT_EXCEEDED` for one that grows beyond `maxBytes`. */
-export function decompressSync(name: CompressionName, packed: Buffer, maxBytes: number): Buffer {
+/** Throws `CORRUPT_BATCH` for invalid data, or `LIMIT_EXCEEDED` if the output exceeds `maxBytes`. */
+export function decompressSync(name: CompressionName, compressed: Buffer, maxBytes: number): Buffer {
   try {
-    return DECOMPRESSORS[name](packed, maxBytes)
+    return DECOMPRESSORS[name](compressed, maxBytes)
   } catch (error) {
     throw asCodecError(name, error, maxBytes)
   }

@@ -1,4 +1,4 @@
-/** What both ends of a direct stream know: see `OpenStream` in the contract. */
+/** Framing for direct streams (produce and fetch streams without HTTP/2), shared by client and node. See `OpenStream` in the gRPC API. */
 import { encodeErrorDetail } from './error-wire.ts'
 import type { TidemarkError } from './errors.ts'
 import { frameOf } from './grpc-frame.ts'
@@ -7,20 +7,20 @@ import { piecesOf, ScatterMessage } from './scatter-message.ts'
 /** The first bytes of the connection. */
 export const DIRECT_PREFACE = 'TDMK'
 
-/** In front of an `ErrorDetail`, with which a node ends a stream. */
+/** Frame flag: the payload is an `ErrorDetail`, and the node closes the stream after it. */
 export const ENDS_WITH_ERROR = 0x80
 
-/** The last message of a stream that fails. */
+/** The final frame of a failed stream. */
 export function errorFrame(error: TidemarkError): readonly Buffer[] {
   return frameOf(new ScatterMessage([encodeErrorDetail(error)]), ENDS_WITH_ERROR)
 }
 
-/** A message of no bytes: an answer to `OpenStream`, or a sign of life. */
+/** An empty frame, used as the response to `OpenStream` and as a keepalive. */
 export const EMPTY_MESSAGE: readonly Buffer[] = frameOf(new ScatterMessage([]))
 
 export type DirectMethod = 'ProduceStream' | 'FetchStream'
 
-/** The message in its frame, as buffers one after the other. Large parts are not copied, so they must not change until they are sent. */
+/** Frames a message as a list of buffers. Large parts are not copied, so they must not be modified until they are sent. */
 export function messageFrame<Message>(serialize: (message: Message) => Uint8Array, message: Message): readonly Buffer[] {
   return frameOf(piecesOf(serialize, message))
 }

@@ -1,11 +1,11 @@
-/** Errors as they cross the wire, both beside a partition and as the trailer of a failed call. */
+/** Converts errors to and from their wire format, which is used in per-partition results and in the trailer of a failed call. */
 import { type ErrorCode, ERRORS, isErrorCode, type Outcome, TidemarkError } from './errors.ts'
 import { ErrorDetail } from './gen/tidemark/v1/errors.ts'
 
 /** The binary trailer that carries an `ErrorDetail` when a whole call fails. */
 export const ERROR_TRAILER = 'tidemark-error-bin'
 
-/** Undefined stays undefined: most entries of an answer have no error. */
+/** Accepts undefined for convenience, because most entries of a response have no error. */
 export function toErrorDetail(error: TidemarkError): ErrorDetail
 export function toErrorDetail(error: TidemarkError | undefined): ErrorDetail | undefined
 export function toErrorDetail(error: TidemarkError | undefined): ErrorDetail | undefined {
@@ -19,7 +19,7 @@ export function toErrorDetail(error: TidemarkError | undefined): ErrorDetail | u
   }
 }
 
-/** A code that only a newer node knows becomes `INTERNAL`, with the code in the message. `retriable` stays as the node has set it. */
+/** An unknown code from a newer node becomes `INTERNAL`, with the original code in the message. `retriable` is preserved. */
 export function fromErrorDetail(detail: ErrorDetail, outcome?: Outcome): TidemarkError
 export function fromErrorDetail(detail: ErrorDetail | undefined, outcome?: Outcome): TidemarkError | undefined
 export function fromErrorDetail(detail: ErrorDetail | undefined, outcome?: Outcome): TidemarkError | undefined {
@@ -44,7 +44,7 @@ export function decodeErrorDetail(bytes: Buffer): TidemarkError | undefined {
     const detail = ErrorDetail.decode(bytes)
     return detail.code === '' ? undefined : fromErrorDetail(detail)
   } catch {
-    // Another program has sent these bytes. Then only the status says what happened.
+    // The peer is not a tidemark node. The caller falls back to the gRPC status.
     return undefined
   }
 }
@@ -61,8 +61,8 @@ const CODE_OF_STATUS: Readonly<Record<number, ErrorCode>> = {
 }
 
 /**
- * Messages of grpc-js about a broken connection. Only after ECONNRESET and ETIMEDOUT does it also set the right status; else the status is
- * that of an internal fault.
+ * Matches grpc-js messages for a broken connection. grpc-js reports `UNAVAILABLE` only for ECONNRESET and ETIMEDOUT, and an internal error
+ * otherwise.
  */
 const BROKEN_CONNECTION =
   /triggered by internal client error: (?:(?:read|write|connect) E[A-Z]+|Session closed with error code \d+)$|^Bandwidth exhausted|^Received RST_STREAM with code [02] \(/
@@ -72,8 +72,8 @@ export function errorOfStatus(status: number, details: string, cause?: unknown):
   return new TidemarkError(code, details === '' ? ERRORS[code].text : details, { cause })
 }
 
-/** Whether the request has not left this node. */
-export function isUnreached({ code, cause }: TidemarkError): boolean {
+/** Whether the request failed before it was sent, because no connection could be established. */
+export function isConnectFailure({ code, cause }: TidemarkError): boolean {
   const details = cause instanceof Error && 'details' in cause ? String(cause.details) : ''
   return code === 'UNAVAILABLE' && /No connection established|ECONNREFUSED|Name resolution/.test(details)
 }

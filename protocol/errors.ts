@@ -1,10 +1,6 @@
-/**
- * Every error tidemark reports, in one table, and the one class that carries them.
- *
- * `docs/errors.md` is made from the table and has a section for each code.
- */
+/** The table of all error codes, and the `TidemarkError` class. `docs/errors.md` is generated from the table. */
 
-/** gRPC status codes by number, so that this file needs no transport. */
+/** gRPC status codes, duplicated here so that this module does not depend on the gRPC library. */
 const GRPC = {
   CANCELLED: 1,
   UNKNOWN: 2,
@@ -25,62 +21,62 @@ const GRPC = {
 } as const
 
 export interface ErrorEntry {
-  /** Never changes. Kafka's number where Apache Kafka has the same error; tidemark's own numbers start at 1000. */
+  /** Stable numeric code. Kafka's number if Kafka has the same error; tidemark-specific numbers start at 1000. */
   readonly number: number
   /** The gRPC status of a call that fails with this error. */
   readonly grpc: number
-  /** Whether the same request may succeed later without anyone changing it. */
+  /** Whether retrying the unchanged request can succeed. */
   readonly retriable: boolean
-  /** What happened, one clause. */
+  /** The default message: one clause that describes the failure. */
   readonly text: string
-  /** What to do, one or two sentences. */
+  /** How to resolve the error. */
   readonly help: string
 }
 
-/** Every error by its code. */
+/** All errors, by code. */
 export const ERRORS = {
   // Records and requests.
   OFFSET_OUT_OF_RANGE: {
     number: 1,
     grpc: GRPC.OUT_OF_RANGE,
     retriable: false,
-    text: 'the offset is below the log start or above the log end',
-    help: 'Ask for the earliest or latest offset and continue from there.',
+    text: 'the offset is below the log start offset or above the log end offset',
+    help: 'Reset the position to the earliest or latest offset.',
   },
   UNEXPECTED_OFFSET: {
     number: 1005,
     grpc: GRPC.ABORTED,
     retriable: false,
-    text: 'the partition does not end where the writer expects it to',
-    help: 'Nothing was written. Somebody else has written: read what came since, and decide anew.',
+    text: 'the log end offset differs from the offset that the conditional write expected',
+    help: 'Nothing was written, because another producer wrote first. Read the new records, then retry with the current end offset.',
   },
   CORRUPT_BATCH: {
     number: 2,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'a record batch is malformed or its checksum is wrong',
-    help: 'On a write nothing was stored: the bytes changed on the way, or the client encodes batches wrongly. On a read the batch is damaged on disk or was already damaged when it was sent: reading can continue at `nextOffset` of the error.',
+    text: 'a record batch is malformed or has an invalid checksum',
+    help: 'On produce, nothing was stored: the batch was corrupted in transit or encoded incorrectly. On fetch, the batch is corrupt on disk or was produced corrupt: continue at the `nextOffset` of the error.',
   },
   INVALID_RECORD: {
     number: 87,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'a record is not allowed in this topic',
-    help: 'See the message; compacted topics, for one, need a key in every record.',
+    text: 'the record is not valid for this topic',
+    help: 'See the message. For example, every record in a compacted topic needs a key.',
   },
   RECORD_TOO_LARGE: {
     number: 10,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'a record or batch is larger than the topic allows',
-    help: 'Send smaller records or raise `max.message.bytes` of the topic.',
+    text: 'a record or batch exceeds the size limit of the topic',
+    help: "Send smaller records or increase the topic's `max.message.bytes`.",
   },
   INVALID_TIMESTAMP: {
     number: 32,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
     text: 'a timestamp is out of range',
-    help: "Timestamps are milliseconds since 1970, within the topic's `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.",
+    help: "Use Unix time in milliseconds, within the topic's `message.timestamp.before.max.ms` and `message.timestamp.after.max.ms`.",
   },
   UNSUPPORTED_COMPRESSION: {
     number: 76,
@@ -94,14 +90,14 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'a producer skipped or repeated a sequence number',
-    help: 'An earlier batch of this producer is missing; a client that lost track must start with a new producer id.',
+    help: 'An earlier batch from this producer is missing. A client that has lost its sequence state must obtain a new producer id.',
   },
   INVALID_PRODUCER_EPOCH: {
     number: 47,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'a newer instance of this producer exists',
-    help: 'Stop this instance; the newer one took over.',
+    text: 'the producer was fenced by a newer instance',
+    help: 'Stop this instance; the newer one has taken over.',
   },
   INVALID_ACKS: {
     number: 21,
@@ -114,15 +110,15 @@ export const ERRORS = {
     number: 42,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the request does not make sense',
-    help: 'See the message for the field that is wrong.',
+    text: 'the request is invalid',
+    help: 'See the message for the invalid field.',
   },
   REQUEST_TIMED_OUT: {
     number: 7,
     grpc: GRPC.DEADLINE_EXCEEDED,
     retriable: true,
-    text: 'the request was not finished in time',
-    help: 'Try again, or allow more time. The node may have carried out the request all the same; an idempotent producer can safely send it again.',
+    text: 'the request timed out',
+    help: 'Retry, or increase the timeout. The node may still have executed the request; an idempotent producer can retry safely.',
   },
 
   // Topics.
@@ -130,63 +126,63 @@ export const ERRORS = {
     number: 3,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
-    text: 'no such topic',
+    text: 'the topic does not exist',
     help: 'Create it with `tidemark topic create`, or check the spelling with `tidemark topic list`.',
   },
   UNKNOWN_TOPIC_ID: {
     number: 100,
     grpc: GRPC.NOT_FOUND,
     retriable: true,
-    text: 'the topic was deleted, or deleted and created again',
-    help: 'Refresh the metadata; offsets of the old topic mean nothing in the new one.',
+    text: 'the topic was deleted, and possibly recreated',
+    help: 'Refresh the metadata. Offsets from the old topic are not valid in the new one.',
   },
   UNKNOWN_PARTITION: {
     number: 1001,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
     text: 'the topic has no such partition',
-    help: 'Partitions count from 0; `tidemark topic describe` shows how many there are.',
+    help: 'Partitions are numbered from 0. `tidemark topic describe` shows the partition count.',
   },
   INVALID_TOPIC_NAME: {
     number: 17,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the topic name is not allowed',
-    help: 'Use 1 to 249 of a-z A-Z 0-9 . _ - and not just dots.',
+    text: 'the topic name is invalid',
+    help: 'Use 1 to 249 characters from a-z A-Z 0-9 . _ - (the names . and .. are reserved).',
   },
   TOPIC_ALREADY_EXISTS: {
     number: 36,
     grpc: GRPC.ALREADY_EXISTS,
     retriable: false,
-    text: 'a topic of that name exists',
-    help: 'Choose another name, or use the topic as it is.',
+    text: 'a topic with this name already exists',
+    help: 'Choose another name, or use the existing topic.',
   },
   INVALID_PARTITIONS: {
     number: 37,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the number of partitions is not allowed',
-    help: 'Partitions can be added but never removed; see the limits in the message.',
+    text: 'the partition count is invalid',
+    help: 'Partitions can be added but not removed. See the message for the limits.',
   },
   INVALID_REPLICATION_FACTOR: {
     number: 38,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the number of replicas is not allowed',
-    help: 'It must lie between 1 and the number of nodes.',
+    text: 'the replication factor is invalid',
+    help: 'Use a value between 1 and the number of nodes.',
   },
   INVALID_REPLICA_ASSIGNMENT: {
     number: 39,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the replicas asked for are not possible',
-    help: 'Name nodes of the cluster, each once.',
+    text: 'the replica assignment is invalid',
+    help: 'List only nodes of this cluster, without duplicates.',
   },
   INVALID_CONFIG: {
     number: 40,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'a setting is unknown or its value is not allowed',
+    text: 'a setting is unknown or has an invalid value',
     help: '`tidemark config describe` lists every setting with its range.',
   },
 
@@ -195,92 +191,92 @@ export const ERRORS = {
     number: 6,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: true,
-    text: 'this node does not lead the partition',
-    help: 'Refresh the metadata and ask the leader; the client does so by itself.',
+    text: 'this node is not the leader of the partition',
+    help: 'Refresh the metadata and send the request to the leader. The client does this automatically.',
   },
   LEADER_NOT_AVAILABLE: {
     number: 5,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'the partition has no leader at the moment',
-    help: 'Wait for the election to finish; the client retries by itself.',
+    text: 'the partition currently has no leader',
+    help: 'Wait for the leader election to finish. The client retries automatically.',
   },
   FENCED_LEADER_EPOCH: {
     number: 74,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: true,
     text: 'the leader epoch in the request is older than the current one',
-    help: 'Refresh the metadata; the client does so by itself.',
+    help: 'Refresh the metadata. The client does this automatically.',
   },
   UNKNOWN_LEADER_EPOCH: {
     number: 75,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: true,
-    text: 'the leader epoch in the request is newer than this node knows',
-    help: 'The node is catching up; the client retries by itself.',
+    text: 'the leader epoch in the request is newer than the one on this node',
+    help: 'The node is catching up with the cluster metadata. The client retries automatically.',
   },
   OFFSET_NOT_AVAILABLE: {
     number: 78,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'the leader is new and does not know its high watermark yet',
-    help: 'Wait a moment; the client retries by itself.',
+    text: 'the new leader has not established its high watermark yet',
+    help: 'Retry shortly. The client does this automatically.',
   },
   LOG_TRUNCATED: {
     number: 1002,
     grpc: GRPC.DATA_LOSS,
     retriable: false,
-    text: 'records that were read are no longer in the log: its end was truncated, and other records may have taken their offsets',
-    help: 'An operator has made a replica the leader that lacked records. Decide where to continue, and `seek` there.',
+    text: 'the log was truncated below the position of the consumer, and consumed offsets may now hold different records',
+    help: 'An operator elected a replica that was missing records (unclean leader election). Choose an offset and `seek` to it.',
   },
   NOT_ENOUGH_REPLICAS: {
     number: 19,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'fewer replicas are in sync than `min.insync.replicas` asks for; nothing was written',
-    help: 'Bring the missing nodes back, or lower `min.insync.replicas` knowingly.',
+    text: 'the ISR is smaller than `min.insync.replicas`; nothing was written',
+    help: 'Restart the missing nodes, or lower `min.insync.replicas` and accept reduced durability.',
   },
   NOT_ENOUGH_REPLICAS_AFTER_APPEND: {
     number: 20,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'the records were written, but fewer replicas are in sync than `min.insync.replicas` asks for',
-    help: 'They may still be committed; an idempotent producer may send them again safely.',
+    text: 'the records were appended, but the ISR is smaller than `min.insync.replicas`',
+    help: 'The records may still be committed. An idempotent producer can retry safely.',
   },
   INELIGIBLE_REPLICA: {
     number: 107,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: true,
     text: 'a replica cannot join the ISR: its node is fenced, shutting down or was restarted',
-    help: 'Wait until the node is back.',
+    help: 'Wait until the node has rejoined the cluster.',
   },
   ELIGIBLE_LEADERS_NOT_AVAILABLE: {
     number: 83,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'no replica that may lead the partition is alive',
-    help: 'Bring back a node with a replica that was in sync.',
+    text: 'no replica that is eligible to become leader is online',
+    help: 'Restart a node whose replica was in the ISR.',
   },
   ELECTION_NOT_NEEDED: {
     number: 84,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the partition has the leader it should have',
-    help: 'Nothing to do.',
+    text: 'the partition already has the requested leader',
+    help: 'No action is needed.',
   },
   NO_REASSIGNMENT_IN_PROGRESS: {
     number: 85,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
-    text: 'no reassignment of the partition is under way',
-    help: '`tidemark cluster reassign` shows what is under way.',
+    text: 'the partition has no reassignment in progress',
+    help: '`tidemark cluster reassign` lists the reassignments in progress.',
   },
   INVALID_UPDATE_VERSION: {
     number: 95,
     grpc: GRPC.ABORTED,
     retriable: true,
     text: 'the partition or topic has changed since the request was made',
-    help: 'Look at the present state and decide again.',
+    help: 'Read the current state, then retry if the change is still needed.',
   },
 
   // Nodes and controllers.
@@ -289,49 +285,49 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: true,
     text: 'this node is not the active controller',
-    help: 'The client finds the active controller by itself. If there is none, bring controllers back until a majority runs.',
+    help: 'The client finds the active controller automatically. If there is none, restart controllers until a majority of the quorum is running.',
   },
   UNKNOWN_NODE: {
     number: 102,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
-    text: 'no such node in the cluster',
-    help: '`tidemark cluster nodes` shows the nodes there are.',
+    text: 'the node is not a member of the cluster',
+    help: '`tidemark cluster nodes` lists the nodes.',
   },
   NODE_IN_USE: {
     number: 1009,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the node is still needed',
+    text: 'the node is still in use',
     help: '`tidemark cluster nodes` shows what each node holds.',
   },
   DUPLICATE_NODE: {
     number: 101,
     grpc: GRPC.ALREADY_EXISTS,
     retriable: true,
-    text: 'another process with this node id is alive',
-    help: 'Give each node an id of its own, or wait until the session of the old process has run out.',
+    text: 'another running process has this node id',
+    help: 'Give each node a unique id, or wait until the session of the old process expires.',
   },
   FENCED_NODE_EPOCH: {
     number: 77,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the node was registered again, or is not registered, under another node epoch',
-    help: 'The node registers again by itself; if it does not, two processes have the same node id.',
+    text: 'the node epoch is stale: the node has registered again or is not registered',
+    help: 'The node registers again automatically. If the error persists, two processes are using the same node id.',
   },
   INCONSISTENT_CLUSTER_ID: {
     number: 104,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the node belongs to another cluster',
-    help: 'Check the addresses, or the data directory the node was started with.',
+    help: 'Check the configured addresses and the data directory of the node.',
   },
   QUORUM_REPLACED: {
     number: 1004,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the quorum was recovered from another controller while this one was lost, and the votes of this one no longer count',
-    help: 'Start the node again with `join` and the address of a node of the cluster; its replicas then catch up with their leaders.',
+    text: 'the quorum was recovered from another controller while this one was down, so this controller is no longer a voter',
+    help: 'Restart the node with `join` set to the address of a cluster node. Its replicas then catch up with their leaders.',
   },
 
   // Consumer groups.
@@ -339,120 +335,120 @@ export const ERRORS = {
     number: 14,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'the coordinator of the group is new and still loads the state of the group',
-    help: 'Wait a moment; the client retries by itself.',
+    text: 'the group coordinator is still loading the group state',
+    help: 'Retry shortly. The client does this automatically.',
   },
   COORDINATOR_NOT_AVAILABLE: {
     number: 15,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'no node coordinates the group at the moment',
-    help: 'See the message; the client retries by itself.',
+    text: 'the group currently has no coordinator',
+    help: 'See the message. The client retries automatically.',
   },
   NOT_COORDINATOR: {
     number: 16,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: true,
-    text: 'another node coordinates the group',
-    help: 'Ask the node named in the answer; the client does so by itself.',
+    text: 'this node is not the coordinator of the group',
+    help: 'Send the request to the node named in the response. The client does this automatically.',
   },
   INVALID_GROUP_ID: {
     number: 24,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the group id is not allowed',
-    help: 'Use 1 to 249 characters, none of them a control character.',
+    text: 'the group id is invalid',
+    help: 'Use 1 to 249 characters, without control characters.',
   },
   GROUP_ID_NOT_FOUND: {
     number: 69,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
-    text: 'no such group',
-    help: '`tidemark group list` shows the groups there are.',
+    text: 'the group does not exist',
+    help: '`tidemark group list` lists the groups.',
   },
   NON_EMPTY_GROUP: {
     number: 68,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the group has members',
+    text: 'the group has active members',
     help: 'Stop its consumers or workers first.',
   },
   GROUP_MAX_SIZE_REACHED: {
     number: 81,
     grpc: GRPC.RESOURCE_EXHAUSTED,
     retriable: false,
-    text: 'the group has as many members as the nodes allow',
-    help: 'Stop some of its consumers, or raise `limits.group_members` of the nodes.',
+    text: 'the group has reached its maximum number of members',
+    help: 'Stop some of its consumers, or increase `limits.group_members` on the nodes.',
   },
   GROUP_SUBSCRIBED_TO_TOPIC: {
     number: 86,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'members of the group read the topic',
+    text: 'members of the group are subscribed to the topic',
     help: 'Stop its consumers first, or reset the offsets instead of deleting them.',
   },
   UNKNOWN_MEMBER_ID: {
     number: 25,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the group has no such member; its session ended, or it left',
-    help: 'Drop the partitions and join again; the client does so by itself.',
+    text: 'the member is not in the group: its session expired or it left',
+    help: 'Release the partitions and rejoin the group. The client does this automatically.',
   },
   ILLEGAL_GENERATION: {
     number: 22,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the members of the group have divided its work anew since, or the member never was part of it',
-    help: 'Join again; Kafka clients do so by themselves.',
+    text: 'the generation is invalid: the group has rebalanced, or the member never joined it',
+    help: 'Rejoin the group. Kafka clients do this automatically.',
   },
   INCONSISTENT_GROUP_PROTOCOL: {
     number: 23,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the members of the group speak another protocol',
-    help: 'Kafka consumers with `group.protocol=classic` need a group of their own while they are at work. Stop the others first, or use another group id.',
+    text: 'the other members of the group use a different protocol',
+    help: 'Kafka consumers with `group.protocol=classic` cannot share a group with other kinds of members. Stop the other members first, or use another group id.',
   },
   REBALANCE_IN_PROGRESS: {
     number: 27,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the members of the group are dividing its work anew',
-    help: 'Join again; Kafka clients do so by themselves.',
+    text: 'the group is rebalancing',
+    help: 'Rejoin the group. Kafka clients do this automatically.',
   },
   FENCED_MEMBER_EPOCH: {
     number: 110,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the member epoch is not one that the member can have',
-    help: 'Drop the partitions and join again; the client does so by itself.',
+    text: 'the member epoch is invalid, so the member was fenced',
+    help: 'Release the partitions and rejoin the group. The client does this automatically.',
   },
   STALE_MEMBER_EPOCH: {
     number: 113,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the member does not own the partition, or did not own it in the member epoch of the commit',
-    help: 'Send a heartbeat to learn what the member has now; the client does so by itself.',
+    help: 'Send a heartbeat to get the current assignment. The client does this automatically.',
   },
   FENCED_INSTANCE_ID: {
     number: 82,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'another process has taken the place of this static member',
-    help: 'Stop one of the two, or give each an instance id of its own.',
+    text: 'this static member was fenced by another process with the same instance id',
+    help: 'Stop one of the two processes, or give each a unique instance id.',
   },
   UNRELEASED_INSTANCE_ID: {
     number: 111,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: true,
-    text: 'a member with this instance id is alive, or its session has not ended yet',
-    help: 'Give each process an instance id of its own; after a crash, wait until the session ends: the partitions are kept.',
+    text: 'another member has this instance id and its session has not expired',
+    help: 'Give each process a unique instance id. After a crash, wait for the session to expire; the assignment is preserved.',
   },
   INVALID_SESSION_TIMEOUT: {
     number: 26,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the session or rebalance timeout is outside what the node allows',
-    help: 'Choose one within the bounds of the message, or change the `groups.*` settings of the nodes.',
+    text: 'the session or rebalance timeout is outside the allowed range',
+    help: 'Use a value within the range in the message, or change the `groups.*` settings of the nodes.',
   },
   UNSUPPORTED_ASSIGNOR: {
     number: 112,
@@ -465,8 +461,8 @@ export const ERRORS = {
     number: 128,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the regular expression cannot be used',
-    help: 'Write it in RE2 syntax, which has no look-around and no back references.',
+    text: 'the regular expression is invalid',
+    help: 'Use RE2 syntax, which does not support lookaround or backreferences.',
   },
   OFFSET_METADATA_TOO_LARGE: {
     number: 12,
@@ -482,14 +478,14 @@ export const ERRORS = {
     grpc: GRPC.RESOURCE_EXHAUSTED,
     retriable: true,
     text: 'the node has reached a limit on work in progress',
-    help: 'Retry after the time named; the client does so with jittered backoff.',
+    help: 'Retry after the delay given in the error. The client does this automatically, with jittered backoff.',
   },
   LIMIT_EXCEEDED: {
     number: 1012,
     grpc: GRPC.RESOURCE_EXHAUSTED,
     retriable: false,
-    text: 'the request is larger than a fixed limit',
-    help: 'The message names the limit and the size; split the request or raise the limit.',
+    text: 'the request exceeds a limit',
+    help: 'See the message for the limit and the actual size. Split the request or increase the limit.',
   },
 
   // Storage.
@@ -497,28 +493,28 @@ export const ERRORS = {
     number: 1011,
     grpc: GRPC.RESOURCE_EXHAUSTED,
     retriable: true,
-    text: 'the disk is full; reading and deleting go on',
-    help: 'Free space or shorten retention; a running node then accepts writes again by itself.',
+    text: 'the disk is full; only reads and deletions are accepted',
+    help: 'Free disk space or reduce retention. A running node then accepts writes again automatically.',
   },
   STORAGE_FAILED: {
     number: 56,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
-    text: 'the disk under the partition failed and was taken out of service',
-    help: "Look at the node's log and disk, replace the disk, restart the node.",
+    text: 'the disk that stores the partition failed and was taken offline',
+    help: "Check the node's log and the disk. Replace the disk, then restart the node.",
   },
   CORRUPT_LOG: {
     number: 1020,
     grpc: GRPC.DATA_LOSS,
     retriable: false,
-    text: 'data that was already durable is damaged',
-    help: 'Run `tidemark log verify` on the directory; restore it from a replica or a backup.',
+    text: 'data that was already durable is corrupt',
+    help: 'Run `tidemark log verify` on the directory, and restore it from a replica or a backup.',
   },
   DATA_DIR_LOCKED: {
     number: 1021,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'another process uses the data directory',
+    text: 'the data directory is locked by another process',
     help: 'Stop the other process or choose another data directory.',
   },
   DATA_DIR_INVALID: {
@@ -526,156 +522,156 @@ export const ERRORS = {
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
     text: 'the data directory cannot be used',
-    help: 'See the message; nothing was changed or deleted.',
+    help: 'See the message. Nothing was changed or deleted.',
   },
   DATA_DIR_OUTDATED: {
     number: 1003,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the data directory is an older copy of itself, such as a restored backup, and lacks what the node has acknowledged since',
-    help: 'From now on it counts as a new disk. Start the node again, a controller with `join` instead of `voters`; its replicas then catch up with their leaders.',
+    text: 'the data directory is an outdated copy, such as a restored backup, and is missing data that the node has acknowledged',
+    help: 'The directory is now treated as a new disk. Restart the node; on a controller, use `join` instead of `voters`. Its replicas then catch up with their leaders.',
   },
 
-  // The process and the connection.
+  // Process, connection, security, queues, schedules and webhooks.
   ADDRESS_IN_USE: {
     number: 1030,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the address to listen on is taken',
+    text: 'the listen address is already in use',
     help: 'Stop the other program or choose another port with --listen.',
   },
   INSECURE_LISTEN: {
     number: 1036,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'listening beyond this machine without authentication',
-    help: 'Listen on 127.0.0.1, give the node TLS and users (docs/security.md), or pass --insecure when the network is trusted.',
+    text: 'listening on a non-loopback address requires authentication',
+    help: 'Listen on 127.0.0.1, configure TLS and authentication (docs/security.md), or pass --insecure on a trusted network.',
   },
   TLS_REQUIRED: {
     number: 1046,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the node speaks with nobody who does not use TLS',
-    help: 'Connect with TLS: `--tls-ca` of the command line, `tls` of the library.',
+    text: 'the node accepts only TLS connections',
+    help: 'Connect with TLS: use `--tls-ca` in the CLI or the `tls` option in the library.',
   },
   UNAUTHENTICATED: {
     number: 1047,
     grpc: GRPC.UNAUTHENTICATED,
     retriable: false,
-    text: 'the node does not know who this is',
-    help: 'Log in with user and password or a token (`auth` of the library, `--user` of the command line), or show a certificate of the authority that the node believes.',
+    text: 'authentication failed or is required',
+    help: 'Authenticate with a user name and password or a token (`auth` in the library, `--user` in the CLI), or present a client certificate from a CA that the node trusts.',
   },
   TOPIC_AUTHORIZATION_FAILED: {
     number: 29,
     grpc: GRPC.PERMISSION_DENIED,
     retriable: false,
-    text: 'the caller has no right to do this with the topic',
-    help: 'Somebody who may change rights grants it, with the command in the message.',
+    text: 'the principal is not authorized for this operation on the topic',
+    help: 'Ask an administrator to add the ACL with the command in the message.',
   },
   GROUP_AUTHORIZATION_FAILED: {
     number: 30,
     grpc: GRPC.PERMISSION_DENIED,
     retriable: false,
-    text: 'the caller has no right to do this with the group',
-    help: 'Somebody who may change rights grants it, with the command in the message.',
+    text: 'the principal is not authorized for this operation on the group',
+    help: 'Ask an administrator to add the ACL with the command in the message.',
   },
   CLUSTER_AUTHORIZATION_FAILED: {
     number: 31,
     grpc: GRPC.PERMISSION_DENIED,
     retriable: false,
-    text: 'the caller has no right to do this with the cluster',
-    help: 'The message says what is missing.',
+    text: 'the principal is not authorized for this operation on the cluster',
+    help: 'See the message for the missing permission.',
   },
   TRANSACTIONAL_ID_AUTHORIZATION_FAILED: {
     number: 53,
     grpc: GRPC.PERMISSION_DENIED,
     retriable: false,
-    text: 'the caller has no right to use the transactional id',
-    help: 'Somebody who may change rights grants it, with the command in the message.',
+    text: 'the principal is not authorized to use the transactional id',
+    help: 'Ask an administrator to add the ACL with the command in the message.',
   },
   UNKNOWN_USER: {
     number: 91,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
-    text: 'there is no such user, or none with such a credential',
-    help: '`tidemark user list` shows who there is.',
+    text: 'the user or credential does not exist',
+    help: '`tidemark user list` lists the users.',
   },
   UNACCEPTABLE_CREDENTIAL: {
     number: 93,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the credential is not one that a cluster keeps',
-    help: 'Correct what the message names.',
+    text: 'the credential is invalid and cannot be stored',
+    help: 'Fix the problem described in the message.',
   },
   INVALID_RECORD_STATE: {
     number: 121,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the worker does not have the record any more',
-    help: 'Its lease ran out, or it was settled before. Another worker may have it by now: do not count on what was done with it.',
+    text: 'the worker no longer holds the lease on the record',
+    help: 'The lease expired or the record was already settled. The record may have been redelivered to another worker, so do not assume that this attempt counted.',
   },
   UNKNOWN_SCHEDULE: {
     number: 1048,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
-    text: 'there is no schedule of that name',
-    help: '`tidemark schedule list` shows which there are.',
+    text: 'the schedule does not exist',
+    help: '`tidemark schedule list` lists the schedules.',
   },
   SCHEDULE_ALREADY_EXISTS: {
     number: 1049,
     grpc: GRPC.ALREADY_EXISTS,
     retriable: false,
-    text: 'a schedule of that name exists, and does something else',
-    help: 'Choose another name, or delete the other one first: `tidemark schedule delete`.',
+    text: 'a schedule with this name already exists with different settings',
+    help: 'Choose another name, or delete the existing schedule with `tidemark schedule delete`.',
   },
   INVALID_SCHEDULE: {
     number: 1050,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the schedule has no time at which it could run',
-    help: 'The message says what is wrong with the cron line or the time zone. `0 3 * * *` is every day at three.',
+    text: 'the schedule is invalid or would never run',
+    help: 'See the message for the problem with the cron expression or time zone. For example, `0 3 * * *` runs daily at 03:00.',
   },
   UNKNOWN_SUBSCRIPTION: {
     number: 1051,
     grpc: GRPC.NOT_FOUND,
     retriable: false,
-    text: 'there is no push subscription of that name',
-    help: '`tidemark push list` shows which there are.',
+    text: 'the webhook does not exist',
+    help: '`tidemark webhook list` lists the webhooks.',
   },
   SUBSCRIPTION_ALREADY_EXISTS: {
     number: 1052,
     grpc: GRPC.ALREADY_EXISTS,
     retriable: false,
-    text: 'a push subscription of that name exists, and does something else',
-    help: 'Choose another name, or change the one that is there: `tidemark push update`.',
+    text: 'a webhook with this name already exists with different settings',
+    help: 'Choose another name, or change the existing webhook with `tidemark webhook update`.',
   },
   UNAVAILABLE: {
     number: 1031,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
     text: 'the node cannot be reached',
-    help: 'Check the address and that the node runs; the client keeps retrying until its deadline.',
+    help: 'Check the address and that the node is running. The client retries until its deadline.',
   },
   SHUTTING_DOWN: {
     number: 1032,
     grpc: GRPC.UNAVAILABLE,
     retriable: true,
     text: 'the node is shutting down',
-    help: 'Retry on another node, or when it is back.',
+    help: 'Retry on another node, or after this node has restarted.',
   },
   UNSUPPORTED: {
     number: 1035,
     grpc: GRPC.UNIMPLEMENTED,
     retriable: false,
-    text: 'this node does not know the call',
-    help: 'Use the same version on both sides.',
+    text: 'the node does not support this request',
+    help: 'Use the same version on the client and the node.',
   },
   UPGRADE_REQUIRED: {
     number: 35,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'a node of the cluster is too old for this feature',
-    help: 'Upgrade the nodes that the message names, or remove those that are gone for good. Then repeat the request.',
+    text: 'a node in the cluster is too old for this feature',
+    help: 'Upgrade the nodes listed in the message, or remove those that are permanently gone. Then retry.',
   },
 
   // Raised by the client library only, never by a node.
@@ -684,41 +680,41 @@ export const ERRORS = {
     grpc: GRPC.RESOURCE_EXHAUSTED,
     retriable: true,
     text: "the producer's buffer stayed full for too long",
-    help: 'The broker accepts less than is sent: slow down, or wait for `ready()`.',
+    help: 'The application produces faster than the cluster accepts records. Slow down, or await `ready()`.',
   },
   DELIVERY_TIMED_OUT: {
     number: 1041,
     grpc: GRPC.DEADLINE_EXCEEDED,
     retriable: false,
     text: 'a record was not acknowledged within the delivery timeout',
-    help: 'Whether it was written is unknown unless `outcome` says failed.',
+    help: 'The record may have been written, unless `outcome` is `failed`.',
   },
   STALLED: {
     number: 1042,
     grpc: GRPC.DEADLINE_EXCEEDED,
     retriable: false,
     text: 'a consumer made no progress for too long',
-    help: 'The message names the partition and what it waits for.',
+    help: 'See the message for the partition and the cause of the stall.',
   },
   SERIALIZATION_FAILED: {
     number: 1043,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: "a key or value does not fit the topic's schema",
-    help: 'The message names the record and the rule; fix the data or the schema. A consumer skips such records with `onDecodeError`.',
+    text: "a key or value does not match the topic's codec or schema",
+    help: 'See the message for the record and the validation error, and fix the data or the schema. Consumers can skip such records with `onDecodeError`.',
   },
   OFFSET_NOT_COMMITTED: {
     number: 1045,
     grpc: GRPC.FAILED_PRECONDITION,
     retriable: false,
-    text: 'the group has not committed an offset of the partition',
-    help: 'Say where the group begins: `start` of the consumer, `--offset` of the command line.',
+    text: 'the group has no committed offset for the partition',
+    help: 'Set a start position: `start` in the library, `--offset` in the CLI.',
   },
   USAGE: {
     number: 1044,
     grpc: GRPC.INVALID_ARGUMENT,
     retriable: false,
-    text: 'the call or command is used wrongly',
+    text: 'invalid arguments or options',
     help: 'See the message.',
   },
   CLOSED: {
@@ -728,22 +724,22 @@ export const ERRORS = {
     text: 'the client, producer or consumer is closed',
     help: 'Create a new one.',
   },
-  CANCELLED: { number: 1033, grpc: GRPC.CANCELLED, retriable: false, text: 'the caller gave up', help: 'Nothing to do.' },
+  CANCELLED: { number: 1033, grpc: GRPC.CANCELLED, retriable: false, text: 'the operation was cancelled', help: 'No action is needed.' },
 
-  // A bug, or something nobody foresaw.
+  // Bugs and unexpected failures.
   INTERNAL: {
     number: 1099,
     grpc: GRPC.INTERNAL,
     retriable: false,
-    text: 'an unexpected failure',
-    help: "The node's log has the details; please report it.",
+    text: 'an unexpected internal error',
+    help: "See the node's log for details, and please report the bug.",
   },
 } as const satisfies Record<string, ErrorEntry>
 
 /** The code of an error. docs/errors.md describes each. */
 export type ErrorCode = keyof typeof ERRORS
 
-/** Where the leader of a partition is, as an error can tell it. */
+/** The current leader of a partition, as reported in an error. */
 export interface LeaderHint {
   readonly nodeId: number
   readonly leaderEpoch: number
@@ -751,21 +747,21 @@ export interface LeaderHint {
   readonly port: number
 }
 
-/** What became of a write or a change whose request failed. `failed`: certainly nothing was done. `indeterminate`: nobody knows. */
+/** The outcome of a failed write or change. `failed`: it did not take effect. `indeterminate`: it may have taken effect. */
 export type Outcome = 'failed' | 'indeterminate'
 
-/** The record that an error is about. Of a batch it is the first record. */
+/** The location of the record that caused an error. For a batch, the location of its first record. */
 export interface RecordPlace {
   readonly topic: string
   readonly partition: number
   readonly offset: bigint
-  /** Where reading can continue, after the record or batch. */
+  /** The offset after the record or batch, at which reading can continue. */
   readonly nextOffset: bigint
 }
 
 export interface TidemarkErrorOptions {
   readonly cause?: unknown
-  /** Overrides the table, for errors a newer node sends that this table does not know. */
+  /** Overrides the value in `ERRORS`. Needed for error codes that only newer nodes define. */
   readonly retriable?: boolean | undefined
   readonly retryAfterMs?: number | undefined
   readonly leader?: LeaderHint | undefined
@@ -773,27 +769,27 @@ export interface TidemarkErrorOptions {
   readonly record?: RecordPlace | undefined
 }
 
-/** Every error of tidemark. Match on `code`, which never changes its meaning. Messages are for people, and may change. */
+/** The class of all tidemark errors. Match on `code`, which is stable. Messages are for humans and may change. */
 export class TidemarkError extends Error {
   override readonly name = 'TidemarkError'
-  /** Says what went wrong. */
+  /** Identifies the kind of error. */
   readonly code: ErrorCode
-  /** True when the same request may succeed later without anyone changing it. */
+  /** Whether retrying the unchanged request can succeed. */
   readonly retriable: boolean
-  /** How many milliseconds the node asks to wait before a retry. */
+  /** The minimum backoff before a retry, in milliseconds, if the node specified one. */
   readonly retryAfterMs: number | undefined
-  /** The new leader, if the node that refused a request knows it. */
+  /** The new leader, if the node that rejected the request reported it. */
   readonly leader: LeaderHint | undefined
-  /** Says whether a failed write or change may have been made all the same. */
+  /** Whether a failed write or change may still have taken effect. */
   readonly outcome: Outcome | undefined
-  /** The place of the record or batch that cannot be read. Undefined for other errors. */
+  /** With `partition` and `offset`, the location of an unreadable record or batch. Undefined for other errors. */
   declare readonly topic?: string
   declare readonly partition?: number
   declare readonly offset?: bigint
-  /** Where reading can continue, after the record or batch. */
+  /** The offset after the unreadable record or batch, at which reading can continue. */
   declare readonly nextOffset?: bigint
 
-  /** `detail` replaces the table's text; it should be one clause that names the values involved. */
+  /** `detail` replaces the default message. It should be one clause that includes the relevant values. */
   constructor(code: ErrorCode, detail?: string, options: TidemarkErrorOptions = {}) {
     super(detail ?? ERRORS[code].text, options.cause === undefined ? undefined : { cause: options.cause })
     this.code = code
@@ -804,26 +800,23 @@ export class TidemarkError extends Error {
     Object.assign(this, options.record)
   }
 
-  /** The fields and the message. Offsets are numbers, because JSON has no bigint. */
+  /** Serializes the fields and the message. Offsets become numbers, because JSON has no bigint. */
   toJSON(): object {
     const { message, offset, nextOffset } = this
     return Object.assign({}, this, { message }, offset !== undefined && { offset: Number(offset), nextOffset: Number(nextOffset) })
   }
 
-  /** What to do about the error, in a sentence or two. */
+  /** How to resolve the error. */
   get help(): string {
     return ERRORS[this.code].help
   }
 
-  /** True for every `TidemarkError`, also for one from another copy of this package. */
+  /** Type guard that, unlike `instanceof`, also recognizes errors from another copy of this package. */
   static is(error: unknown): error is TidemarkError {
     return error instanceof Error && error.name === 'TidemarkError' && 'code' in error && isErrorCode(error.code)
   }
 
-  /**
-   * Turns any caught value into a `TidemarkError`. A value that is none becomes the cause of an error with the code `fallback`, by default
-   * `INTERNAL`.
-   */
+  /** Converts a caught value to a `TidemarkError`. Other values become the cause of a new error with the code `fallback`. */
   static from(error: unknown, fallback: ErrorCode = 'INTERNAL'): TidemarkError {
     if (TidemarkError.is(error)) return error
     if (error instanceof Error && error.name === 'AbortError') return new TidemarkError('CANCELLED', undefined, { cause: error })
@@ -832,7 +825,7 @@ export class TidemarkError extends Error {
   }
 }
 
-/** The same error with another outcome. */
+/** Returns a copy of `error` with the given outcome. */
 export function withOutcome(error: TidemarkError, outcome: Outcome): TidemarkError {
   if (error.outcome === outcome) return error
   const { code, message, cause, retriable, retryAfterMs, leader } = error

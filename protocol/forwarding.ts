@@ -1,14 +1,14 @@
-/** The headers of a request that one node forwards to another for a client. */
+/** Headers and trailers for requests that a node forwards to another node on behalf of a client. */
 
 /** Header that marks a forwarded call. It is not forwarded again. */
 export const FORWARDED_HEADER = 'tidemark-forwarded'
-/** Trailer of a call that changed the metadata of the cluster: the version that has the change. */
+/** Trailer of a call that changed the cluster metadata: the metadata version that includes the change. */
 export const VERSION_TRAILER = 'tidemark-metadata-version'
-/** With a request of a node: the proof that it belongs to the cluster. A client that sends one is no node all the same. */
+/** Proves that the sending node belongs to the cluster. Sending this header does not give a client the identity of a node. */
 export const NODE_PROOF_HEADER = 'tidemark-node-proof'
-/** With that proof, over HTTP: the address of the client, whose rights count. */
+/** On forwarded HTTP requests, together with the node proof: the client's address, which is used for authorization. */
 export const FORWARDED_FOR_HEADER = 'tidemark-forwarded-for'
-/** With a forwarded call: on whose behalf it is made. See `broker/access/forwarded-caller.ts`. */
+/** Identifies the original caller of a forwarded call. See `broker/access/forwarded-caller.ts`. */
 export const CALLER_HEADER = 'tidemark-caller'
 /** Trailer of a failed call: its `outcome`, if the node knows it. */
 export const OUTCOME_TRAILER = 'tidemark-outcome'

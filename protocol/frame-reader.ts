@@ -1,30 +1,30 @@
 /**
- * Cuts what a connection brings into frames: a header that has the length, and as many bytes.
+ * Splits the byte stream of a connection into length-prefixed frames.
  *
- * A length is checked before it is believed. A frame gets memory of its own, into which it is copied once: what a socket gives is
- * overwritten by the next read. A large frame asks for room before memory is taken for it.
+ * Each length is validated before use. A frame is copied once into its own buffer, because the socket's read buffer is reused. Large frames
+ * reserve space in the memory budget before they are allocated.
  */
 
-/** Frames up to this size are read without asking for room: a connection costs so much, whatever it sends. */
+/** Frames up to this size need no memory reservation. They count as the fixed overhead of a connection. */
 export const SMALL_FRAME_BYTES = 64 * 1024
 
-const NOTHING = Buffer.alloc(0)
+const EMPTY = Buffer.alloc(0)
 
 export interface Framing {
   readonly headerBytes: number
-  /** How many bytes follow the header that `bytes` begins with. Throws when that cannot be true. */
+  /** Reads the payload length from the header at the start of `bytes`. Throws if it is invalid. */
   lengthIn(bytes: Buffer): number
-  /** Asked about a frame above `SMALL_FRAME_BYTES`. Takes the room if it says yes, else is asked again by the next `next`. */
+  /** Tries to reserve memory for a frame above `SMALL_FRAME_BYTES`. After returning false, it is called again by the next `next()`. */
   hasRoom(bytes: number): boolean
 }
 
 export class FrameReader {
   readonly #framing: Framing
-  /** Came and is in no frame yet. */
-  #rest: Buffer = NOTHING
-  /** The rest lies in memory of the socket. */
+  /** Received bytes that have not been copied into a frame yet. */
+  #rest: Buffer = EMPTY
+  /** Whether `#rest` points into the socket's read buffer. */
   #isBorrowed = false
-  /** Has begun to come. */
+  /** The partially received frame. */
   #frame: Buffer | undefined
   #filledBytes = 0
 
@@ -32,29 +32,29 @@ export class FrameReader {
     this.#framing = framing
   }
 
-  /** A part of a frame is here, and the rest has yet to come. */
+  /** Whether a frame has been partially received. */
   get isWithinFrame(): boolean {
     return this.#frame !== undefined || this.#rest.length > 0
   }
 
-  /** The frame whose rest is awaited. */
+  /** The buffer of the partially received frame. */
   get awaited(): Buffer | undefined {
     return this.#frame
   }
 
-  /** `chunk` must stay as it is until `keepRest`. */
+  /** `chunk` must not be modified until `keepRest` is called. */
   push(chunk: Buffer): void {
     this.#isBorrowed = this.#rest.length === 0
     this.#rest = this.#isBorrowed ? chunk : Buffer.concat([this.#rest, chunk])
   }
 
-  /** Copies what is in no frame yet: the memory of the last chunk is used again. */
+  /** Copies the unconsumed bytes, so that the memory of the last chunk can be reused. */
   keepRest(): void {
-    if (this.#isBorrowed) this.#rest = this.#rest.length === 0 ? NOTHING : Buffer.from(this.#rest)
+    if (this.#isBorrowed) this.#rest = this.#rest.length === 0 ? EMPTY : Buffer.from(this.#rest)
     this.#isBorrowed = false
   }
 
-  /** The next frame without its header; undefined until more has come, or until there is room. */
+  /** Returns the payload of the next frame, or undefined if it is incomplete or memory could not be reserved. */
   next(): Buffer | undefined {
     const frame = (this.#frame ??= this.#begin())
     if (frame === undefined) return undefined
@@ -66,7 +66,7 @@ export class FrameReader {
     return frame
   }
 
-  /** Undefined until its header has come, and while there is no room for it. */
+  /** Allocates the next frame. Returns undefined if its header is incomplete or memory could not be reserved. */
   #begin(): Buffer | undefined {
     const { headerBytes } = this.#framing
     if (this.#rest.length < headerBytes) return undefined

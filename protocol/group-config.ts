@@ -1,6 +1,6 @@
 /**
- * Every setting of a group, in one table. Those with Kafka's names apply to share consumers and to Kafka consumers with
- * `group.protocol=consumer`, which cannot choose these values themselves. Our own consumers and workers send them with each request.
+ * The table of group settings. Settings with Kafka names apply to share consumers and to Kafka consumers with `group.protocol=consumer`,
+ * which cannot set these values in the client. tidemark's own consumers and workers send them with each request.
  */
 import { TidemarkError } from './errors.ts'
 import { nearestName, parseSetting, type SettingType } from './topic-config.ts'
@@ -8,7 +8,7 @@ import { nearestName, parseSetting, type SettingType } from './topic-config.ts'
 /** All settings of a group, parsed. */
 export interface GroupConfig {
   readonly paused: boolean
-  /** 0, here and in the next field: the node's setting applies. */
+  /** For this field and the next, 0 means that the node's setting applies. */
   readonly consumerSessionTimeoutMs: number
   readonly consumerHeartbeatIntervalMs: number
   readonly shareOffsetReset: 'latest' | 'earliest'
@@ -17,10 +17,10 @@ export interface GroupConfig {
 }
 
 export interface GroupSetting {
-  /** The field of `GroupConfig` that has the value. */
+  /** The `GroupConfig` field that holds the parsed value. */
   readonly field: keyof GroupConfig
   readonly type: SettingType
-  /** In the form a user would write. */
+  /** The default, in the syntax that a user would enter. */
   readonly defaultText: string
   readonly text: string
 }
@@ -30,7 +30,7 @@ export const GROUP_SETTINGS: Readonly<Record<string, GroupSetting>> = {
     field: 'paused',
     type: { kind: 'boolean' },
     defaultText: 'false',
-    text: 'Whether the group gets no records for now. What its members have they may finish.',
+    text: 'Stops the delivery of records to the group. Members can finish the records that they already have.',
   },
   'consumer.heartbeat.interval.ms': {
     field: 'consumerHeartbeatIntervalMs',
@@ -48,33 +48,33 @@ export const GROUP_SETTINGS: Readonly<Record<string, GroupSetting>> = {
     field: 'shareOffsetReset',
     type: { kind: 'choice', values: ['latest', 'earliest'] },
     defaultText: 'latest',
-    text: 'Where a new share group begins. latest: with what is written from then on. earliest: with the oldest records.',
+    text: 'Where a new share group starts. latest: at the end of the log. earliest: at the oldest record.',
   },
   'share.delivery.count.limit': {
     field: 'shareAttemptsMax',
     type: { kind: 'integer', min: 1, max: 1_000_000 },
     defaultText: '5',
-    text: 'How often a record is handed out before it is a dead letter.',
+    text: 'The maximum number of delivery attempts before a record is dead-lettered.',
   },
   'share.record.lock.duration.ms': {
     field: 'shareLeaseMs',
     type: { kind: 'duration', min: 1000, max: 12 * 3_600_000 },
     defaultText: '30s',
-    text: 'How long a record stays with a member of a share group that does not acknowledge it.',
+    text: 'How long a share group member holds an unacknowledged record before it is redelivered.',
   },
 }
 
-/** A shorter session would expire during a pause for garbage collection. */
+/** A shorter session could expire during a garbage collection pause. */
 const SESSION_TIMEOUT_MIN_MS = 1000
 
 export const DEFAULT_GROUP_CONFIG: GroupConfig = parseGroupConfig({})
 
-/** The settings of a group from the texts that differ from the default. Throws `INVALID_CONFIG`. */
+/** Parses a group's overrides and applies the defaults. Throws `INVALID_CONFIG`. */
 export function parseGroupConfig(texts: Readonly<Record<string, string>>): GroupConfig {
   for (const key of Object.keys(texts)) {
     if (Object.hasOwn(GROUP_SETTINGS, key)) continue
     const nearest = nearestName(key, Object.keys(GROUP_SETTINGS))
-    const hint = nearest === undefined ? `known are ${Object.keys(GROUP_SETTINGS).join(', ')}` : `did you mean ${nearest}?`
+    const hint = nearest === undefined ? `valid settings are ${Object.keys(GROUP_SETTINGS).join(', ')}` : `did you mean ${nearest}?`
     throw new TidemarkError('INVALID_CONFIG', `unknown group setting ${JSON.stringify(key.slice(0, 80))}; ${hint}`)
   }
   const fields = Object.entries(GROUP_SETTINGS).map(([key, setting]) => [

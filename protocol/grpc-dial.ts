@@ -1,70 +1,67 @@
-/** How gRPC clients connect to a node. All clients and nodes dial through this, so that a simulated network can take its place. */
+/** Creates gRPC clients. All connections from clients and nodes go through `Dial`, so that tests can substitute a simulated network. */
 import * as grpc from '@grpc/grpc-js'
 import type { Clock } from '../runtime/runtime.ts'
 import { NEVER_MS, watchConnection, type WatchRules } from './connection-watch.ts'
-import { type GrpcSocket, secureConnections, tellConnections } from './grpc-inside.ts'
+import { type GrpcSocket, secureConnections, observeConnections } from './grpc-inside.ts'
 
 type Call = 'makeUnaryRequest' | 'makeClientStreamRequest' | 'makeBidiStreamRequest'
 
-/** The part of a grpc-js client that is used. */
+/** The subset of the grpc-js client that tidemark uses. */
 export type GrpcClient = Pick<grpc.Client, Call | 'close'>
 
-/** `address`: `host:port`. Nothing is connected before the first call. */
+/** `address` is `host:port`. The connection is opened lazily, on the first call. */
 export type Dial = (address: string, options: grpc.ChannelOptions, clock: Clock) => GrpcClient
 
-/** How connections are made safe. */
+/** TLS for outgoing connections. */
 export interface Security {
-  /** Puts TLS on a connection to `address`, or returns it as it is. Asked for every connection, because certificates change. */
+  /** Wraps the socket in TLS, or returns it unchanged. Called for each connection, because certificates can be rotated. */
   secure(socket: GrpcSocket, address: string): Promise<GrpcSocket>
-  /** Does the same for a version of grpc-js that does not let `secure` do it, with what counts now. */
+  /** Credentials with the current certificates. Fallback for grpc-js versions in which `secure` cannot be hooked in. */
   credentials(): grpc.ChannelCredentials
 }
 
-/** The options of every channel. A node that hangs or cannot be reached is noticed within eight seconds while a call waits for it. */
+/** Options for all channels. While a call is pending, a hung or unreachable node is detected within eight seconds. */
 export const CHANNEL_OPTIONS: grpc.ChannelOptions = {
-  // The largest answer: a node's limit and one batch that may pass it.
+  // Must fit the largest response: the node's fetch limit plus one batch that may exceed it.
   'grpc.max_receive_message_length': 256 * 1024 * 1024,
   'grpc.max_send_message_length': -1,
-  // How much a node may send ahead, per stream and connection. The default of 64 KiB halves the speed of large answers.
+  // The HTTP/2 window per stream and connection. The default of 64 KiB halves the throughput of large responses.
   'grpc-node.flow_control_window': 8 * 1024 * 1024,
   'grpc.keepalive_time_ms': 5000,
   'grpc.keepalive_timeout_ms': 3000,
   'grpc.keepalive_permit_without_calls': 0,
-  // The callers retry: only they know what may be sent again.
+  // Retries are left to the callers, because safety depends on the request.
   'grpc.enable_retries': 0,
   'grpc.enable_channelz': 0,
   'grpc.initial_reconnect_backoff_ms': 50,
   'grpc.use_local_subchannel_pool': 1,
-  // DNS may hold settings of gRPC, which tidemark does not use. Asking for them keeps a finished program alive when the name server is
-  // silent.
+  // tidemark does not use gRPC service configs from DNS, and the lookup delays process exit if the name server does not respond.
   'grpc.service_config_disable_resolution': 1,
-  // A node that comes back under another address is found within a second. The default of 30 is longer than its sessions.
+  // Finds a node that restarts with a new IP address within a second. The default of 30 s exceeds the node session timeout.
   'grpc.dns_min_time_between_resolutions_ms': 1000,
-  // A proxy in the environment is meant for the web. It cannot reach this machine or the nodes of a private network.
+  // Proxy environment variables are usually meant for internet traffic; such a proxy cannot reach local or private nodes.
   'grpc.enable_http_proxy': 0,
 }
 
-/**
- * grpc-js waits for ever for a node that does not accept a connection, or accepts it and then stays silent. All calls would wait with it.
- */
+/** grpc-js has no connect timeout, so calls would hang on a node that never accepts the connection or never responds. */
 const CONNECT_MAX_MS = 5000
 
-/** A connection may be quiet so many times longer while megabytes wait to leave. */
-const SENDING_QUIET = 4
+/** Multiplies the idle timeout while the socket has unsent data. */
+const SENDING_TIMEOUT_FACTOR = 4
 
-/** When a connection with these options is given up. */
+/** Derives the dead-connection timeouts from the keepalive options. */
 export function watchRulesOf(options: grpc.ChannelOptions): Omit<WatchRules, 'isAwaited'> {
   const quietMs = (options['grpc.keepalive_time_ms'] ?? NEVER_MS) + (options['grpc.keepalive_timeout_ms'] ?? 0)
-  return { quietMs, sendingMs: SENDING_QUIET * quietMs, firstByteMs: CONNECT_MAX_MS }
+  return { quietMs, sendingMs: SENDING_TIMEOUT_FACTOR * quietMs, firstByteMs: CONNECT_MAX_MS }
 }
 
 /**
- * Calls fail with UNAVAILABLE when the connection takes too long; the next call dials again. A connection is alive as long as bytes arrive,
- * even when the answer to a ping is late because it is behind them.
+ * Calls fail with UNAVAILABLE if connecting times out; the next call reconnects. A connection counts as alive while data arrives, even if a
+ * ping acknowledgement is delayed behind that data.
  */
 export const dialGrpc: Dial = (address, options, clock) => dial(address, options, clock)
 
-/** Dials as `dialGrpc` does, over connections that `security` has made safe. */
+/** Like `dialGrpc`, with TLS. */
 export function dialSecurely(security: Security): Dial {
   return (address, options, clock) => dial(address, options, clock, security)
 }
@@ -74,9 +71,9 @@ function dial(address: string, options: grpc.ChannelOptions, clock: Clock, secur
   const rules = { ...watchRulesOf(options), isAwaited: () => openCalls > 0 }
   const create = (): grpc.Client => {
     const credentials = credentialsFor(address, security)
-    // When the socket cannot be watched, the answer to a ping counts. A connection that is given up while it is made then stays open until
-    // the other end closes it.
-    const isWatched = tellConnections(credentials, (socket) => watchConnection(socket, rules))
+    // If the socket cannot be watched, fall back to gRPC keepalive pings. A connection that is abandoned while connecting then stays open
+    // until the peer closes it.
+    const isWatched = observeConnections(credentials, (socket) => watchConnection(socket, rules))
     return new grpc.Client(address, credentials, isWatched ? { ...options, 'grpc.keepalive_timeout_ms': NEVER_MS } : options)
   }
   let client = create()

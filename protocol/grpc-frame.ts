@@ -1,15 +1,14 @@
-/** Puts a message that is made of pieces into its gRPC frame, without copying the large pieces. */
+/** Builds the gRPC frame of a `ScatterMessage` without copying its large pieces. */
 import type { Writable } from 'node:stream'
-import type { ScatterMessage } from './scatter-message.ts'
 
-/** One byte of flags, 0 for a message that is not compressed, and four for the length. */
+/** One flag byte (0 for uncompressed) and a four-byte length. */
 export const HEADER_BYTES = 5
 
-/** A separate buffer costs about as much as copying so many bytes. */
+/** Smaller pieces are concatenated, because copying them is cheaper than writing a separate buffer. */
 const JOINED_BELOW_BYTES = 4096
 
-/** The frame as a row of buffers. Small pieces are joined. Large ones are not copied, so they must not change until they are sent. */
-export function frameOf(message: ScatterMessage, flags = 0): Buffer[] {
+/** Returns the frame as a list of buffers. Large pieces are not copied, so they must not be modified until they are sent. */
+export function frameOf(message: { readonly length: number; readonly pieces: readonly Uint8Array[] }, flags = 0): Buffer[] {
   const frame: Buffer[] = []
   const header = Buffer.alloc(HEADER_BYTES)
   header.writeUInt8(flags)
@@ -34,15 +33,15 @@ export function writeFrame(
   frame: readonly Buffer[],
   written: (error?: Error | null) => void,
 ): boolean {
-  let isBelowMark = true
+  let isBelowHighWaterMark = true
   stream.cork()
   for (const [index, buffer] of frame.entries())
-    isBelowMark = index < frame.length - 1 ? stream.write(buffer) : stream.write(buffer, written)
+    isBelowHighWaterMark = index < frame.length - 1 ? stream.write(buffer) : stream.write(buffer, written)
   stream.uncork()
-  return isBelowMark
+  return isBelowHighWaterMark
 }
 
-/** The message in one buffer, for grpc-js, which makes the frame itself. */
+/** Concatenates a message for grpc-js, which does its own framing. */
 export function joinPieces(pieces: readonly Uint8Array[], length: number): Buffer {
   return Buffer.concat(pieces, length)
 }

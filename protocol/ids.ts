@@ -1,8 +1,8 @@
 /**
- * Ids, and the numbers that stand for "none".
+ * Identifiers and their sentinel values.
  *
- * Offsets are plain numbers inside tidemark, and `bigint` in the interface of the client. A partition holds fewer than 2^53 records, which
- * is 285 years at a million a second, and the codecs refuse larger numbers.
+ * Offsets are `number` internally and `bigint` in the client API. A partition holds fewer than 2^53 records, which is 285 years at a
+ * million records per second, and the codecs reject larger values.
  */
 
 /** The largest offset a partition may hold (exclusive bound of all arithmetic on offsets). */
@@ -13,19 +13,19 @@ export const NO_PRODUCER_ID = -1
 export const NO_PRODUCER_EPOCH = -1
 export const NO_SEQUENCE = -1
 
-/** A partition remembers so many batches of a producer to recognise a retry. A producer has no more in flight to one partition. */
+/** The number of batches per producer that a partition tracks to detect duplicates. Also the producer's in-flight limit per partition. */
 export const DUPLICATE_WINDOW = 16
 
-/** Says that the sender does not know the leader epoch. The epoch is then not checked. */
+/** Sent when the leader epoch is unknown. Disables the epoch check. */
 export const NO_LEADER_EPOCH = -1
 
-/** One partition of a topic, by name. Names are for people and requests; the topic id decides. */
+/** A partition, identified by topic name. Names can be reused; only the topic id is unique. */
 export interface TopicPartition {
   readonly topic: string
   readonly partition: number
 }
 
-/** A node of the cluster as clients see it: where to dial. */
+/** The advertised address of a node. */
 export interface NodeAddress {
   readonly nodeId: number
   readonly host: string
@@ -37,12 +37,12 @@ export function encodeUuid(bytes: Buffer): string {
   return bytes.toString('base64url')
 }
 
-/** The topic id in a request. Undefined when the request means any topic of that name. */
+/** Decodes the topic id of a request. Undefined if the request identifies the topic by name only. */
 export function topicIdOf(bytes: Buffer): string | undefined {
   return bytes.length === 0 ? undefined : encodeUuid(bytes)
 }
 
-/** True when `text` is a well-formed id as `encodeUuid` makes it. */
+/** Whether `text` has the format of `encodeUuid`. */
 export function isUuid(text: string): boolean {
   return /^[A-Za-z0-9_-]{22}$/.test(text)
 }

@@ -1,25 +1,24 @@
 /**
- * Topics that tidemark keeps for itself. They contain names and records of other topics, so reading one requires an ACL with its exact name.
- * They can be created before they are needed, to choose the number of partitions and replicas. Their settings are fixed, and only nodes
- * write to them.
+ * Internal topics. They contain names and records of other topics, so reading one requires an ACL with its exact name. An operator can
+ * create them in advance to choose the partition count and replication factor. Their settings are fixed, and only nodes write to them.
  */
 
 /** The committed offsets and the members of consumer groups. */
 export const CONSUMER_OFFSETS_TOPIC = '__consumer_offsets'
 
-/** Who did what to which resource: JSON, by principal. */
+/** The audit log: JSON events, keyed by principal. */
 export const AUDIT_TOPIC = '__audit'
 
-/** Which jobs of queues are with whom. */
+/** The delivery state of queue jobs. */
 export const QUEUE_STATE_TOPIC = '__queue_state'
 
-/** Records that are written into their topics when they are due. */
+/** Delayed records, which are written to their target topics when they are due. */
 export const SCHEDULED_TOPIC = '__scheduled'
 
 const STATE_CONFIG = {
   'cleanup.policy': 'compact',
   durability: 'fsync',
-  // One change is one batch, so that it is seen whole or not at all.
+  // Each state change is written as a single batch to make it atomic.
   'max.message.bytes': '8MiB',
   'retention.ms': 'unlimited',
   // A new coordinator reads the whole log. Small segments are compacted early.
@@ -30,7 +29,7 @@ const STATE_CONFIG = {
 export const INTERNAL_TOPICS: ReadonlyMap<string, Readonly<Record<string, string>>> = new Map<string, Record<string, string>>([
   [CONSUMER_OFFSETS_TOPIC, STATE_CONFIG],
   [QUEUE_STATE_TOPIC, STATE_CONFIG],
-  // Has room for whatever another topic takes.
+  // Must fit the largest record that any other topic accepts.
   [SCHEDULED_TOPIC, { ...STATE_CONFIG, 'max.message.bytes': '64MiB' }],
   [AUDIT_TOPIC, { durability: 'fsync', 'retention.ms': '90d', 'retention.bytes': '1GiB', 'segment.bytes': '16MiB' }],
 ])

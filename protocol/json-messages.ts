@@ -1,9 +1,9 @@
-/** The JSON form of the messages of the contract, as protobuf defines it. Between JSON and the types of `gen/` lie the bytes of the message. */
+/** Converts gRPC API messages between protobuf JSON and the binary encoding, which the types in `gen/` read and write. */
 import { type DescMessage, type DescMethod, fromBinary, fromJson, type JsonValue, toBinary, toJson } from '@bufbuild/protobuf'
-import type { Contract } from './contract.ts'
+import type { ApiDescriptors } from './api-descriptors.ts'
 import { TidemarkError } from './errors.ts'
 
-/** The messages of one call. */
+/** JSON conversion for the request and response of one RPC. */
 export class CallMessages {
   readonly #method: DescMethod
 
@@ -11,7 +11,7 @@ export class CallMessages {
     this.#method = method
   }
 
-  /** Throws `INVALID_REQUEST` that names the field. */
+  /** Throws `INVALID_REQUEST` with the name of the invalid field. */
   encodeRequest(json: unknown): Buffer {
     const { input } = this.#method
     try {
@@ -21,24 +21,24 @@ export class CallMessages {
     }
   }
 
-  /** Fields that are zero or empty are there as well, so that people see them. */
+  /** Includes fields with default values, which protobuf JSON normally omits. */
   decodeResponse(bytes: Uint8Array): unknown {
     const { output } = this.#method
     return toJson(output, fromBinary(output, bytes), { alwaysEmitImplicit: true })
   }
 }
 
-/** `path` as in `/tidemark.v1.Cluster/DescribeTopics`. Undefined: the contract has no such call, or it is a stream. */
-export function messagesOf({ registry }: Contract, path: string): CallMessages | undefined {
+/** `path` has the form `/tidemark.v1.Cluster/DescribeTopics`. Returns undefined for unknown and streaming RPCs. */
+export function messagesOf({ registry }: ApiDescriptors, path: string): CallMessages | undefined {
   const [, service = '', call = ''] = path.split('/')
   const method = registry.getService(service)?.methods.find(({ name }) => name === call)
   return method?.methodKind === 'unary' ? new CallMessages(method) : undefined
 }
 
-/** The library names the message, and in most cases the field. */
+/** Shortens an error from the protobuf library, which names the message type and usually the field. */
 function reasonOf(error: unknown, { name }: DescMessage): string {
   const message = error instanceof Error ? error.message : String(error)
   const [, what, where, reason] = /^cannot decode (message|field) tidemark\.v1\.(\S+) from JSON: (.*)$/s.exec(message) ?? []
-  if (reason === undefined) return `the JSON is no ${name}: ${message}`
-  return what === 'field' ? `${where}: ${reason}` : `the JSON is no ${where}: ${reason}`
+  if (reason === undefined) return `the JSON is not a valid ${name}: ${message}`
+  return what === 'field' ? `${where}: ${reason}` : `the JSON is not a valid ${where}: ${reason}`
 }

@@ -1,16 +1,16 @@
-/** The messages of the contract as JSON Schema, in the form that `json-messages.ts` reads and writes. */
+/** Generates JSON Schemas for the gRPC API messages, in the format that `json-messages.ts` reads and writes. */
 import { COMMENTS } from './gen/comments.ts'
 import { type DescField, type DescMessage, ScalarType } from '@bufbuild/protobuf'
-import type { Contract } from './contract.ts'
+import type { ApiDescriptors } from './api-descriptors.ts'
 
 export type JsonSchema = Readonly<Record<string, unknown>>
 
 export interface CallSchema {
-  /** As in `tidemark.v1.Cluster`. */
+  /** The full service name, such as `tidemark.v1.Cluster`. */
   readonly service: string
   readonly name: string
   readonly description: string | undefined
-  /** Names among the schemas. */
+  /** `request` and `response` are keys of `schemas`. */
   readonly request: string
   readonly response: string
 }
@@ -18,18 +18,18 @@ export interface CallSchema {
 export interface ContractSchemas {
   /** Every unary call. */
   readonly calls: readonly CallSchema[]
-  /** By the names of messages and enums without their package. */
+  /** Keyed by type name, without the package. */
   readonly schemas: Readonly<Record<string, JsonSchema>>
 }
 
-/** `isWanted`: which of the calls, by names such as `Cluster/DescribeTopics`. */
-export function schemasOf({ registry }: Contract, isWanted: (call: string) => boolean): ContractSchemas {
+/** `includesCall` selects RPCs by name, such as `Cluster/DescribeTopics`. */
+export function schemasOf({ registry }: ApiDescriptors, includesCall: (call: string) => boolean): ContractSchemas {
   const services = [...registry].filter((type) => type.kind === 'service')
   const methods = services.flatMap((service) =>
-    service.methods.filter(({ name, methodKind }) => methodKind === 'unary' && isWanted(`${service.name}/${name}`)),
+    service.methods.filter(({ name, methodKind }) => methodKind === 'unary' && includesCall(`${service.name}/${name}`)),
   )
-  const asked = withParts(methods.map(({ input }) => input))
-  const messages = withParts(methods.flatMap(({ input, output }) => [input, output]))
+  const requestMessages = withReferencedTypes(methods.map(({ input }) => input))
+  const messages = withReferencedTypes(methods.flatMap(({ input, output }) => [input, output]))
   return {
     calls: methods.map(({ parent, name, input, output }) => ({
       service: parent.typeName,
@@ -38,21 +38,21 @@ export function schemasOf({ registry }: Contract, isWanted: (call: string) => bo
       request: input.name,
       response: output.name,
     })),
-    // Answers have every field, also one that is zero or empty. Requests may leave it out.
-    schemas: Object.fromEntries([...messages].map((message) => [message.name, messageSchema(message, !asked.has(message))])),
+    // Responses include fields with default values, so those fields are required. Requests may omit them.
+    schemas: Object.fromEntries([...messages].map((message) => [message.name, messageSchema(message, !requestMessages.has(message))])),
   }
 }
 
-/** The messages with all that they consist of. */
-function withParts(messages: readonly DescMessage[]): ReadonlySet<DescMessage> {
+/** Returns the messages and all message types that they reference, transitively. */
+function withReferencedTypes(messages: readonly DescMessage[]): ReadonlySet<DescMessage> {
   const all = new Set(messages)
-  // A set takes in what is added while it is walked.
+  // Iterating over a Set also visits the elements added during the iteration.
   for (const { fields } of all) for (const { message } of fields) if (message !== undefined) all.add(message)
   return all
 }
 
 function messageSchema({ typeName, fields }: DescMessage, isComplete: boolean): JsonSchema {
-  const required = isComplete ? fields.filter(isAlwaysThere).map(({ jsonName }) => jsonName) : []
+  const required = isComplete ? fields.filter(isAlwaysPresent).map(({ jsonName }) => jsonName) : []
   return {
     type: 'object',
     description: COMMENTS[typeName],
@@ -63,20 +63,20 @@ function messageSchema({ typeName, fields }: DescMessage, isComplete: boolean): 
   }
 }
 
-function isAlwaysThere({ fieldKind, oneof, proto }: DescField): boolean {
+function isAlwaysPresent({ fieldKind, oneof, proto }: DescField): boolean {
   return fieldKind === 'list' || fieldKind === 'map' || (fieldKind !== 'message' && oneof === undefined && !proto.proto3Optional)
 }
 
 function fieldSchema(field: DescField): JsonSchema {
-  const one = field.message ?? field.enum ?? field.scalar
+  const type = field.message ?? field.enum ?? field.scalar
   const schema =
-    one === undefined
+    type === undefined
       ? {}
-      : typeof one === 'number'
-        ? scalarSchema(one)
-        : one.kind === 'enum'
-          ? { type: 'string', enum: one.values.map(({ name }) => name) }
-          : { $ref: `#/components/schemas/${one.name}` }
+      : typeof type === 'number'
+        ? scalarSchema(type)
+        : type.kind === 'enum'
+          ? { type: 'string', enum: type.values.map(({ name }) => name) }
+          : { $ref: `#/components/schemas/${type.name}` }
   if (field.fieldKind === 'list') return { type: 'array', items: schema }
   return field.fieldKind === 'map' ? { type: 'object', additionalProperties: schema } : schema
 }
@@ -97,7 +97,7 @@ function scalarSchema(type: ScalarType): JsonSchema {
     case ScalarType.SINT64:
     case ScalarType.FIXED64:
     case ScalarType.SFIXED64:
-      // JSON has no such numbers: protobuf writes them as text.
+      // Protobuf JSON encodes 64-bit integers as strings.
       return { type: 'string', format: 'int64' }
     default:
       return { type: 'integer', format: 'int32' }

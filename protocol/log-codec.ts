@@ -1,9 +1,9 @@
 /**
- * Encodes and decodes the messages that carry record batches, without copying the batches.
+ * Zero-copy codecs for the messages that carry record batches.
  *
- * `ProduceRequest` and `FetchResponse` are read and written by hand: decoding returns slices of the received message, encoding puts the
- * batches into the frame as separate pieces. The bytes on the wire are exactly those of the generated code; a property test compares the
- * two. All other messages use the generated code.
+ * `ProduceRequest` and `FetchResponse` have handwritten codecs: decoding returns slices of the received message, and encoding passes the
+ * batches as separate pieces. The wire format is identical to that of the generated code, which a property test verifies. All other
+ * messages use the generated code.
  */
 import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
 import type * as grpc from '@grpc/grpc-js'
@@ -26,7 +26,7 @@ import { scatter } from './scatter-message.ts'
 
 export interface PartitionProduceMessage {
   readonly topic: string
-  /** 16 bytes or none. */
+  /** 16 bytes, or empty. */
   readonly topicId: Buffer
   readonly partition: number
   readonly leaderEpochPlusOne: number
@@ -47,7 +47,7 @@ export interface PartitionFetchResultMessage {
   readonly error: ErrorDetail | undefined
   readonly highWatermark: number
   readonly logStartOffset: number
-  /** Whole batches; each buffer holds one or more back to back. */
+  /** Each buffer holds one or more complete batches. */
   readonly batches: readonly Buffer[]
 }
 
@@ -199,17 +199,21 @@ export function pushBounded<T>(list: T[], item: T): void {
 
 function uint53(reader: BinaryReader): number {
   const value = Number(reader.uint64())
-  if (value > Number.MAX_SAFE_INTEGER) throw new RangeError('a number passes 2^53')
+  if (value > Number.MAX_SAFE_INTEGER) throw new RangeError('a number exceeds 2^53')
   return value
 }
 
-function decoding<T>(what: string, decode: () => T): T {
+function decoding<T>(messageType: string, decode: () => T): T {
   try {
     return decode()
   } catch (error) {
-    throw new TidemarkError('INVALID_REQUEST', `a ${what} cannot be decoded: ${error instanceof Error ? error.message : String(error)}`, {
-      cause: error,
-    })
+    throw new TidemarkError(
+      'INVALID_REQUEST',
+      `a ${messageType} cannot be decoded: ${error instanceof Error ? error.message : String(error)}`,
+      {
+        cause: error,
+      },
+    )
   }
 }
 
@@ -222,7 +226,7 @@ export const logService = {
   fetchStream: { ...LogService.fetchStream, responseSerialize: encodeFetchResponse, responseDeserialize: decodeFetchResponse },
 } as const
 
-/** What a server implements for `logService`. */
+/** The server-side handlers of `logService`. */
 export interface LogHandlers extends grpc.UntypedServiceImplementation {
   produce: grpc.handleUnaryCall<ProduceRequestMessage, ProduceResponse>
   fetch: grpc.handleUnaryCall<FetchRequest, FetchResponseMessage>

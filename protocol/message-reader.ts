@@ -1,4 +1,4 @@
-/** Reads messages in the frames of gRPC from a connection, and gives out each when it is whole. */
+/** Reads gRPC-framed messages from a connection and delivers each complete message to a callback. */
 import { TidemarkError } from './errors.ts'
 import { FrameReader } from './frame-reader.ts'
 import { HEADER_BYTES } from './grpc-frame.ts'
@@ -6,18 +6,18 @@ import { HEADER_BYTES } from './grpc-frame.ts'
 export interface MessageReaderOptions {
   readonly maxBytes: number
   message(bytes: Buffer, flags: number): void
-  /** While true, no message is given out. `proceed` goes on. */
+  /** While this returns true, no messages are delivered. Call `proceed` to resume. */
   isPaused?(): boolean
-  /** As in `Framing`; `proceed` asks again. */
+  /** See `Framing.hasRoom`. Call `proceed` to retry. */
   hasRoom?(bytes: number): boolean
-  /** What comes cannot be what it claims, or `message` threw. */
+  /** Called if a frame is invalid or `message` throws. */
   failed(error: unknown): void
 }
 
 export class MessageReader {
   readonly #options: MessageReaderOptions
   readonly #frames: FrameReader
-  /** Of the message that has begun to come. */
+  /** The flags of the message that is being received. */
   #flags = 0
 
   constructor(options: MessageReaderOptions) {
@@ -29,19 +29,19 @@ export class MessageReader {
     })
   }
 
-  /** A part of a message is here, and the rest has yet to come. */
+  /** Whether a message has been partially received. */
   get isWithinMessage(): boolean {
     return this.#frames.isWithinFrame
   }
 
-  /** Takes what has come. It may change afterwards. */
+  /** Processes received bytes. The caller can reuse the buffer afterwards. */
   push(bytes: Buffer): void {
     this.#frames.push(bytes)
     this.proceed()
     this.#frames.keepRest()
   }
 
-  /** Gives out the messages that are here. */
+  /** Delivers the complete messages that are buffered. */
   proceed(): void {
     try {
       while (this.#options.isPaused?.() !== true) {
@@ -57,7 +57,7 @@ export class MessageReader {
   #lengthIn(frame: Buffer): number {
     const { maxBytes } = this.#options
     const bytes = frame.readUInt32BE(1)
-    if (bytes > maxBytes) throw new TidemarkError('INVALID_REQUEST', `a message claims ${bytes} bytes, and may have ${maxBytes}`)
+    if (bytes > maxBytes) throw new TidemarkError('INVALID_REQUEST', `a message claims ${bytes} bytes, at most ${maxBytes} are allowed`)
     this.#flags = frame.readUInt8()
     return bytes
   }

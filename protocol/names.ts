@@ -1,4 +1,4 @@
-/** Rules for names that users choose. */
+/** Validation of topic names and group ids. */
 import { TidemarkError } from './errors.ts'
 
 /** The longest topic name. With `-<partition>` and a suffix such as `.deleted` it is still a legal file name (255 bytes). */
@@ -6,7 +6,7 @@ export const TOPIC_NAME_MAX_LENGTH = 249
 
 const TOPIC_NAME = /^[a-zA-Z0-9._-]+$/
 
-/** Throws `INVALID_TOPIC_NAME` with the broken rule unless `name` may name a topic. */
+/** Throws `INVALID_TOPIC_NAME`, stating the violated rule, if `name` is not a valid topic name. */
 export function validateTopicName(name: string): void {
   const problem = topicNameProblem(name)
   if (problem !== undefined) throw new TidemarkError('INVALID_TOPIC_NAME', `topic name ${quote(name)} ${problem}`)
@@ -16,14 +16,13 @@ function topicNameProblem(name: string): string | undefined {
   if (name.length === 0) return 'is empty'
   if (name.length > TOPIC_NAME_MAX_LENGTH) return `has ${name.length} characters, at most ${TOPIC_NAME_MAX_LENGTH} are allowed`
   if (name === '.' || name === '..') return 'is reserved'
-  if (!TOPIC_NAME.test(name)) return 'may hold only letters, digits, dot, underscore and hyphen'
+  if (!TOPIC_NAME.test(name)) return 'may contain only letters, digits, dot, underscore and hyphen'
   return undefined
 }
 
-/** The longest id of a consumer group. */
 export const GROUP_ID_MAX_LENGTH = 249
 
-/** Throws `INVALID_GROUP_ID` with the broken rule unless `id` may name a consumer group. */
+/** Throws `INVALID_GROUP_ID`, stating the violated rule, if `id` is not a valid group id. */
 export function validateGroupId(id: string): void {
   const problem = groupIdProblem(id)
   if (problem !== undefined) throw new TidemarkError('INVALID_GROUP_ID', `group id ${quote(id)} ${problem}`)
@@ -33,7 +32,7 @@ function groupIdProblem(id: string): string | undefined {
   if (id.length === 0) return 'is empty'
   if (id.length > GROUP_ID_MAX_LENGTH) return `has ${id.length} characters, at most ${GROUP_ID_MAX_LENGTH} are allowed`
   if (/\p{Cc}/u.test(id)) return 'has control characters'
-  if (!id.isWellFormed()) return 'is no well-formed text'
+  if (!id.isWellFormed()) return 'is not well-formed Unicode'
   return undefined
 }
 

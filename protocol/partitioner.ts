@@ -1,11 +1,11 @@
 /**
- * Which partition a key belongs to. The topic names the hash, so that all clients agree. The result never changes between versions; golden
- * tests check that.
+ * Maps keys to partitions. The hash function is a topic setting, so that all clients agree. The mapping must not change between versions;
+ * golden tests verify this.
  *
- * - `murmur3`: MurmurHash3 x86 32, seed 0, over the bytes of the key.
- * - `murmur2`: MurmurHash2 with Kafka's seed, what Kafka's own clients use.
+ * - `murmur3`: MurmurHash3 x86 32 with seed 0, over the key bytes.
+ * - `murmur2`: MurmurHash2 with Kafka's seed, as in Kafka's Java client.
  *
- * The partition is the hash without its sign bit, modulo the number of partitions.
+ * The partition is the hash without its sign bit, modulo the partition count.
  */
 import murmurHash3 from 'murmurhash3js'
 import { invariant } from '../runtime/invariant.ts'

@@ -1,14 +1,14 @@
-/** Memory for reads of sockets that is used again and again. Node makes a buffer for each read, and most are garbage a moment later. */
+/** A reusable buffer for socket reads. By default, Node allocates a new buffer for each read, which creates short-lived garbage. */
 import { sep } from 'node:path'
 
 const READ_BYTES = 256 * 1024
 
-/** Windows fills a buffer while other sockets are read: they cannot share one there. */
+/** On Windows, reads of different sockets overlap, so sockets cannot share a buffer. */
 const CAN_SHARE = sep === '/'
 
 let shared: Buffer | undefined
 
-/** For one socket. All may get the same: what was read has to be taken out of it before the next read begins. */
+/** Returns the read buffer for a socket. It may be shared with other sockets, so copy the data out before the next read. */
 export function readMemory(): Buffer {
   return CAN_SHARE ? (shared ??= Buffer.allocUnsafeSlow(READ_BYTES)) : Buffer.allocUnsafeSlow(READ_BYTES / 4)
 }

@@ -1,6 +1,6 @@
 /**
- * Goes through the records of a batch one by one and says where their parts lie. It allocates nothing. Offsets always increase; some may be
- * missing after compaction.
+ * Iterates over the records of a batch and exposes the byte positions of their fields, without allocating. Offsets are increasing, with
+ * gaps after compaction.
  */
 import { BATCH_HEADER_BYTES, codecOf, readAttributes, readLastOffsetDelta, readRecordCount } from './batch-header.ts'
 import { TidemarkError } from './errors.ts'
@@ -11,7 +11,7 @@ export class RecordCursor {
   readonly #recordCount: number
   readonly #lastOffsetDelta: number
   #index = 0
-  /** The record reaches from its length at `start` to `end`; what follows its timestamp begins at `restStart`. */
+  /** The record spans `start` (its length field) to `end`. The fields after the timestamp begin at `restStart`. */
   start = 0
   restStart = 0
   end = 0
@@ -23,7 +23,7 @@ export class RecordCursor {
   keyEnd = -1
   hasValue = false
 
-  /** `plain` holds the decompressed records. It is the batch itself when that is not compressed. */
+  /** `plain` holds the decompressed records. For an uncompressed batch, pass the batch itself. */
   constructor(batch: Buffer, plain: Buffer) {
     const start = codecOf(readAttributes(batch)) === 0 ? BATCH_HEADER_BYTES : 0
     this.#cursor = { buffer: plain, position: start, end: plain.length }
@@ -58,7 +58,7 @@ export class RecordCursor {
     return true
   }
 
-  /** Returns the length: -1 is null. */
+  /** Returns the length of the field, or -1 for null. */
   #skipField(): number {
     const length = readVarint(this.#cursor)
     if (length < -1 || this.#cursor.position + length > this.end)
@@ -67,7 +67,7 @@ export class RecordCursor {
     return length
   }
 
-  #corrupt(what: string): TidemarkError {
-    return new TidemarkError('CORRUPT_BATCH', `record ${this.#index} of a batch ${what}`)
+  #corrupt(problem: string): TidemarkError {
+    return new TidemarkError('CORRUPT_BATCH', `record ${this.#index} of a batch ${problem}`)
   }
 }

@@ -1,6 +1,6 @@
 /**
- * A record in JSON. JSON has no bytes, so a key, value or header that is not UTF-8 is left out, and its bytes stand in base64 under
- * `keyBase64`, `valueBase64` or `headersBase64`.
+ * The JSON representation of a record. A key, value or header that is not valid UTF-8 appears as base64 in `keyBase64`, `valueBase64` or
+ * `headersBase64` instead.
  */
 import { isUtf8 } from 'node:buffer'
 import type { RecordView } from './batch-reader.ts'

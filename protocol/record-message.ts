@@ -1,4 +1,4 @@
-/** A record by itself in a message of the contract, and as the rest of the code has records. */
+/** Converts a single record between its gRPC message and the internal representation. */
 import type { RecordView } from './batch-reader.ts'
 import type { Record as RecordMessage } from './gen/tidemark/v1/queues.ts'
 

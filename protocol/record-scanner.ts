@@ -42,7 +42,7 @@ export interface ScannerOptions {
 }
 
 export interface DecompressionPacer {
-  /** Set while this turn has decompressed enough. Resolves in the next turn. */
+  /** Set when the budget for this event loop turn is used up. Resolves in the next turn. */
   readonly pause: Promise<void> | undefined
   count(bytes: number): void
 }
@@ -59,7 +59,7 @@ export interface RecordSelector {
   accept?(record: RecordView, bytes: number): void
 }
 
-/** About the memory that a decoded record takes. */
+/** Estimates the memory usage of a decoded record. */
 export function memoryOf({ key, value, headers }: RecordView): number {
   let bytes = RECORD_OVERHEAD_BYTES + (key?.length ?? 0) + (value?.length ?? 0)
   for (const [name, content] of headers) bytes += HEADER_OVERHEAD_BYTES + name.length + (content?.length ?? 0)
@@ -85,7 +85,7 @@ export class RecordScanner {
   #cursor: Cursor = cursorOf(EMPTY)
   /** The bytes that follow those of `#cursor`. Undefined: there are none. */
   #chunks: AsyncIterator<Buffer> | undefined
-  #leftCount: number
+  #remainingRecords: number
   #previousOffset: number
   #oversizedOffset: number | undefined
 
@@ -94,7 +94,7 @@ export class RecordScanner {
     this.#batch = batch
     this.#header = checkedHeader(batch, options)
     this.#options = options
-    this.#leftCount = this.#header.recordCount
+    this.#remainingRecords = this.#header.recordCount
     this.#previousOffset = this.#header.baseOffset - 1
   }
 
@@ -141,24 +141,24 @@ export class RecordScanner {
 
   #open(codec: Codec | undefined): void {
     this.#isOpen = true
-    const packed = this.#batch.subarray(BATCH_HEADER_BYTES)
+    const compressed = this.#batch.subarray(BATCH_HEADER_BYTES)
     if (codec === undefined) {
-      this.#cursor = cursorOf(packed)
+      this.#cursor = cursorOf(compressed)
       return
     }
     const { wholeBytesMax = WHOLE_BYTES_DEFAULT, throttle = unthrottled, pacer } = this.#options
-    const plain = decompressIfSmall(codec, packed, wholeBytesMax)
-    pacer?.count(plain?.length ?? wholeBytesMax)
-    if (plain === undefined) this.#chunks = throttle(codec.decompressChunks(packed))[Symbol.asyncIterator]()
-    else this.#cursor = cursorOf(plain)
+    const uncompressed = decompressIfSmall(codec, compressed, wholeBytesMax)
+    pacer?.count(uncompressed?.length ?? wholeBytesMax)
+    if (uncompressed === undefined) this.#chunks = throttle(codec.decompressChunks(compressed))[Symbol.asyncIterator]()
+    else this.#cursor = cursorOf(uncompressed)
   }
 
-  /** Scans as far as the buffered bytes reach. Byte counts in the result start at the position of the cursor. */
+  /** Scans the buffered bytes. Byte counts in the result are relative to the cursor position. */
   #scanBuffered(selector: RecordSelector): 'end' | 'stop' | { readonly skipBytes: number } | { readonly bufferBytes: number } {
     const [cursor, header] = [this.#cursor, this.#header]
     const hasMore = this.#chunks !== undefined
     const fixedTimestamp = isAppendTime(header.attributes) ? header.maxTimestamp : undefined
-    while (this.#leftCount > 0) {
+    while (this.#remainingRecords > 0) {
       const start = cursor.position
       if (hasMore && cursor.end - start < PREFIX_BYTES_MAX) return { bufferBytes: PREFIX_BYTES_MAX }
       const length = readVarint(cursor)
@@ -167,7 +167,7 @@ export class RecordScanner {
       const timestampMs = fixedTimestamp ?? header.baseTimestamp + timestampDelta
       const offset = header.baseOffset + readVarint(cursor)
       if (end <= cursor.position || (end > cursor.end && !hasMore)) throw badRecord(header)
-      // A reader continues after the last offset it was given. With a wrong offset it would skip or repeat records.
+      // A consumer continues after the last offset it received, so an invalid offset would make it skip or repeat records.
       if (offset <= this.#previousOffset || offset > header.lastOffset) throw badOffset(header, offset)
       const choice = selector.select(offset, timestampMs)
       if (choice === 'take' && length > RECORD_BYTES_MAX) throw this.#oversized(offset, length, RECORD_BYTES_MAX, 'bytes')
@@ -177,7 +177,7 @@ export class RecordScanner {
         cursor.position = start
         return isRefused || end <= cursor.end ? 'stop' : { bufferBytes: end - start }
       }
-      this.#leftCount--
+      this.#remainingRecords--
       this.#previousOffset = offset
       if (end > cursor.end) return { skipBytes: end - cursor.position }
       cursor.position = end
@@ -185,7 +185,7 @@ export class RecordScanner {
     return 'end'
   }
 
-  /** Decodes the record whose key is at the cursor. False if the selector has no room for its headers. */
+  /** Decodes the record whose key is at the cursor. Returns false if the selector does not admit the memory for its headers. */
   #decode(selector: RecordSelector, recordEnd: number, offset: number, timestampMs: number, recordBytes: number): boolean {
     const header = this.#header
     const { buffer, position } = this.#cursor
@@ -225,14 +225,14 @@ export class RecordScanner {
   }
 
   async #skip(bytes: number): Promise<void> {
-    let leftBytes = bytes
-    while (leftBytes > this.#cursor.end - this.#cursor.position) {
-      leftBytes -= this.#cursor.end - this.#cursor.position
+    let remainingBytes = bytes
+    while (remainingBytes > this.#cursor.end - this.#cursor.position) {
+      remainingBytes -= this.#cursor.end - this.#cursor.position
       const chunk = await this.#nextChunk()
       if (chunk === undefined) throw badRecord(this.#header)
       this.#cursor = cursorOf(chunk)
     }
-    this.#cursor.position += leftBytes
+    this.#cursor.position += remainingBytes
   }
 
   async #nextChunk(): Promise<Buffer | undefined> {
@@ -254,10 +254,10 @@ export class RecordScanner {
 }
 
 /** Decompresses in one synchronous call. Undefined if the result exceeds `maxBytes`, or probably would. */
-export function decompressIfSmall(codec: Codec, packed: Buffer, maxBytes: number): Buffer | undefined {
-  if (packed.length * LOW_RATIO > maxBytes) return undefined
+export function decompressIfSmall(codec: Codec, compressed: Buffer, maxBytes: number): Buffer | undefined {
+  if (compressed.length * LOW_RATIO > maxBytes) return undefined
   try {
-    return codec.decompress(packed, maxBytes)
+    return codec.decompress(compressed, maxBytes)
   } catch (error) {
     if (TidemarkError.is(error) && error.code === 'LIMIT_EXCEEDED') return undefined
     throw error

@@ -1,4 +1,4 @@
-/** The steps that snappy and LZ4 share: copying literals, and repeating earlier bytes of the output. */
+/** Copy routines shared by the snappy and LZ4 decompressors: literals and back-references. */
 
 /** Up to this length a loop is quicker than a call into the runtime. */
 const LOOP_BYTES = 32
@@ -19,7 +19,7 @@ export function repeatCopy(output: Uint8Array, at: number, distance: number, len
     for (let index = 0; index < length; index++) output[at + index] = output[from + index] as number
     return
   }
-  // Each round repeats the whole pattern so far. That is a whole number of distances, so the pattern stays in step.
+  // Each iteration copies everything written so far. That is a multiple of `distance`, so the pattern stays aligned.
   for (let done = 0; done < length; ) {
     const count = Math.min(distance + done, length - done)
     output.copyWithin(at + done, from, from + count)

@@ -1,7 +1,6 @@
 /**
- * Encodes and decodes the answers of a leader to its followers, without copying the batches. Encoding puts the batches into the frame as
- * separate pieces, decoding returns slices of the received message. The generated code does the rest, and could read and write the same
- * bytes.
+ * A zero-copy codec for replica fetch responses. Encoding passes the batches as separate pieces, and decoding returns slices of the
+ * received message. The generated code handles all other fields, and the wire format is identical.
  */
 import { BinaryReader, BinaryWriter } from '@bufbuild/protobuf/wire'
 import type * as grpc from '@grpc/grpc-js'
@@ -9,7 +8,7 @@ import { type ReplicaFetchRequest, ReplicaFetchResponse, ReplicaFetchResult, Rep
 import { pushBounded, slice } from './log-codec.ts'
 import { scatter } from './scatter-message.ts'
 
-/** Whole batches; each buffer holds one or more back to back. */
+/** Each buffer in `batches` holds one or more complete batches. */
 export interface ReplicaFetchResultMessage extends Omit<ReplicaFetchResult, 'batches'> {
   readonly batches: readonly Buffer[]
 }
@@ -18,7 +17,7 @@ export interface ReplicaFetchResponseMessage extends Omit<ReplicaFetchResponse, 
   readonly partitions: readonly ReplicaFetchResultMessage[]
 }
 
-/** Field numbers of the contract. */
+/** Protobuf field numbers. */
 const PARTITIONS = 3
 const BATCHES = 7
 
@@ -40,22 +39,22 @@ export function encodeReplicaFetchResponse(message: ReplicaFetchResponseMessage)
 }
 
 export function decodeReplicaFetchResponse(bytes: Buffer): ReplicaFetchResponseMessage {
-  const { taken, rest } = takeOut(bytes, PARTITIONS)
+  const { taken, rest } = extractField(bytes, PARTITIONS)
   const partitions = taken.map((result) => {
-    const inside = takeOut(result, BATCHES)
+    const inside = extractField(result, BATCHES)
     return { ...ReplicaFetchResult.decode(inside.rest), batches: inside.taken.slice(-1).filter(({ length }) => length > 0) }
   })
   return { ...ReplicaFetchResponse.decode(rest), partitions }
 }
 
-/** The fields with the number `wanted` as slices of `bytes`, and the message without them. */
-function takeOut(bytes: Buffer, wanted: number): { readonly taken: Buffer[]; readonly rest: Buffer } {
+/** Returns all occurrences of field `fieldNumber` as slices of `bytes`, and the rest of the message. */
+function extractField(bytes: Buffer, fieldNumber: number): { readonly taken: Buffer[]; readonly rest: Buffer } {
   const reader = new BinaryReader(bytes)
   const taken: Buffer[] = []
   const others: Buffer[] = []
   for (let start = 0; reader.pos < bytes.length; start = reader.pos) {
     const [field, wire] = reader.tag()
-    if (field !== wanted || wire !== LENGTH_DELIMITED) {
+    if (field !== fieldNumber || wire !== LENGTH_DELIMITED) {
       reader.skip(wire, field)
       others.push(bytes.subarray(start, reader.pos))
       continue
@@ -70,7 +69,7 @@ export const replicaService = {
   fetch: { ...ReplicaService.fetch, responseSerialize: encodeReplicaFetchResponse, responseDeserialize: decodeReplicaFetchResponse },
 } as const
 
-/** What a server implements for `replicaService`. */
+/** The server-side handlers of `replicaService`. */
 export interface ReplicaHandlers extends grpc.UntypedServiceImplementation {
   fetch: grpc.handleBidiStreamingCall<ReplicaFetchRequest, ReplicaFetchResponseMessage>
 }

@@ -1,28 +1,26 @@
-/** When to try again: exponential backoff with jitter, and not before the time that the node asks for. */
+/** Retries with exponential backoff and jitter, honouring the retry-after time from the node. */
 import { type Outcome, TidemarkError } from './errors.ts'
 import type { Clock, Random, Timers } from '../runtime/runtime.ts'
 
 export const BACKOFF_FIRST_MS = 50
-/** Short, because a partition that has lost its leader has a new one within seconds, and records wait for it. */
+/** Kept short because failover takes only seconds, and the backoff adds to the latency of waiting records. */
 export const BACKOFF_MAX_MS = 500
 
-/** What retrying needs of the outside world. */
 export type RetryRuntime = { readonly clock: Clock; readonly timers: Timers; readonly random: Random }
 
 /**
- * How long to wait before retry number `attempt`, which counts from 1: between half and all of a time that doubles with each attempt.
+ * The backoff before retry number `attempt` (starting at 1): a random 50% to 100% of a ceiling that doubles with each attempt.
  *
- * If the node asked for a longer time, wait that long and up to half as much again. Otherwise all the clients it refused would come back
- * together.
+ * If the node requested a longer delay, returns 100% to 150% of that delay, so that rejected clients do not all retry at once.
  */
 export function backoffMs(attempt: number, random: Random, retryAfterMs = 0, maxMs: number = BACKOFF_MAX_MS): number {
   const ceilingMs = Math.min(maxMs, BACKOFF_FIRST_MS * 2 ** Math.min(attempt - 1, 20))
-  const ownMs = ceilingMs * (0.5 + random.float() / 2)
-  return retryAfterMs > 0 ? Math.max(ownMs, retryAfterMs * (1 + random.float() / 2)) : ownMs
+  const jitteredMs = ceilingMs * (0.5 + random.float() / 2)
+  return retryAfterMs > 0 ? Math.max(jitteredMs, retryAfterMs * (1 + random.float() / 2)) : jitteredMs
 }
 
 /** Resolves after `ms`; rejects with `CANCELLED` when `signal` aborts first. */
-export function pause(ms: number, timers: Timers, signal?: AbortSignal): Promise<void> {
+export function sleep(ms: number, timers: Timers, signal?: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
     if (signal?.aborted) {
       reject(cancelled(signal))
@@ -42,8 +40,8 @@ export function pause(ms: number, timers: Timers, signal?: AbortSignal): Promise
 
 export interface RetryOptions {
   readonly backoffMaxMs?: number | undefined
-  /** Asked after each retriable error. False: the error is final. */
-  readonly mayRepeat?: () => boolean
+  /** Called after each retriable error. Return false to stop retrying. */
+  readonly shouldRetry?: () => boolean
 }
 
 /**
@@ -55,7 +53,7 @@ export async function withRetries<T>(
   deadlineMs: number,
   signal: AbortSignal | undefined,
   attempt: () => Promise<T>,
-  { backoffMaxMs, mayRepeat }: RetryOptions = {},
+  { backoffMaxMs, shouldRetry }: RetryOptions = {},
 ): Promise<T> {
   for (let count = 1; ; count++) {
     if (signal?.aborted) throw cancelled(signal)
@@ -64,9 +62,9 @@ export async function withRetries<T>(
     } catch (caught) {
       const error = TidemarkError.from(caught)
       const waitMs = backoffMs(count, runtime.random, error.retryAfterMs, backoffMaxMs)
-      if (!error.retriable || mayRepeat?.() === false || runtime.clock.monotonic() + waitMs >= deadlineMs) throw error
-      await pause(waitMs, runtime.timers, signal)
-      // On a busy machine a pause ends late. An attempt that has no time left would only hide why the last one failed.
+      if (!error.retriable || shouldRetry?.() === false || runtime.clock.monotonic() + waitMs >= deadlineMs) throw error
+      await sleep(waitMs, runtime.timers, signal)
+      // Under load, the timer can fire after the deadline. Another attempt would time out at once and hide the real error.
       if (runtime.clock.monotonic() >= deadlineMs) throw error
     }
   }
@@ -87,7 +85,7 @@ export function untilAborted<T>(promise: Promise<T>, signal: AbortSignal | undef
 }
 
 /** Resolves when `work` does, or after `ms` milliseconds. Rejects if `work` rejects before. */
-export async function atMost(timers: Timers, ms: number, work: Promise<unknown>): Promise<void> {
+export async function waitAtMost(timers: Timers, ms: number, work: Promise<unknown>): Promise<void> {
   const late = Promise.withResolvers<void>()
   const timer = timers.after(ms, late.resolve)
   try {

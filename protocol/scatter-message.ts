@@ -1,8 +1,8 @@
 /**
- * A message made of pieces, which are not copied into one buffer.
+ * A serialized message that consists of several buffers, for scatter-gather writes.
  *
- * grpc-js expects one `Buffer` from a serialiser, and gets the joined pieces. Code that writes to the HTTP/2 stream itself calls the same
- * serialiser through `inPieces`. Messages with megabytes of record batches are then sent without a copy.
+ * grpc-js expects a single `Buffer` from a serializer, so by default the pieces are concatenated. Code that writes directly to the HTTP/2
+ * stream calls the same serializer through `inPieces`, which avoids copying large record batches.
  */
 import { joinPieces } from './grpc-frame.ts'
 
@@ -20,32 +20,32 @@ export class ScatterMessage {
   }
 }
 
-let isPiecesWanted = false
+let isScatterEnabled = false
 
-/** Called by a serialiser for its result. */
+/** Builds the return value of a serializer from its pieces. */
 export function scatter(pieces: readonly Uint8Array[]): Buffer {
   const message = new ScatterMessage(pieces)
-  // A serialiser has to return a `Buffer`. `inPieces` undoes the cast.
-  return isPiecesWanted ? (message as unknown as Buffer) : message.join()
+  // A serializer must return a `Buffer`. `inPieces` undoes the cast.
+  return isScatterEnabled ? (message as unknown as Buffer) : message.join()
 }
 
-/** The message in pieces. Undefined when the serialiser does not use `scatter`. */
+/** Serializes without concatenating. Returns undefined if the serializer does not use `scatter`. */
 export function inPieces<Message>(serialize: (message: Message) => Buffer, message: Message): ScatterMessage | undefined {
   const serialized = serializedUncopied(serialize, message)
   return serialized instanceof ScatterMessage ? serialized : undefined
 }
 
-/** The message in pieces, or in one when the serialiser does not use `scatter`. */
+/** Like `inPieces`, but returns a single piece if the serializer does not use `scatter`. */
 export function piecesOf<Message>(serialize: (message: Message) => Uint8Array, message: Message): ScatterMessage {
   const serialized = serializedUncopied(serialize, message)
   return serialized instanceof ScatterMessage ? serialized : new ScatterMessage([serialized])
 }
 
 function serializedUncopied<Message>(serialize: (message: Message) => Uint8Array, message: Message): ScatterMessage | Uint8Array {
-  isPiecesWanted = true
+  isScatterEnabled = true
   try {
     return serialize(message)
   } finally {
-    isPiecesWanted = false
+    isScatterEnabled = false
   }
 }

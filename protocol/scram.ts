@@ -1,15 +1,15 @@
-/** What both ends of SCRAM (RFC 5802, 7677) have in common: its mechanisms, and what they make of a password. */
+/** SCRAM (RFC 5802, 7677) mechanisms and key derivation, shared by client and server. */
 import { createHash, createHmac, pbkdf2 } from 'node:crypto'
 import { promisify } from 'node:util'
 
 export const SCRAM_MECHANISMS = ['SCRAM-SHA-256', 'SCRAM-SHA-512'] as const
 export type ScramMechanism = (typeof SCRAM_MECHANISMS)[number]
 
-/** Fewer are guessed too quickly; more would let a client keep a node busy that checks a password for it. */
+/** Fewer iterations make brute-forcing too cheap. More would let a client tie up the node that verifies its password. */
 export const ITERATIONS_MIN = 4096
 export const ITERATIONS_MAX = 100_000
 
-/** What the cluster salts new passwords with. */
+/** The salt length for new passwords. */
 export const SALT_BYTES = 16
 
 export function isScramMechanism(name: string): name is ScramMechanism {
@@ -18,13 +18,13 @@ export function isScramMechanism(name: string): name is ScramMechanism {
 
 const derive = promisify(pbkdf2)
 
-/** The costly step from a password to its keys (`Hi` in the RFC). In a thread of its own. */
+/** Derives the salted password (`Hi` in the RFC). This is expensive, so it runs in the thread pool. */
 export function saltPassword(mechanism: ScramMechanism, password: string, salt: Uint8Array, iterations: number): Promise<Buffer> {
   const digest = digestOf(mechanism)
   return derive(Buffer.from(password, 'utf8'), salt, iterations, digest === 'sha256' ? 32 : 64, digest)
 }
 
-/** The client proves that it has the first of these; the node knows only its digest, and proves that it has the second. */
+/** The client proves that it has `clientKey`, of which the node stores only the hash. The node proves that it has `serverKey`. */
 export function keysOf(mechanism: ScramMechanism, saltedPassword: Uint8Array): { readonly clientKey: Buffer; readonly serverKey: Buffer } {
   return { clientKey: hmac(mechanism, saltedPassword, 'Client Key'), serverKey: hmac(mechanism, saltedPassword, 'Server Key') }
 }

@@ -3,16 +3,16 @@ import { isUtf8 } from 'node:buffer'
 import { TextDecoder } from 'node:util'
 import { type ErrorCode, TidemarkError } from './errors.ts'
 
-const MARKS: readonly (readonly [string, Buffer])[] = [
+const BYTE_ORDER_MARKS: readonly (readonly [string, Buffer])[] = [
   ['utf-8', Buffer.from([0xef, 0xbb, 0xbf])],
   ['utf-16le', Buffer.from([0xff, 0xfe])],
   ['utf-16be', Buffer.from([0xfe, 0xff])],
 ]
 
-/** How many bytes are examined to recognise UTF-16 without a mark. */
+/** The number of bytes examined to detect UTF-16 without a byte order mark. */
 const SAMPLE_BYTES = 1024
 
-/** Decodes a whole file, with each line ended by \n. Throws `INVALID_CONFIG` with its name when the file has no mark and is not UTF-8. */
+/** Decodes a file and normalizes line endings to \n. Throws `INVALID_CONFIG`, with `name` in the message, if the encoding is invalid. */
 export function decodeText(bytes: Buffer, name: string): string {
   const marked = markOf(bytes)?.[0]
   const guess = marked === undefined ? unmarkedUtf16(bytes) : undefined
@@ -23,7 +23,7 @@ export function decodeText(bytes: Buffer, name: string): string {
     const lines = bytes.toString('latin1').split('\n')
     const line = lines.findIndex((text) => !isUtf8(Buffer.from(text, 'latin1'))) + 1
     if (marked === undefined || marked === 'utf-8') throw notUtf8(name, `is not UTF-8 in line ${line}`, 'windows-1252')
-    throw notUtf8(name, `begins with the mark of ${marked} and is not written in it`, marked)
+    throw notUtf8(name, `has a ${marked} byte order mark but is not valid ${marked}`, marked)
   }
 }
 
@@ -49,24 +49,24 @@ function notUtf8(name: string, problem: string, encoding: string): TidemarkError
 }
 
 export function markOf(bytes: Buffer): readonly [string, Buffer] | undefined {
-  return MARKS.find(([, mark]) => bytes.subarray(0, mark.length).equals(mark))
+  return BYTE_ORDER_MARKS.find(([, mark]) => bytes.subarray(0, mark.length).equals(mark))
 }
 
-/** True while only the beginning of a mark has come. Any other line is passed on at once, without waiting for the next. */
+/** Whether `bytes` is an incomplete byte order mark. Only then does a streaming reader need to wait for more input. */
 export function mayBecomeMark(bytes: Buffer): boolean {
-  return MARKS.some(([, mark]) => bytes.length < mark.length && mark.subarray(0, bytes.length).equals(bytes))
+  return BYTE_ORDER_MARKS.some(([, mark]) => bytes.length < mark.length && mark.subarray(0, bytes.length).equals(bytes))
 }
 
-/** Recognises UTF-16: most letters are ASCII, and each has a zero beside it. */
+/** Detects UTF-16 without a byte order mark: most code units are an ASCII byte next to a zero byte. */
 export function unmarkedUtf16(bytes: Buffer): string | undefined {
   const pairs = Math.floor(Math.min(bytes.length, SAMPLE_BYTES) / 2)
-  const isWritten = (letter: number, zero: number): boolean => {
+  const matchesByteOrder = (letter: number, zero: number): boolean => {
     let count = 0
     for (let at = 0; at < pairs * 2; at += 2) if (bytes[at + zero] === 0 && isAsciiText(bytes[at + letter] ?? 0)) count++
     return pairs > 1 && count * 2 > pairs
   }
-  if (isWritten(0, 1)) return 'utf-16le'
-  return isWritten(1, 0) ? 'utf-16be' : undefined
+  if (matchesByteOrder(0, 1)) return 'utf-16le'
+  return matchesByteOrder(1, 0) ? 'utf-16be' : undefined
 }
 
 function isAsciiText(byte: number): boolean {

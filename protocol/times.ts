@@ -1,95 +1,98 @@
 /**
- * Points in time, as people write them and as messages do. There is one rule for commands, options and the library:
+ * Parses and formats points in time. The CLI, settings and the library accept the same forms:
  *
  * ```
- * 2026-12-15                   midnight UTC        2026-12-15T10:00:00+01:00    a moment; without a zone it is UTC
- * 1797292800000                milliseconds        1797292800                   ten digits: seconds
- * -1h                          before now
+ * 2026-12-15                  midnight UTC
+ * 2026-12-15T10:00:00+01:00   date and time; UTC if there is no offset
+ * 1797292800000               Unix time in milliseconds
+ * 1797292800                  Unix time in seconds (ten digits)
+ * -1h                         relative to now
  * ```
- * A text with two possible meanings is refused, with what to write instead.
+ * Ambiguous input is rejected, and the error suggests an unambiguous form.
  */
 import { TidemarkError } from './errors.ts'
 import { parseDuration } from './units.ts'
 
 /**
- * A point in time: a Date, a number of milliseconds since 1970 (one of ten digits: seconds), a date such as `2026-12-15T10:00:00Z`, which
- * is UTC unless it says otherwise, or `-1h`.
+ * A point in time: a Date, Unix time in milliseconds (a ten-digit number is read as seconds), an ISO 8601 string such as
+ * `2026-12-15T10:00:00Z` (UTC unless it has an offset), or a relative time such as `-1h`.
  */
 export type Time = Date | number | string
 
 /**
- * A date at the beginning of a text, in ISO 8601 or as databases and logs print it: year, month, day, hour, minute, second, fraction, zone.
- * Parts may be missing from the end.
+ * Matches a leading date in ISO 8601 or common database and log formats. Captures year, month, day, hour, minute, second, fraction and
+ * zone; trailing parts are optional.
  */
 const DATE =
   /^(\d{4})-(\d\d?)(?:-(\d\d?)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d{1,9}))?)?(?!\d)(?: ?(Z|UTC|GMT|[+-]\d\d(?::?\d\d)?)(?!\w))?)?)?(?!\d)/i
 
-/** 2026, 202612, 20261215 and so on. To a person these are dates; as milliseconds they lie in early 1970. */
+/** 2026, 202612, 20261215 and so on: probably meant as dates, but also valid as milliseconds in early 1970. */
 const DATE_WITHOUT_HYPHENS = /^(?:19|20)\d\d(?:(?:0[1-9]|1[0-2])(?:(?:0[1-9]|[12]\d|3[01])(?:\d{4}|\d{6})?)?)?$/
 
-/** Seconds have ten digits from September 2001 until 2286. Milliseconds had so few only in early 1970. */
+/** Unix time in seconds has ten digits from September 2001 until 2286. In milliseconds, ten digits would be early 1970. */
 const SECONDS_MIN = 1e9
 const SECONDS_MAX = 1e10
-/** From here to `SECONDS_MIN` a number may be seconds of 1973 to 2001, or milliseconds of January 1970. */
-const UNCLEAR_MIN = 1e8
+/** Numbers from here to `SECONDS_MIN` are ambiguous: seconds (1973 to 2001) or milliseconds (January 1970). */
+const AMBIGUOUS_MIN = 1e8
 /** As microseconds this is in 1973, as milliseconds in 5138. */
 const MICROSECONDS_MIN = 1e14
-/** Microseconds have fewer digits until 5138; nanoseconds have had as many since 1973. */
+/** As nanoseconds this is in 1973, as microseconds in 5138. */
 const NANOSECONDS_MIN = 1e17
 
 /**
- * The time in whole milliseconds since 1970, rounded up: records have whole milliseconds, so those at or after a fraction begin at the next
- * one. Throws `INVALID_TIMESTAMP` for what is no time, and for what may be two.
+ * Returns Unix time in milliseconds. Fractions are rounded up, because record timestamps are whole milliseconds and lookups mean "at or
+ * after". Throws `INVALID_TIMESTAMP` for invalid or ambiguous input.
  */
 export function parseTime(time: Time, nowMs: number): number {
   const timeMs = typeof time === 'string' ? timeOfText(time.trim(), nowMs) : time instanceof Date ? time.getTime() : timeOfNumber(time)
-  if (!Number.isFinite(timeMs)) throw wrong(time, `is not a time: ${WHAT_TO_WRITE}`)
+  if (!Number.isFinite(timeMs)) throw invalidTime(time, `is not a time: ${FORMAT_HINT}`)
   return Math.max(0, Math.ceil(timeMs))
 }
 
-/** How many characters at the beginning of `text` are a date. For callers who separate times by characters that dates contain. */
+/** The length of the date at the start of `text`. Used to split lists whose separator can also occur inside a date. */
 export function dateLength(text: string): number {
   return DATE.exec(text)?.[0].length ?? 0
 }
 
-const WHAT_TO_WRITE = 'use a date such as 2026-12-15 or 2026-12-15T10:00:00Z, milliseconds since 1970, or -1h'
+const FORMAT_HINT = 'use a date such as 2026-12-15 or 2026-12-15T10:00:00Z, milliseconds since 1970, or -1h'
 
 function timeOfText(text: string, nowMs: number): number {
   if (/^-\d/.test(text)) return nowMs - durationBefore(text)
-  if (DATE_WITHOUT_HYPHENS.test(text)) throw wrong(text, `may be a date or milliseconds since 1970: write ${hyphened(text)} for the date`)
+  if (DATE_WITHOUT_HYPHENS.test(text))
+    throw invalidTime(text, `may be a date or milliseconds since 1970: write ${hyphened(text)} for the date`)
   if (/^\d+(\.\d+)?$/.test(text)) return timeOfNumber(Number(text))
   const date = DATE.exec(text)
   return date?.[0] === text ? timeOfDate(date) : Number.NaN
 }
 
-/** A number without a unit is refused: few who write -3 mean milliseconds. */
+/** Rejects a number without a unit, because `-3` is unlikely to mean milliseconds. */
 function durationBefore(text: string): number {
   const duration = text.slice(1)
-  if (Number(duration) > 0) throw wrong(text, `has no unit: write ${text}m, ${text}h or ${text}d`)
+  if (Number(duration) > 0) throw invalidTime(text, `has no unit: write ${text}m, ${text}h or ${text}d`)
   try {
     return parseDuration(duration, 'the time')
   } catch {
-    throw wrong(text, `is not a time: ${WHAT_TO_WRITE}`)
+    throw invalidTime(text, `is not a time: ${FORMAT_HINT}`)
   }
 }
 
 function timeOfNumber(number: number): number {
   if (number >= SECONDS_MIN && number < SECONDS_MAX) return number * 1000
-  if (number >= UNCLEAR_MIN && number < SECONDS_MIN)
-    throw wrong(number, `may be seconds or milliseconds since 1970: write ${number * 1000} if it is seconds, or a date`)
+  if (number >= AMBIGUOUS_MIN && number < SECONDS_MIN)
+    throw invalidTime(number, `may be seconds or milliseconds since 1970: write ${number * 1000} if it is seconds, or a date`)
   if (number >= MICROSECONDS_MIN)
-    throw wrong(number, 'is too large for milliseconds since 1970: a time in microseconds or nanoseconds is to be divided first')
+    throw invalidTime(number, 'is too large for milliseconds since 1970: convert microseconds or nanoseconds to milliseconds')
   return number
 }
 
-/** `Date` turns a day that does not exist, such as 31 April, into another one. So the day is checked first. */
+/** Checks the day explicitly, because `Date` rolls an invalid day such as 31 April over into the next month. */
 function timeOfDate(date: RegExpExecArray): number {
   const [text, year = '', month = '', day = '1', hour = '0', minute = '00', second = '00', fraction = '', zone = 'Z'] = date
   const daysInMonth = new Date(Date.UTC(Number(year), Number(month), 0)).getUTCDate()
   const offset = /^[+-]/.test(zone) ? `${zone.slice(0, 3)}:${zone.slice(3).replace(':', '') || '00'}` : 'Z'
   const clock = `${hour.padStart(2, '0')}:${minute}:${second}.${fraction.slice(0, 3).padEnd(3, '0')}`
   const timeMs = Date.parse(`${year}-${month.padStart(2, '0')}-${day.padStart(2, '0')}T${clock}${offset}`)
-  if (Number.isNaN(timeMs) || Number(day) > daysInMonth) throw wrong(text, 'does not exist: look at the month, the day and the hour')
+  if (Number.isNaN(timeMs) || Number(day) > daysInMonth) throw invalidTime(text, 'does not exist: check the month, the day and the hour')
   return timeMs
 }
 
@@ -98,7 +101,7 @@ function hyphened(digits: string): string {
   return `${year}-${month}-${day}`
 }
 
-function wrong(time: unknown, problem: string): TidemarkError {
+function invalidTime(time: unknown, problem: string): TidemarkError {
   return new TidemarkError('INVALID_TIMESTAMP', `${typeof time === 'string' ? JSON.stringify(time) : String(time)} ${problem}`)
 }
 
@@ -109,25 +112,25 @@ const SPAN_UNITS = [
   ['second', 1000],
 ] as const
 
-/** A span for people, in the largest unit of which it has at least two, rounded: `8 days`, `36 hours`, `1 second`. */
-export function spanOf(ms: number): string {
+/** Formats a duration, rounded to the largest unit that fits at least twice: `8 days`, `36 hours`, `1 second`. */
+export function formatTimeSpan(ms: number): string {
   const [name, unitMs] = SPAN_UNITS.find(([, candidateMs]) => ms >= 2 * candidateMs) ?? (['second', 1000] as const)
   const count = Math.max(1, Math.round(ms / unitMs))
   return `${count} ${name}${count === 1 ? '' : 's'}`
 }
 
-/** `2026-12-21T12:00:00.000Z`, or the number itself when no date is that far away. */
+/** Formats as `2026-12-21T12:00:00.000Z`, or as a plain number if the value is outside the range of `Date`. */
 export function isoOf(ms: number): string {
   const date = new Date(ms)
   return Number.isNaN(date.getTime()) ? String(ms) : date.toISOString()
 }
 
-/** Says that a timestamp is not in milliseconds since 1970 but in another unit, when that is certain. Undefined when it may be right. */
-export function unitMistake(timestamp: number): string | undefined {
-  const wrong = unitOf(timestamp)
-  if (wrong === undefined) return undefined
-  const [unit, meantMs] = wrong
-  return `timestamp ${timestamp} is in ${unit} since 1970 (${isoOf(meantMs)}), and records have milliseconds: ${meantMs}`
+/** Returns an error message if the timestamp is clearly in seconds, microseconds or nanoseconds instead of milliseconds. */
+export function timestampUnitProblem(timestamp: number): string | undefined {
+  const detected = unitOf(timestamp)
+  if (detected === undefined) return undefined
+  const [unit, intendedMs] = detected
+  return `timestamp ${timestamp} is in ${unit} since 1970 (${isoOf(intendedMs)}), but record timestamps are in milliseconds: use ${intendedMs}`
 }
 
 function unitOf(timestamp: number): readonly [string, number] | undefined {

@@ -1,7 +1,7 @@
 /**
- * Every setting of a topic, in one table. Validation, `topic create`, `config describe` and docs/configuration.md are all made from it.
+ * The table of topic settings. It drives validation, `topic create`, `config describe` and docs/configuration.md.
  *
- * Values are sent and stored as the text that the user wrote. `TopicConfig` has all of them parsed and validated.
+ * Values are sent and stored as the strings that the user entered. `TopicConfig` holds the parsed and validated values.
  */
 import { TidemarkError } from './errors.ts'
 import { parseJavaDouble, parseJavaLong, splitList } from './java-values.ts'
@@ -9,17 +9,17 @@ import { checkKept, keptSetting } from './kept-settings.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from './units.ts'
 
 /**
- * What an acknowledgement means. `fsync`: the record is on disk on every replica in sync. `replicated`: it is in the memory of every
- * replica in sync, and on disk within a second. `none`: it is in the memory of the leader, and any crash may lose it.
+ * Where a record is stored when it is acknowledged. `fsync`: on disk on every in-sync replica. `replicated`: in memory on every in-sync
+ * replica, and on disk within a second. `none`: in the leader's memory, so a crash can lose it.
  */
 export type Durability = 'fsync' | 'replicated' | 'none'
-/** The hash that picks the partition of a key. `murmur2` is the one of Apache Kafka's own clients. */
+/** The hash function that maps keys to partitions. Kafka's Java client uses `murmur2`. */
 export type PartitionerName = 'murmur3' | 'murmur2'
 export type TimestampType = 'create' | 'append'
-/** Empty: records are neither deleted nor compacted. */
+/** With the empty policy, records are neither deleted nor compacted. */
 export type CleanupPolicy = '' | 'delete' | 'compact' | 'delete,compact' | 'compact,delete'
 
-/** The effective settings of a topic. Times in milliseconds, sizes in bytes; `Infinity` stands for "no limit". */
+/** The effective settings of a topic. Durations are in milliseconds and sizes in bytes; `Infinity` means unlimited. */
 export interface TopicConfig {
   readonly partitioner: PartitionerName
   readonly durability: Durability
@@ -58,22 +58,22 @@ interface Range {
 
 /** How the value of a setting is parsed. */
 export interface ValueRules {
-  /** Its range is that of the effective value. */
+  /** The type and range of the effective value. */
   readonly type: SettingType
-  /** The wider range that Kafka accepts. A value outside the range of `type` is stored as given, and acts as the nearest limit. */
+  /** The wider range that Kafka accepts. A value outside the range of `type` is stored as given and clamped when it is applied. */
   readonly accepted?: Range
   /** The value is a comma-separated list, which may be empty. */
   readonly list?: boolean
-  /** By choice, Kafka's name for it. Both are accepted. */
+  /** Maps each choice to its Kafka name. Both spellings are accepted. */
   readonly kafkaValues?: Readonly<Record<string, string>>
 }
 
 export interface TopicSetting extends ValueRules {
-  /** The field of `TopicConfig` that has the value. */
+  /** The `TopicConfig` field that holds the parsed value. */
   readonly field: keyof TopicConfig
-  /** In the form a user would write. */
+  /** The default, in the syntax that a user would enter. */
   readonly defaultText: string
-  /** May not change once the topic exists. */
+  /** Cannot be changed after the topic is created. */
   readonly fixed?: boolean
   /** A deprecated setting that applies where this one is not set. */
   readonly formerKey?: string
@@ -93,81 +93,81 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     type: { kind: 'choice', values: ['murmur3', 'murmur2'] },
     defaultText: 'murmur3',
     fixed: true,
-    text: "The hash that picks the partition of a key. All clients follow it. murmur2 is what Apache Kafka's own clients use.",
+    text: "The hash function that maps keys to partitions, used by all clients. murmur2 matches Kafka's Java client.",
   },
   durability: {
     field: 'durability',
     type: { kind: 'choice', values: ['fsync', 'replicated', 'none'] },
     defaultText: 'fsync',
-    text: "What an acknowledgement means. fsync: on disk on every replica that counts, nothing is lost while one such disk survives. replicated: in the page cache of every replica that counts, synced within a second; lost when all those machines lose power together. none: in the leader's memory; any crash loses the tail.",
+    text: "Where a record is stored when it is acknowledged. fsync: on disk on every in-sync replica; it survives as long as one of those disks does. replicated: in the page cache of every in-sync replica, and fsynced within a second; it can be lost if all those machines lose power at once. none: in the leader's memory; a crash loses the most recent records.",
   },
   'min.insync.replicas': {
     field: 'minInsyncReplicas',
     type: { kind: 'integer', min: 1, max: INT_MAX },
     defaultText: '1',
-    text: 'Writes are refused while fewer replicas are in sync. A partition with fewer replicas than this needs all of them. The default is 2 for a topic created with three replicas or more.',
+    text: 'The minimum ISR size; writes are rejected while the ISR is smaller. Capped at the replication factor. The default is 2 for a topic created with three or more replicas.',
   },
   'max.message.bytes': {
     field: 'maxMessageBytes',
     type: { kind: 'size', min: 0, max: 64 * MIB },
     accepted: { min: 0, max: INT_MAX },
     defaultText: '1MiB',
-    text: 'The largest record batch accepted, as sent (after compression). The request that carries it must also fit into limits.request_bytes.',
+    text: 'The maximum size of a record batch after compression. The produce request must also fit within limits.request_bytes.',
   },
   'max.decompressed.message.bytes': {
     field: 'maxDecompressedBytes',
     type: { kind: 'size', min: 1, max: 64 * MIB },
     accepted: { min: 1, max: INT_MAX },
     defaultText: '64MiB',
-    text: 'The largest size of a compressed record batch after decompression.',
+    text: 'The maximum size of a compressed record batch after decompression.',
   },
   'cleanup.policy': {
     field: 'cleanupPolicy',
     type: { kind: 'choice', values: ['delete', 'compact', 'delete,compact', 'compact,delete'] },
     defaultText: 'delete',
     list: true,
-    text: 'What happens to old data. delete: whole segments go when they pass retention.ms or retention.bytes. compact: of each key the newest record stays, and every record needs a key. Both may be named. Empty: all records are kept.',
+    text: 'How old data is removed. delete: segments are deleted when they exceed retention.ms or retention.bytes. compact: the latest record for each key is kept, and every record needs a key. You can specify both. If empty, all records are kept.',
   },
   'min.cleanable.dirty.ratio': {
     field: 'minCleanableDirtyRatio',
     type: { kind: 'ratio', min: 0, max: 1 },
     defaultText: '0.5',
-    text: 'A log is compacted when this share of it, by bytes, was written since the last time. Smaller: fewer superseded records, more work.',
+    text: 'Compaction starts when this fraction of the log, by size, is uncompacted. A lower value leaves fewer obsolete records but compacts more often.',
   },
   'delete.retention.ms': {
     field: 'deleteRetentionMs',
     type: { kind: 'duration', min: 0, max: YEARS_MS },
     accepted: atLeast(0),
     defaultText: '1d',
-    text: 'How long a record without a value, which deletes its key, stays in a compacted log. Whoever reads the log from its start within this time sees every deletion.',
+    text: 'How long tombstones (records with a null value) are retained in a compacted log. A consumer that reads the whole log within this time sees every deletion.',
   },
   'min.compaction.lag.ms': {
     field: 'minCompactionLagMs',
     type: { kind: 'duration', min: 0, max: YEARS_MS },
     accepted: atLeast(0),
     defaultText: '0ms',
-    text: 'Records younger than this are not compacted away.',
+    text: 'The minimum age of a record before compaction can remove it.',
   },
   'max.compaction.lag.ms': {
     field: 'maxCompactionLagMs',
     type: { kind: 'duration', min: 100, max: YEARS_MS, unlimited: true },
     accepted: atLeast(1),
     defaultText: 'unlimited',
-    text: 'A log with uncompacted records older than this is compacted whatever its dirty ratio, and its active segment is closed by then.',
+    text: 'The maximum time that a record stays uncompacted. After that, the active segment is rolled and the log is compacted regardless of its dirty ratio.',
   },
   'retention.ms': {
     field: 'retentionMs',
     type: { kind: 'duration', min: 0, max: YEARS_MS, unlimited: true },
     accepted: atLeast(0),
     defaultText: '7d',
-    text: 'Records older than this may be deleted. One that is old when it is written, such as copied history, is kept as long from then on. unlimited: never by age.',
+    text: 'Records older than this can be deleted. For records that are already old when they are written, such as mirrored history, the period starts at the time of writing. unlimited disables time-based retention.',
   },
   'retention.bytes': {
     field: 'retentionBytes',
     type: { kind: 'size', min: 0, max: Number.MAX_SAFE_INTEGER, unlimited: true },
     accepted: atLeast(Number.NEGATIVE_INFINITY),
     defaultText: 'unlimited',
-    text: 'The size a partition may reach before its oldest segments are deleted. unlimited: never by size.',
+    text: 'The maximum size of a partition before its oldest segments are deleted. unlimited disables size-based retention.',
   },
   'retention.hold.unfinished': {
     field: 'holdsUnfinished',
@@ -180,28 +180,28 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     type: { kind: 'size', min: 64 * 1024, max: INT_MAX },
     accepted: { min: 14, max: INT_MAX },
     defaultText: '256MiB',
-    text: 'A log continues in a new segment file when the present one would grow beyond this. Retention works on whole segments.',
+    text: 'The maximum size of a segment file. Retention deletes whole segments.',
   },
   'segment.ms': {
     field: 'segmentMs',
     type: { kind: 'duration', min: 100, max: YEARS_MS },
     accepted: atLeast(1),
     defaultText: '7d',
-    text: 'A log continues in a new segment file when the oldest record of the present one is older than this.',
+    text: 'The active segment is rolled when its oldest record is older than this.',
   },
   'index.interval.bytes': {
     field: 'indexIntervalBytes',
     type: { kind: 'size', min: 512, max: MIB },
     accepted: { min: 0, max: INT_MAX },
     defaultText: '4KiB',
-    text: 'One index entry per this many bytes of log. Smaller: faster look-ups, larger indexes.',
+    text: 'The number of log bytes between index entries. A lower value gives faster lookups and larger indexes.',
   },
   'message.timestamp.type': {
     field: 'timestampType',
     type: { kind: 'choice', values: ['create', 'append'] },
     kafkaValues: { create: 'CreateTime', append: 'LogAppendTime' },
     defaultText: 'create',
-    text: "create: the producer's timestamp stays. append: the leader stamps its own clock on every batch.",
+    text: "create: keep the producer's timestamp. append: replace it with the time at which the leader appends the batch.",
   },
   'message.timestamp.before.max.ms': {
     field: 'timestampBeforeMaxMs',
@@ -209,7 +209,7 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     accepted: atLeast(0),
     formerKey: 'message.timestamp.difference.max.ms',
     defaultText: 'unlimited',
-    text: "How far in the past a producer's timestamp may lie; earlier ones are refused.",
+    text: 'Records with a timestamp further in the past than this are rejected.',
   },
   'message.timestamp.after.max.ms': {
     field: 'timestampAfterMaxMs',
@@ -217,18 +217,17 @@ export const TOPIC_SETTINGS: Readonly<Record<string, TopicSetting>> = {
     accepted: atLeast(0),
     formerKey: 'message.timestamp.difference.max.ms',
     defaultText: '1h',
-    text: "How far in the future a producer's timestamp may lie; later ones are refused, because they would keep data from expiring.",
+    text: 'Records with a timestamp further in the future than this are rejected, because they would delay retention.',
   },
   'file.delete.delay.ms': {
     field: 'fileDeleteDelayMs',
     type: { kind: 'duration', min: 0, max: DAY_MS },
     accepted: atLeast(0),
     defaultText: '1m',
-    text: 'How long the files of deleted segments stay on disk under another name, so that reads under way can finish.',
+    text: 'How long the files of a deleted segment are kept under a temporary name, so that reads in progress can finish.',
   },
 }
 
-/** Whether the log is compacted: the newest record of each key stays. */
 export function isCompacted({ cleanupPolicy }: Pick<TopicConfig, 'cleanupPolicy'>): boolean {
   return cleanupPolicy.includes('compact')
 }
@@ -238,7 +237,6 @@ export function isRetentionLimited({ cleanupPolicy }: Pick<TopicConfig, 'cleanup
   return cleanupPolicy.includes('delete')
 }
 
-/** The word for "no limit". */
 export const UNLIMITED = 'unlimited'
 
 type Texts = Readonly<Record<string, string>>
@@ -274,7 +272,7 @@ export function checkTopicConfig(texts: Texts): void {
 
 export const DEFAULT_TOPIC_CONFIG: TopicConfig = parseTopicConfig({})
 
-/** The table's entry for `key`. Throws `INVALID_CONFIG` with the nearest known key. */
+/** Looks up `key` in `TOPIC_SETTINGS`. Throws `INVALID_CONFIG`, suggesting a similar key, if it is unknown. */
 export function topicSetting(key: string): TopicSetting {
   const setting = Object.hasOwn(TOPIC_SETTINGS, key) ? TOPIC_SETTINGS[key] : undefined
   if (setting !== undefined) return setting
@@ -285,7 +283,7 @@ export function topicSetting(key: string): TopicSetting {
   )
 }
 
-/** The effective value of a text in tidemark's or Kafka's syntax. Throws `INVALID_CONFIG` naming the key, the value and what is allowed. */
+/** Parses a value in tidemark's or Kafka's syntax. Throws `INVALID_CONFIG` with the key, the value and the allowed values. */
 export function parseTopicSetting(key: string, rules: ValueRules, given: string): string | number | boolean {
   const { type, accepted, list, kafkaValues = {} } = rules
   const text = given.trim()
@@ -311,7 +309,7 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
   }
 }
 
-/** Parses a text in tidemark's syntax only. Throws `INVALID_CONFIG` naming the key, the value and what is allowed. */
+/** Parses a value in tidemark's syntax only. Throws `INVALID_CONFIG` with the key, the value and the allowed values. */
 export function parseSetting(key: string, { type }: { readonly type: SettingType }, text: string): string | number | boolean {
   switch (type.kind) {
     case 'boolean':
@@ -346,28 +344,28 @@ function isUnlimited(text: string): boolean {
 function inRange(key: string, value: number, { min, max }: Range, format: (value: number) => string): number {
   if (value >= min && value <= max) return value
   const allowed = max === Number.POSITIVE_INFINITY ? `${format(min)} or more` : `${format(min)} to ${format(max)}`
-  throw new TidemarkError('INVALID_CONFIG', `${key} is ${format(value)}, allowed is ${allowed}`)
+  throw new TidemarkError('INVALID_CONFIG', `${key} is ${format(value)}, expected ${allowed}`)
 }
 
-/** A longer name is not a mistyped setting. Comparing takes time in proportion to the length, so it is not tried. */
-const TYPED_LENGTH_MAX = 100
+/** Longer input cannot be a typo, and computing its edit distance would be expensive. */
+const SUGGESTION_INPUT_LENGTH_MAX = 100
 
-/** The name that a person probably meant: the nearest by edit distance. Undefined when none is near. */
-export function nearestName(wrong: string, names: readonly string[]): string | undefined {
-  if (wrong.length > TYPED_LENGTH_MAX) return undefined
+/** Suggests the closest of `names` by edit distance, or undefined if none is close. */
+export function nearestName(input: string, names: readonly string[]): string | undefined {
+  if (input.length > SUGGESTION_INPUT_LENGTH_MAX) return undefined
   let nearest: string | undefined
-  let farthest = Math.max(2, Math.floor(wrong.length / 3))
+  let maxDistance = Math.max(2, Math.floor(input.length / 3))
   for (const name of names) {
     // The distance of two names is at least the difference of their lengths.
-    const distance = Math.abs(name.length - wrong.length) > farthest ? Number.POSITIVE_INFINITY : editDistance(wrong, name)
-    if (distance > farthest) continue
+    const distance = Math.abs(name.length - input.length) > maxDistance ? Number.POSITIVE_INFINITY : editDistance(input, name)
+    if (distance > maxDistance) continue
     nearest = name
-    farthest = distance - 1
+    maxDistance = distance - 1
   }
   return nearest
 }
 
-/** Computes the distances row by row, in one array. */
+/** Levenshtein distance, computed row by row in a single array. */
 function editDistance(a: string, b: string): number {
   const row = Array.from({ length: b.length + 1 }, (_, column) => column)
   for (let line = 1; line <= a.length; line++) {

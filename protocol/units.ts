@@ -1,4 +1,4 @@
-/** Durations and sizes as people write them: `30s`, `7d`, `512KiB`, `1GB`. */
+/** Parses and formats human-readable durations and sizes: `30s`, `7d`, `512KiB`, `1GB`. */
 import { TidemarkError } from './errors.ts'
 
 /** Milliseconds, or a number with a unit: ms, s, m, h, d, w. */
@@ -7,7 +7,7 @@ export type Duration = number | string
 /** Bytes, or a number with a unit: B, KB/MB/GB/TB (powers of 1000), KiB/MiB/GiB/TiB (powers of 1024). */
 export type Size = number | string
 
-/** The largest number that fits into a request. A longer time or a larger size is as good as no limit. */
+/** The maximum of a `uint32` request field. Larger durations and sizes are effectively unlimited. */
 export const UINT32_MAX: number = 2 ** 32 - 1
 
 const DURATION_UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000 }
@@ -24,20 +24,20 @@ const SIZE_UNITS: Readonly<Record<string, number>> = {
   TiB: 1024 ** 4,
 }
 
-/** A duration in milliseconds. `what` names the setting in the error. Throws `INVALID_CONFIG`. */
-export function parseDuration(value: Duration, what: string): number {
-  return parseQuantity(value, what, DURATION_UNITS, 'a duration such as 500ms, 30s, 15m, 7d')
+/** Returns milliseconds. Throws `INVALID_CONFIG`, with `settingName` in the message. */
+export function parseDuration(value: Duration, settingName: string): number {
+  return parseQuantity(value, settingName, DURATION_UNITS, 'a duration such as 500ms, 30s, 15m, 7d')
 }
 
-/** A size in bytes. `what` names the setting in the error. Throws `INVALID_CONFIG`. */
-export function parseSize(value: Size, what: string): number {
-  return parseQuantity(value, what, SIZE_UNITS, 'a size such as 1048576, 512KiB, 1GiB')
+/** Returns bytes. Throws `INVALID_CONFIG`, with `settingName` in the message. */
+export function parseSize(value: Size, settingName: string): number {
+  return parseQuantity(value, settingName, SIZE_UNITS, 'a size such as 1048576, 512KiB, 1GiB')
 }
 
-function parseQuantity(value: number | string, what: string, units: Readonly<Record<string, number>>, expected: string): number {
+function parseQuantity(value: number | string, settingName: string, units: Readonly<Record<string, number>>, expected: string): number {
   const result = typeof value === 'number' ? value : quantityOfText(value.trim(), units)
   if (result === undefined || !Number.isFinite(result) || result < 0 || result > Number.MAX_SAFE_INTEGER) {
-    throw new TidemarkError('INVALID_CONFIG', `${what} is ${JSON.stringify(value)}, expected ${expected}`)
+    throw new TidemarkError('INVALID_CONFIG', `${settingName} is ${JSON.stringify(value)}, expected ${expected}`)
   }
   return Math.round(result)
 }

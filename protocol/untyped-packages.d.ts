@@ -1,4 +1,4 @@
-/** Packages that ship no types; the files that import them state what they use. */
+/** Packages without type declarations. The importing modules declare the types they need. */
 declare module 'snappyjs'
 declare module 'lz4js'
 declare module 'lz4js/xxh32.js'

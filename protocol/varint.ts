@@ -1,14 +1,14 @@
 /**
- * Variable-length integers of the record format: zigzag, seven bits a byte, least significant first.
+ * Varints of the record format: zigzag-encoded, seven bits per byte, least significant group first.
  *
- * Numbers reach to 2^53 - 1 either way; longer or larger encodings are refused. Reading moves a cursor, so that hot loops allocate nothing.
+ * Only safe integers are supported; larger values are rejected. Reading advances a cursor, so that hot loops do not allocate.
  */
 import { TidemarkError } from './errors.ts'
 
-/** A zigzag varint of that magnitude takes at most so many bytes. */
+/** The maximum encoded size of a safe integer. */
 export const VARINT_MAX_BYTES = 8
 
-/** A place in a buffer; `end` bounds what may be read. */
+/** A read position in a buffer. Reading stops at `end`. */
 export interface Cursor {
   readonly buffer: Buffer
   position: number
@@ -46,11 +46,11 @@ export function readVarint(cursor: Cursor): number {
   }
   cursor.position = position
   const value = (low & 1) === 0 ? half : -half - 1
-  if (!Number.isSafeInteger(value)) throw new TidemarkError('CORRUPT_BATCH', 'a variable-length integer passes 2^53')
+  if (!Number.isSafeInteger(value)) throw new TidemarkError('CORRUPT_BATCH', 'a variable-length integer exceeds 2^53')
   return value
 }
 
-/** Bytes `writeVarint` takes for `value`. */
+/** The encoded size of `value` in bytes. */
 export function varintSize(value: number): number {
   if (value >= -0x40000000 && value < 0x40000000) {
     const bits = 32 - Math.clz32((value << 1) ^ (value >> 31))
@@ -58,7 +58,7 @@ export function varintSize(value: number): number {
   }
   let left = value < 0 ? -(value + 1) : value
   let size = 1
-  // The first byte has room for six bits beside the sign.
+  // The first byte holds the sign and six value bits.
   for (left = Math.floor(left / 64); left > 0; left = Math.floor(left / 128)) size++
   return size
 }

@@ -1,4 +1,4 @@
-/** Administration of topics: creates, changes, describes and deletes them. The other classes of `tidemark.admin` do the rest. */
+/** The admin API. This class handles topics and settings, and exposes the other admin classes as properties. */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
@@ -9,10 +9,11 @@ import {
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import type { PartitionLogDescription } from '../../protocol/gen/tidemark/v1/log.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
-import { Attempts, changePresent, presentVersion } from './changes.ts'
+import type { AdminCall } from './admin-call.ts'
+import { Attempts, changeWithVersionCheck, readCurrentVersion } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { ClusterAdmin } from './cluster-admin.ts'
-import { askOffsets, askPartitions, LATEST, toOffset } from '../consumer/positions.ts'
+import { listOffsets, listPartitionOffsets, LATEST, toOffset } from '../consumer/positions.ts'
 import { DelayedAdmin } from './delayed-admin.ts'
 import { GroupAdmin } from './group-admin.ts'
 import { QueueAdmin } from '../queue/queue-admin.ts'
@@ -24,72 +25,66 @@ import { RuleAdmin } from './acl-admin.ts'
 import { ScheduleAdmin } from './schedule-admin.ts'
 import { changeTopic, type CreatedTopic, type CreateTopicOptions, createTopic, deleteTopic, growTopic } from './topic-changes.ts'
 import { nameOf, type TopicName } from '../topic.ts'
-import { topicsNow } from '../topic-metadata.ts'
+import { metadataRequest } from '../topic-metadata.ts'
 import { UserAdmin } from './user-admin.ts'
 
 export type { CreateTopicOptions } from './topic-changes.ts'
 
 export type { TopicName } from '../topic.ts'
 
-/** What every call of administration takes. Without an answer a call fails after the `requestTimeout` of the connection. */
-export interface AdminCall {
-  /** Gives the call up: it rejects with `CANCELLED`. */
-  readonly signal?: AbortSignal
-}
-
 export interface PartitionsCall extends AdminCall {
-  /** The partitions to ask about. Default: all partitions of the topic. */
+  /** The partitions to query. Default: all partitions of the topic. */
   readonly partitions?: readonly number[]
 }
 
-/** Where the replicas of a partition are, and which of them leads. */
+/** The leader and replicas of a partition. */
 export interface PartitionDescription {
   readonly partition: number
-  /** The id of the node that leads the partition. -1: it has no leader at the moment. */
+  /** The node id of the leader, or -1 if there is none. */
   readonly leader: number
-  /** Grows with each new leader. */
+  /** Incremented on each leader change. */
   readonly leaderEpoch: number
-  /** The ids of the nodes that keep a replica, the preferred leader first. */
+  /** The node ids of the replicas, with the preferred leader first. */
   readonly replicas: readonly number[]
-  /** The replicas that are in sync with the leader. */
+  /** The node ids of the in-sync replicas. */
   readonly isr: readonly number[]
 }
 
 /** A topic with its partitions. */
 export interface TopicDescription {
   readonly name: string
-  /** Identifies the topic even if another one gets its name later: 22 characters of URL-safe base64. */
+  /** A unique id (22 characters of URL-safe base64), which distinguishes this topic from a recreated topic with the same name. */
   readonly topicId: string
-  /** True for topics that tidemark keeps for itself. */
+  /** Whether this is an internal topic, such as `__consumer_offsets`. */
   readonly internal: boolean
-  /** The hash that picks the partition of a key: `murmur3` or `murmur2`. */
+  /** The hash function that maps keys to partitions: `murmur3` or `murmur2`. */
   readonly partitioner: string
-  /** How many replicas each partition has. */
+  /** The replication factor. */
   readonly replicas: number
-  /** The largest record batch that the topic takes, after compression. */
+  /** The maximum size of a record batch, after compression. */
   readonly maxMessageBytes: number
   /** The topic's own settings and an implicit `min.insync.replicas`, as text. `describeConfigs` includes the cluster-wide defaults. */
   readonly configs: Readonly<Record<string, string>>
-  /** The partitions by number, from 0 on. */
+  /** Indexed by partition number. */
   readonly partitions: readonly PartitionDescription[]
 }
 
-/** Where a partition begins and ends, and how large it is on its leader. */
+/** The offset range of a partition and its size on the leader. */
 export interface PartitionOffsets {
   readonly topic: string
   readonly partition: number
-  /** The offset of the oldest record that can be read. */
+  /** The log start offset. */
   readonly earliest: bigint
-  /** One past the last record that can be read. */
+  /** The offset after the last readable record. */
   readonly highWatermark: bigint
-  /** One past the last record of the log. Records from the high watermark on are not committed yet. */
+  /** The log end offset. Records at or above the high watermark are not committed yet. */
   readonly logEnd: bigint
-  /** Bytes of all segments, without indexes. */
+  /** The total size of all segments, excluding indexes. */
   readonly sizeBytes: number
   readonly segmentCount: number
 }
 
-/** A partition whose leader gave no answer, and why. */
+/** A partition that could not be queried, and the error. */
 export interface FailedPartition {
   readonly partition: number
   readonly error: TidemarkError
@@ -104,7 +99,7 @@ export interface ConfigEntry {
    * `topic`, `flag`, `environment`, `file` or `default`.
    */
   readonly source: string
-  /** What the setting does. */
+  /** A description of the setting. */
   readonly text: string
   /**
    * `bytes`, `duration`, `integer`, `choice`, `list`, `boolean` or `string`.
@@ -115,19 +110,17 @@ export interface ConfigEntry {
 /** A node of the cluster. */
 export interface NodeInfo {
   readonly nodeId: number
-  /** Where clients reach the node. */
+  /** The advertised host of the node. */
   readonly host: string
   readonly port: number
   readonly rack: string
-  /** False: the node was silent for longer than its session. */
+  /** False if the node's session has expired. */
   readonly alive: boolean
-  /** The node is about to stop, and hands its partitions over to other leaders. */
+  /** The node is in controlled shutdown and is transferring its leaderships. */
   readonly shuttingDown: boolean
-  /** The node gets no new replicas, and those it has move to other nodes. */
+  /** The node is being drained: its replicas are reassigned, and it receives no new ones. */
   readonly draining: boolean
-  /**
-   * The disk of the node is full. About this many bytes have to become free before the node takes records again. Undefined: there is room.
-   */
+  /** Set if the node's disk is full: approximately how many bytes must be freed before it accepts writes again. */
   readonly diskMissingBytes?: number | undefined
   /** The version of tidemark that the node runs. */
   readonly version: string
@@ -139,10 +132,10 @@ export interface NodeInfo {
   readonly roles: readonly string[]
 }
 
-/** The cluster as the node that answered knows it. */
+/** The state of the cluster according to the responding node. */
 export interface ClusterDescription {
   readonly clusterId: string
-  /** The id of the node with the active controller. -1: there is none at the moment. */
+  /** The node id of the active controller, or -1 if there is none. */
   readonly controllerId: number
   readonly nodes: readonly NodeInfo[]
   /** The feature level that a node must support to join the cluster. Undefined if the responding node is too old to report it. */
@@ -150,30 +143,29 @@ export interface ClusterDescription {
 }
 
 /**
- * Administration of a cluster: `tidemark.admin`. A call is retried until the `requestTimeout` of the connection (30 s by default) has
- * passed.
+ * The admin API: `tidemark.admin`. Calls are retried until the client's `requestTimeout` (30 s by default) expires.
  *
- * The error of a change has an `outcome`: after `indeterminate` the change may have been made all the same.
+ * If a change fails with the `outcome` `indeterminate`, it may still have been applied.
  */
 export class Admin {
   readonly #client: ClusterClient
-  /** Administration of the quorum, the nodes, and the places of replicas and leaders. */
+  /** Manages the quorum, nodes, reassignments and leader elections. */
   readonly cluster: ClusterAdmin
-  /** Administration of consumer groups. */
+  /** Manages consumer groups. */
   readonly groups: GroupAdmin
-  /** How much users and clients may write and read. */
+  /** Manages quotas for users and client ids. */
   readonly quotas: QuotaAdmin
-  /** Administration of users, with their passwords and tokens. */
+  /** Manages users, passwords and tokens. */
   readonly users: UserAdmin
-  /** Administration of rights: who may do what. */
+  /** Manages ACLs. */
   readonly rules: RuleAdmin
-  /** Administration of queues. */
+  /** Manages queues. */
   readonly queues: QueueAdmin
   /** Counts, lists and cancels delayed records. */
   readonly delayed: DelayedAdmin
-  /** Administration of schedules: records that are written again and again. */
+  /** Manages cron schedules. */
   readonly schedules: ScheduleAdmin
-  /** Administration of push subscriptions: records that nodes send to an address. */
+  /** Manages webhooks. */
   readonly push: PushAdmin
 
   constructor(client: ClusterClient) {
@@ -189,19 +181,19 @@ export class Admin {
     this.push = new PushAdmin(client)
   }
 
-  /** Creates a topic. Resolves once the topic takes records. Throws `TOPIC_ALREADY_EXISTS`. */
+  /** Creates a topic. Resolves once the topic accepts writes. Throws `TOPIC_ALREADY_EXISTS`. */
   createTopic(topic: TopicName, options: CreateTopicOptions = {}): Promise<CreatedTopic> {
     return createTopic(this.#client, nameOf(topic), options)
   }
 
-  /** Deletes a topic with all its records, for good. Throws `UNKNOWN_TOPIC`. */
+  /** Permanently deletes a topic and its records. Throws `UNKNOWN_TOPIC`. */
   deleteTopic(topic: TopicName, options: AdminCall = {}): Promise<void> {
     return deleteTopic(this.#client, nameOf(topic), options)
   }
 
   /**
-   * Adds partitions until the topic has `partitions` of them. New records of a key may then go to another partition than older ones. Throws
-   * `INVALID_PARTITIONS` when the topic already has as many.
+   * Increases the partition count to `partitions`. This changes the mapping from keys to partitions for new records. Throws
+   * `INVALID_PARTITIONS` if the topic already has at least that many.
    */
   growTopic(topic: TopicName, partitions: number, options: AdminCall & { readonly validateOnly?: boolean } = {}): Promise<void> {
     return growTopic(this.#client, nameOf(topic), partitions, options)
@@ -209,13 +201,13 @@ export class Admin {
 
   /** Describes all topics, sorted by name. */
   async listTopics(options: AdminCall = {}): Promise<TopicDescription[]> {
-    const { topics } = await this.#client.call('describeTopics', topicsNow(), options)
+    const { topics } = await this.#client.call('describeTopics', metadataRequest(), options)
     return topics.map(descriptionOf)
   }
 
   /** Describes one topic. Throws `UNKNOWN_TOPIC`. */
   async describeTopic(topic: TopicName, options: AdminCall = {}): Promise<TopicDescription> {
-    const { topics } = await this.#client.call('describeTopics', topicsNow([nameOf(topic)]), options)
+    const { topics } = await this.#client.call('describeTopics', metadataRequest([nameOf(topic)]), options)
     const [found] = topics
     throwIf(found?.error)
     if (found === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(nameOf(topic))}`)
@@ -227,21 +219,21 @@ export class Admin {
     return this.#configs(ConfigScope.TOPIC, nameOf(topic), options)
   }
 
-  /** Lists every setting of the node that answers. */
+  /** Lists every setting of the responding node. */
   describeNodeConfigs(options: AdminCall = {}): Promise<ConfigEntry[]> {
     return this.#configs(ConfigScope.NODE, '', options)
   }
 
-  /** Changes settings of a topic: all of them or none. Settings named in `reset` go back to their default. Throws `INVALID_CONFIG`. */
+  /** Changes topic settings atomically. Settings listed in `reset` revert to their defaults. Throws `INVALID_CONFIG`. */
   async alterConfigs(
     topic: TopicName,
     change: { readonly set?: Readonly<Record<string, string>>; readonly reset?: readonly string[] },
     options: AdminCall & { readonly validateOnly?: boolean } = {},
   ): Promise<void> {
     const resource = { scope: ConfigScope.TOPIC, name: nameOf(topic) }
-    const wanted = { resource, set: { ...change.set }, reset: [...(change.reset ?? [])] }
+    const alteration = { resource, set: { ...change.set }, reset: [...(change.reset ?? [])] }
     const attempts = new Attempts(options)
-    const request = { resources: [wanted], validateOnly: options.validateOnly ?? false }
+    const request = { resources: [alteration], validateOnly: options.validateOnly ?? false }
     const error = await changeTopic(this.#client, resource.name, attempts, async (asOfVersion) => {
       return (await this.#client.call('alterConfigs', { ...request, asOfVersion }, attempts)).resources[0]?.error
     })
@@ -262,19 +254,19 @@ export class Admin {
     options: AdminCall & { readonly nodeId?: number; readonly validateOnly?: boolean } = {},
   ): Promise<void> {
     const resource = { scope: ConfigScope.CLUSTER, name: String(options.nodeId ?? '') }
-    const wanted = { resource, set: { ...change.set }, reset: [...(change.reset ?? [])] }
+    const alteration = { resource, set: { ...change.set }, reset: [...(change.reset ?? [])] }
     const attempts = new Attempts(options)
-    const request = { resources: [wanted], validateOnly: options.validateOnly ?? false }
-    const look = (): Promise<number> => presentVersion(this.#client, attempts.signal)
-    const error = await changePresent(this.#client, attempts, look, async (asOfVersion) => {
+    const request = { resources: [alteration], validateOnly: options.validateOnly ?? false }
+    const readVersion = (): Promise<number> => readCurrentVersion(this.#client, attempts.signal)
+    const error = await changeWithVersionCheck(this.#client, attempts, readVersion, async (asOfVersion) => {
       return (await this.#client.call('alterConfigs', { ...request, asOfVersion }, attempts)).resources[0]?.error
     })
     attempts.throwIf(error)
   }
 
   /**
-   * Tells where each partition of a topic begins and ends, and how large it is. Throws when the leader of any of them gives no answer;
-   * `knownOffsets` returns the others.
+   * Returns the offset range and size of each partition. Throws if any partition's leader is unavailable; use `knownOffsets` for partial
+   * results.
    */
   async offsets(topic: TopicName, options: PartitionsCall = {}): Promise<PartitionOffsets[]> {
     const { offsets, failed } = await this.knownOffsets(topic, options)
@@ -283,8 +275,8 @@ export class Admin {
   }
 
   /**
-   * Like `offsets`, but a partition whose leader gives no answer within `timeoutMs` (default: the `requestTimeout` of the connection) is
-   * returned in `failed` beside the others.
+   * Like `offsets`, but partitions whose leader does not respond within `timeoutMs` (default: the client's `requestTimeout`) are returned
+   * in `failed`.
    */
   async knownOffsets(
     topic: TopicName,
@@ -303,25 +295,25 @@ export class Admin {
     const name = nameOf(topic)
     const info = await untilAborted(this.#client.refresh(name), options.signal)
     const numbers = options.partitions ?? info.partitions.keys()
-    const wanted = [...numbers].map((partition) => ({ topic: name, partition }))
+    const partitions = [...numbers].map((partition) => ({ topic: name, partition }))
     const value = parseTime(time, this.#client.runtime.clock.now())
-    const answers = await askPartitions(this.#client, wanted, { $case: 'timestampMs', value }, options.signal)
-    return answers.map(({ partition, found, offset }) => ({ partition, offset: found ? BigInt(offset) : undefined }))
+    const results = await listPartitionOffsets(this.#client, partitions, { $case: 'timestampMs', value }, options.signal)
+    return results.map(({ partition, found, offset }) => ({ partition, offset: found ? BigInt(offset) : undefined }))
   }
 
   /**
-   * Deletes the records of a partition before the offset `before`, or all that it has now. Returns the offset at which the partition begins
-   * from then on. Throws `OFFSET_OUT_OF_RANGE` when `before` is above the high watermark.
+   * Deletes the records of a partition below the offset `before`, or all current records. Returns the new log start offset. Throws
+   * `OFFSET_OUT_OF_RANGE` if `before` is above the high watermark.
    */
   async deleteRecords(topic: TopicName, partition: number, before: bigint | 'all', options: AdminCall = {}): Promise<bigint> {
-    const one = { topic: nameOf(topic), partition }
-    // A request for `all` would also delete what is written before the request has its turn.
-    const end = async (): Promise<number> => (await askOffsets(this.#client, [one], LATEST, options.signal))[0] ?? 0
+    const topicPartition = { topic: nameOf(topic), partition }
+    // Resolve `all` to an offset first, so that a delayed request cannot delete records written after this call.
+    const end = async (): Promise<number> => (await listOffsets(this.#client, [topicPartition], LATEST, options.signal))[0] ?? 0
     const beforeOffset = before === 'all' ? await end() : toOffset(before)
-    return BigInt(await deleteRecords(this.#client, { ...one, beforeOffset }, options))
+    return BigInt(await deleteRecords(this.#client, { ...topicPartition, beforeOffset }, options))
   }
 
-  /** Lists the nodes of the cluster. `timeoutMs`: how long the call may take. Default: the `requestTimeout` of the connection. */
+  /** Lists the nodes of the cluster. `timeoutMs` defaults to the client's `requestTimeout`. */
   async describeCluster(options: AdminCall & { readonly timeoutMs?: number } = {}): Promise<ClusterDescription> {
     const { clusterId, controllerId, nodes, featureLevel } = await this.#client.describeCluster(options)
     return { clusterId, controllerId, nodes, featureLevel }

@@ -1,10 +1,10 @@
-/** Administration of the cluster itself: its quorum, its nodes, and the places of replicas and leaders. */
+/** The admin API for the quorum, nodes, reassignments and leader elections. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type ElectLeaderResult, ElectionType, NodeAction, QuorumAction } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import type { ErrorDetail } from '../../protocol/gen/tidemark/v1/errors.ts'
 import { parseSize, type Size } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { Attempts, changePresent, presentVersion } from './changes.ts'
+import { Attempts, changeWithVersionCheck, readCurrentVersion } from './changes.ts'
 
 export interface ClusterCall {
   readonly signal?: AbortSignal
@@ -12,8 +12,9 @@ export interface ClusterCall {
 
 export interface MoveOptions extends ClusterCall {
   /**
-   * Bytes per second, such as `'10MiB'`, that each node may send, and may fetch, to copy the new replicas. Moves with the same rate share it.
-   * The throttle ends with the moves. Repeat the call to change it: `'off'` removes it, and a call without this option keeps it.
+   * Limits the bytes per second, such as `'10MiB'`, that each node sends and fetches to copy the new replicas. Reassignments with the same
+   * rate share it, and the throttle is removed when they finish. Repeat the call to change it: `'off'` removes it, and omitting this option
+   * keeps it.
    */
   readonly throttle?: Size | undefined
 }
@@ -21,23 +22,21 @@ export interface MoveOptions extends ClusterCall {
 /** A controller of the quorum. */
 export interface QuorumMember {
   readonly nodeId: number
-  /** Identifies the disk of the controller. A controller whose disk was replaced has another one. */
+  /** Identifies the controller's data directory. Changes when its disk is replaced. */
   readonly directoryId: string
   readonly host: string
   readonly port: number
-  /** False: the member is a learner, and does not vote yet. */
+  /** False for a learner, which does not vote yet. */
   readonly voter: boolean
-  /** The Raft index up to which the member has the log on disk. 0 when the node that answered is not the leader of the quorum. */
+  /** The last Raft index that the member has on disk. 0 if the responding node is not the quorum leader. */
   readonly matchIndex: number
-  /** False: the leader has not heard of the member for an election timeout. */
+  /** False if the leader has had no response from the member for an election timeout. */
   readonly alive: boolean
 }
 
-/** The quorum as the node that answered knows it. */
+/** The state of the quorum according to the responding node. */
 export interface QuorumDescription {
-  /**
-   * -1: the quorum has no leader at the moment.
-   */
+  /** The node id of the quorum leader, or -1 if there is none. */
   readonly leaderId: number
   readonly term: number
   /** The Raft index up to which entries are committed. */
@@ -45,21 +44,21 @@ export interface QuorumDescription {
   readonly members: readonly QuorumMember[]
 }
 
-/** A partition whose replicas are moving to other nodes. */
+/** A partition reassignment in progress. */
 export interface ReassignmentInfo {
   readonly topic: string
   readonly partition: number
   readonly replicas: readonly number[]
-  /** Replicas that the move brings. They are among `replicas`. */
+  /** The replicas that are being added. A subset of `replicas`. */
   readonly adding: readonly number[]
-  /** Replicas that go away when the move is done. They are among `replicas`. */
+  /** The replicas that will be removed when the reassignment completes. A subset of `replicas`. */
   readonly removing: readonly number[]
   readonly isr: readonly number[]
   /** The lowest throttle on a replica that is still being copied, including one set by Kafka's tools. Undefined: none. */
   readonly throttleBytesPerSecond?: number | undefined
 }
 
-/** How the election of one partition ended. `error` has the code and the message of a failure. */
+/** The result of a leader election for one partition. On failure, `error` contains the code and message. */
 export interface ElectionResult {
   readonly topic: string
   readonly partition: number
@@ -67,7 +66,7 @@ export interface ElectionResult {
   readonly error: string | undefined
 }
 
-/** Administration of the quorum, the nodes, and the places of replicas and leaders: `tidemark.admin.cluster`. */
+/** Manages the quorum, nodes, reassignments and leader elections: `tidemark.admin.cluster`. */
 export class ClusterAdmin {
   readonly #client: ClusterClient
 
@@ -84,32 +83,32 @@ export class ClusterAdmin {
   async removeController(nodeId: number, options: ClusterCall = {}): Promise<void> {
     const request = { action: QuorumAction.REMOVE, nodeId, directoryId: '', host: '', port: 0 }
     const attempts = new Attempts(options)
-    const look = (): Promise<QuorumDescription> => this.describeQuorum(options)
-    const error = await changePresent(this.#client, attempts, look, async ({ committedIndex: asOfIndex }) => {
+    const readQuorum = (): Promise<QuorumDescription> => this.describeQuorum(options)
+    const error = await changeWithVersionCheck(this.#client, attempts, readQuorum, async ({ committedIndex: asOfIndex }) => {
       return (await this.#client.call('alterQuorum', { ...request, asOfIndex }, attempts)).error
     })
     attempts.throwIf(error)
   }
 
   /**
-   * Elects the preferred leader of each of these partitions. With `unclean`, elects a leader for partitions that have none left with all
-   * records: such a leader may lack some. An empty list means every partition that needs an election.
+   * Elects the preferred leader of each partition. With `unclean`, elects an out-of-sync replica for partitions that have no eligible
+   * leader, which can lose records. An empty list selects all partitions that need an election.
    */
   async electLeaders(
     topics: readonly { readonly topic: string; readonly partitions?: readonly number[] }[],
     options: ClusterCall & { readonly unclean?: boolean } = {},
   ): Promise<ElectionResult[]> {
     const type = options.unclean === true ? ElectionType.UNCLEAN : ElectionType.PREFERRED
-    let wanted = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
+    let remaining = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
     const results = new Map<string, ElectLeaderResult>()
     const attempts = new Attempts(options)
     await this.#change(attempts, async (asOfVersion) => {
-      const { partitions } = await this.#client.call('electLeaders', { type, topics: wanted, asOfVersion }, attempts)
+      const { partitions } = await this.#client.call('electLeaders', { type, topics: remaining, asOfVersion }, attempts)
       for (const result of partitions) results.set(`${result.partition} ${result.topic}`, result)
-      const changed = partitions.filter(({ error }) => error?.code === 'INVALID_UPDATE_VERSION')
-      // The other partitions have had their election.
-      if (changed.length > 0) wanted = changed.map(({ topic, partition }) => ({ topic, partitions: [partition] }))
-      return changed[0]?.error
+      const conflicts = partitions.filter(({ error }) => error?.code === 'INVALID_UPDATE_VERSION')
+      // Retry only the partitions with a version conflict.
+      if (conflicts.length > 0) remaining = conflicts.map(({ topic, partition }) => ({ topic, partitions: [partition] }))
+      return conflicts[0]?.error
     })
     return [...results.values()].map(({ topic, partition, leader, error }) => ({
       topic,
@@ -120,29 +119,29 @@ export class ClusterAdmin {
   }
 
   /**
-   * Moves the replicas of a partition to these nodes, the preferred leader first. Without `replicas`, gives up the move under way. Resolves
-   * when the move has begun.
+   * Reassigns a partition to these nodes, with the preferred leader first. If `replicas` is undefined, cancels the reassignment in
+   * progress. Resolves when the reassignment has started.
    */
   async reassign(topic: string, partition: number, replicas: readonly number[] | undefined, options: MoveOptions = {}): Promise<void> {
-    const wanted = { topic, partition, replicas: [...(replicas ?? [])], throttleBytesPerSecond: rateOf(options) }
+    const entry = { topic, partition, replicas: [...(replicas ?? [])], throttleBytesPerSecond: rateOf(options) }
     const attempts = new Attempts(options)
     const error = await this.#change(attempts, async (asOfVersion) => {
-      return (await this.#client.call('reassign', { partitions: [wanted], asOfVersion }, attempts)).partitions[0]?.error
+      return (await this.#client.call('reassign', { partitions: [entry], asOfVersion }, attempts)).partitions[0]?.error
     })
-    if (!attempts.mayExplain(error, 'NO_REASSIGNMENT_IN_PROGRESS')) attempts.throwIf(error)
+    if (!attempts.mayHaveCaused(error, 'NO_REASSIGNMENT_IN_PROGRESS')) attempts.throwIf(error)
   }
 
-  /** Lists the moves under way. */
+  /** Lists the reassignments in progress. */
   async reassignments(options: ClusterCall = {}): Promise<readonly ReassignmentInfo[]> {
     return (await this.#client.call('listReassignments', {}, options)).partitions
   }
 
-  /** Moves all replicas off a node, which gets no new ones. Resolves when that has begun. */
+  /** Reassigns all replicas of a node and stops placing new ones on it. Resolves when draining has started. */
   drainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
     return this.#alterNode(nodeId, NodeAction.DRAIN, options)
   }
 
-  /** Lets a drained node get replicas again. */
+  /** Allows replicas to be placed on a drained node again. */
   undrainNode(nodeId: number, options: MoveOptions = {}): Promise<void> {
     return this.#alterNode(nodeId, NodeAction.UNDRAIN, options)
   }
@@ -153,18 +152,18 @@ export class ClusterAdmin {
   }
 
   async #alterNode(nodeId: number, action: NodeAction, options: MoveOptions): Promise<void> {
-    const wanted = { nodeId, action, throttleBytesPerSecond: rateOf(options) }
+    const entry = { nodeId, action, throttleBytesPerSecond: rateOf(options) }
     const attempts = new Attempts(options)
     const error = await this.#change(attempts, async (asOfVersion) => {
-      return (await this.#client.call('alterNodes', { nodes: [wanted], asOfVersion }, attempts)).nodes[0]?.error
+      return (await this.#client.call('alterNodes', { nodes: [entry], asOfVersion }, attempts)).nodes[0]?.error
     })
-    const isRemoved = action === NodeAction.REMOVE && attempts.mayExplain(error, 'UNKNOWN_NODE')
+    const isRemoved = action === NodeAction.REMOVE && attempts.mayHaveCaused(error, 'UNKNOWN_NODE')
     if (!isRemoved) attempts.throwIf(error)
   }
 
-  /** Makes a change to the cluster as it is now. */
+  /** Applies a change based on the current metadata version. */
   #change(attempts: Attempts, change: (asOfVersion: number) => Promise<ErrorDetail | undefined>): Promise<ErrorDetail | undefined> {
-    return changePresent(this.#client, attempts, () => presentVersion(this.#client, attempts.signal), change)
+    return changeWithVersionCheck(this.#client, attempts, () => readCurrentVersion(this.#client, attempts.signal), change)
   }
 }
 

@@ -1,8 +1,8 @@
 /**
  * Creates, grows and deletes topics.
  *
- * An attempt whose answer was lost may have been carried out. Then the next attempt finds the topic as it was asked for: created, deleted,
- * or with that many partitions. That counts as success. See `changes.ts` for attempts that arrive late.
+ * An attempt whose response was lost may have been applied. If a retry then finds the topic already in the requested state, the call
+ * succeeds. See `changes.ts` for attempts that arrive late.
  */
 import { toErrorDetail } from '../../protocol/error-wire.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
@@ -12,24 +12,27 @@ import type { Durability, PartitionerName } from '../../protocol/topic-config.ts
 import { type Duration, type Size, UINT32_MAX } from '../../protocol/units.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
-import { Attempts, changePresent, presentTopic, presentVersion } from './changes.ts'
-import { topicsNow } from '../topic-metadata.ts'
+import { Attempts, changeWithVersionCheck, readCurrentTopic, readCurrentVersion } from './changes.ts'
+import { metadataRequest } from '../topic-metadata.ts'
 
 /** The options of a new topic. */
 export interface CreateTopicOptions {
-  /** How many partitions the topic has. Default: the cluster's `num.partitions` or `default_partitions`, otherwise 1. */
+  /** The partition count. Default: the cluster's `num.partitions` or `default_partitions`, otherwise 1. */
   readonly partitions?: number
-  /** How many replicas each partition has. Default: the cluster's `default.replication.factor` or `default_replicas`, otherwise 3 if it has three nodes, else 1. */
+  /**
+   * The replication factor. Default: the cluster's `default.replication.factor` or `default_replicas`; otherwise 3 if the cluster has at
+   * least three nodes, else 1.
+   */
   readonly replicas?: number
-  /** What an acknowledgement means. Default: that of the cluster, initially `fsync`. */
+  /** Where a record is stored when it is acknowledged. Default: the cluster default, initially `fsync`. */
   readonly durability?: Durability
-  /** The hash that picks the partition of a key. It cannot change later. Default: that of the cluster, initially `murmur3`. */
+  /** The hash function that maps keys to partitions. Cannot be changed later. Default: the cluster default, initially `murmur3`. */
   readonly partitioner?: PartitionerName
-  /** How long records are kept, and how large a partition may grow before its oldest records are deleted. Default: that of the cluster, initially 7 days and any size. */
+  /** Retention by age, and optionally by partition size. Default: the cluster default, initially 7 days with no size limit. */
   readonly retention?: Duration | { readonly age?: Duration; readonly bytes?: Size }
   /** Any other settings by name, such as `{ 'cleanup.policy': 'compact' }`. */
   readonly configs?: Readonly<Record<string, string>>
-  /** Checks everything and creates nothing. Default false. */
+  /** Validates the request without creating the topic. Default false. */
   readonly validateOnly?: boolean
   readonly signal?: AbortSignal
 }
@@ -45,10 +48,10 @@ export interface ChangeOptions {
   readonly signal?: AbortSignal
 }
 
-/** How long to look for a topic whose creation was not answered in time. */
-const LOOK_TIMEOUT_MS = 3000
+/** The timeout for checking whether a topic exists after its creation timed out. */
+const EXISTENCE_CHECK_TIMEOUT_MS = 3000
 
-const KNOWN: KnownOptions<CreateTopicOptions> = {
+const KNOWN_OPTIONS: KnownOptions<CreateTopicOptions> = {
   partitions: true,
   replicas: true,
   durability: true,
@@ -60,47 +63,51 @@ const KNOWN: KnownOptions<CreateTopicOptions> = {
 }
 
 export async function createTopic(client: ClusterClient, name: string, options: CreateTopicOptions): Promise<CreatedTopic> {
-  checkKnown(options, KNOWN, 'a topic')
+  checkKnown(options, KNOWN_OPTIONS, 'a topic')
   const { partitions = 0, replicas = 0, validateOnly = false } = options
   if (options.partitions !== undefined) checkCount(partitions, 'partitions', 'INVALID_PARTITIONS')
   if (options.replicas !== undefined) checkCount(replicas, 'replicas', 'INVALID_REPLICATION_FACTOR')
   const attempts = new Attempts(options)
   const request = { topics: [{ name, partitions, replicas, configs: configsOf(options), places: [] }], validateOnly }
   let result: CreateTopicResult | undefined
-  // The last known version is good enough, unless the topic was deleted since then. The second attempt asks for the present one.
-  let known = client.metadataVersion
-  const look = async (): Promise<number> => known || presentVersion(client, attempts.signal)
-  const creation = changePresent(client, attempts, look, async (asOfVersion) => {
-    known = 0
+  // The cached version suffices unless a topic with this name was deleted since. Later attempts read the current version.
+  let cachedVersion = client.metadataVersion
+  const readState = async (): Promise<number> => cachedVersion || readCurrentVersion(client, attempts.signal)
+  const creation = changeWithVersionCheck(client, attempts, readState, async (asOfVersion) => {
+    cachedVersion = 0
     result = (await client.call('createTopics', { ...request, asOfVersion }, attempts)).topics[0]
     return result?.error
   })
-  const error = await creation.catch((lost: unknown) => TidemarkError.from(lost))
-  const isLost = error instanceof TidemarkError
-  if (isLost ? error.outcome === 'indeterminate' && !options.signal?.aborted : attempts.mayExplain(error, 'TOPIC_ALREADY_EXISTS')) {
-    const present = await describe(client, name, options, isLost ? LOOK_TIMEOUT_MS : undefined).catch(() => 'unknown' as const)
-    if (typeof present === 'object' && isAsAsked(present, request.topics[0]))
-      return { topicId: present.topicId.toString('base64url'), partitions: present.partitions.length, replicas: present.replicas }
-    if (isLost) throw unfinished(name, error, present)
+  const error = await creation.catch((caught: unknown) => TidemarkError.from(caught))
+  const hasNoResponse = error instanceof TidemarkError
+  if (
+    hasNoResponse ? error.outcome === 'indeterminate' && !options.signal?.aborted : attempts.mayHaveCaused(error, 'TOPIC_ALREADY_EXISTS')
+  ) {
+    const existing = await describe(client, name, options, hasNoResponse ? EXISTENCE_CHECK_TIMEOUT_MS : undefined).catch(
+      () => 'unknown' as const,
+    )
+    if (typeof existing === 'object' && matchesRequest(existing, request.topics[0]))
+      return { topicId: existing.topicId.toString('base64url'), partitions: existing.partitions.length, replicas: existing.replicas }
+    if (hasNoResponse) throw indeterminateCreateError(name, error, existing)
   }
-  if (isLost) throw error
+  if (hasNoResponse) throw error
   attempts.throwIf(error)
   const { topicId = Buffer.alloc(0) } = result ?? {}
   return { topicId: topicId.toString('base64url'), partitions: result?.partitions ?? 0, replicas: result?.replicas ?? 0 }
 }
 
-/** The error of a creation that was never answered, with what is known of the topic. */
-function unfinished(
+/** The error for a create request without a response, including the observed state of the topic. */
+function indeterminateCreateError(
   name: string,
   { code, message, cause }: TidemarkError,
-  present: TopicDescription | 'unknown' | undefined,
+  existing: TopicDescription | 'unknown' | undefined,
 ): TidemarkError {
   const state =
-    present === undefined
+    existing === undefined
       ? 'did not exist afterwards, but may still be created'
-      : present === 'unknown'
+      : existing === 'unknown'
         ? 'may exist'
-        : 'exists, but not as it was asked for'
+        : 'exists, but with different settings'
   return new TidemarkError(code, `${message}; topic ${name} ${state}: describe it before you create it again`, {
     cause,
     outcome: 'indeterminate',
@@ -112,7 +119,7 @@ export async function deleteTopic(client: ClusterClient, name: string, options: 
   const error = await changeTopic(client, name, attempts, async (asOfVersion) => {
     return (await client.call('deleteTopics', { names: [name], asOfVersion }, attempts)).topics[0]?.error
   })
-  if (!attempts.mayExplain(error, 'UNKNOWN_TOPIC')) attempts.throwIf(error)
+  if (!attempts.mayHaveCaused(error, 'UNKNOWN_TOPIC')) attempts.throwIf(error)
 }
 
 export async function growTopic(client: ClusterClient, name: string, partitions: number, options: ChangeOptions): Promise<void> {
@@ -123,13 +130,13 @@ export async function growTopic(client: ClusterClient, name: string, partitions:
     return (await client.call('growTopics', { ...request, asOfVersion }, attempts)).topics[0]?.error
   })
   const isDone =
-    attempts.mayExplain(error, 'INVALID_PARTITIONS') && (await describe(client, name, options))?.partitions.length === partitions
+    attempts.mayHaveCaused(error, 'INVALID_PARTITIONS') && (await describe(client, name, options))?.partitions.length === partitions
   if (!isDone) attempts.throwIf(error)
-  // The next node that is asked may not know of the new partitions yet.
-  if (options.validateOnly !== true) client.learnGrowth(name, partitions)
+  // The next metadata response may come from a node that does not have the new partitions yet.
+  if (options.validateOnly !== true) client.updatePartitionCount(name, partitions)
 }
 
-/** Changes a topic as `changePresent` does. Fails if the topic is deleted and created again between two attempts. */
+/** Applies a versioned change to a topic. Fails if the topic is deleted and recreated between two attempts. */
 export function changeTopic(
   client: ClusterClient,
   name: string,
@@ -137,31 +144,30 @@ export function changeTopic(
   change: (asOfVersion: number) => Promise<ErrorDetail | undefined>,
 ): Promise<ErrorDetail | undefined> {
   let topicId: Buffer | undefined
-  const look = (): ReturnType<typeof presentTopic> => presentTopic(client, name, attempts.signal)
-  return changePresent(client, attempts, look, async ({ topic, version }) => {
+  const readState = (): ReturnType<typeof readCurrentTopic> => readCurrentTopic(client, name, attempts.signal)
+  return changeWithVersionCheck(client, attempts, readState, async ({ topic, version }) => {
     if (topic.error !== undefined) return topic.error
     topicId ??= topic.topicId
     if (!topic.topicId.equals(topicId))
       return toErrorDetail(new TidemarkError('UNKNOWN_TOPIC', `topic ${name} was deleted and created again`))
     const error = await change(version)
-    client.forget(name)
+    client.invalidateLeaders(name)
     return error
   })
 }
 
-/** Refuses what is not a count. The controller knows how many there may be. */
-function checkCount(count: number, what: string, code: ErrorCode): void {
-  if (!Number.isInteger(count) || count < 1 || count > UINT32_MAX) throw new TidemarkError(code, `${count} ${what}, expected 1 or more`)
+/** Checks for a positive integer. The controller enforces the upper limits. */
+function checkCount(count: number, noun: string, code: ErrorCode): void {
+  if (!Number.isInteger(count) || count < 1 || count > UINT32_MAX) throw new TidemarkError(code, `${count} ${noun}, expected 1 or more`)
 }
 
-/** Whether the topic has everything that the request asked for. */
-function isAsAsked(present: TopicDescription, asked: CreateTopic | undefined): boolean {
-  if (asked === undefined) return false
-  const { partitions, replicas, configs } = asked
+function matchesRequest(existing: TopicDescription, request: CreateTopic | undefined): boolean {
+  if (request === undefined) return false
+  const { partitions, replicas, configs } = request
   return (
-    (partitions === 0 || present.partitions.length === partitions) &&
-    (replicas === 0 || present.replicas === replicas) &&
-    Object.entries(configs).every(([key, value]) => present.configs[key] === value)
+    (partitions === 0 || existing.partitions.length === partitions) &&
+    (replicas === 0 || existing.replicas === replicas) &&
+    Object.entries(configs).every(([key, value]) => existing.configs[key] === value)
   )
 }
 
@@ -171,7 +177,7 @@ async function describe(
   { signal }: { readonly signal?: AbortSignal | undefined },
   timeoutMs: number = client.requestTimeoutMs,
 ): Promise<TopicDescription | undefined> {
-  const { topics } = await client.call('describeTopics', topicsNow([name]), { signal, timeoutMs })
+  const { topics } = await client.call('describeTopics', metadataRequest([name]), { signal, timeoutMs })
   return topics[0]?.error === undefined ? topics[0] : undefined
 }
 

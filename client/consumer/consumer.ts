@@ -1,4 +1,4 @@
-/** A consumer without a group: the application chooses where to start, and keeps track of its offsets itself. */
+/** A consumer without a group. The application chooses the start position and tracks its own offsets. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Timer } from '../../runtime/runtime.ts'
@@ -8,20 +8,20 @@ import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 import type { ConsumerOptions, Message, PartitionLag, PartitionPosition } from '../types.ts'
 import { type MessageBatch, streamOf } from './messages.ts'
 import { PartitionFetch } from './partition-fetch.ts'
-import { askOffsets, LATEST, planReading, type Span } from './positions.ts'
-import { portionsOf, Reader, type Taken } from './reader.ts'
+import { listOffsets, LATEST, planReading, type PartitionRange } from './positions.ts'
+import { portionsOf, Reader, type TakenBatch } from './reader.ts'
 import { type ConsumerSettings, consumerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 
-/** How often a consumer looks for new partitions and for progress. */
+/** The interval between checks for new partitions and stalls. */
 export const WATCH_EVERY_MS = 10_000
 
 export type { MessageBatch } from './messages.ts'
 
-/** Handles one message. `signal` aborts when reading is to end: the handler may then throw, and that counts as no failure. */
+/** Processes one message. `signal` aborts when the consumer stops; an exception thrown after that is not treated as a failure. */
 export type Handler<K, V> = (message: Message<K, V>, context: { readonly signal: AbortSignal }) => void | Promise<void>
 
-/** Reads topics without a group: with the iterator, `batches`, `run` or `readable`. */
+/** Consumes topics without a group. Read with the async iterator, `batches`, `run` or `readable`. */
 export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDisposable {
   readonly #client: ClusterClient
   readonly #refs: ReadonlyMap<string, TopicRef<K, V, never, never>>
@@ -49,16 +49,13 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     client.closed.addEventListener('abort', this.#clientClosed, { once: true })
   }
 
-  /**
-   * Yields one message after the other, until the end position or `close`. Throws errors that retries cannot solve. Leaving the loop closes
-   * the consumer.
-   */
+  /** Yields messages until the end position or `close`. Throws non-retriable errors. Exiting the loop closes the consumer. */
   async *[Symbol.asyncIterator](): AsyncGenerator<Message<K, V>, void, undefined> {
     for await (const taken of this.#batches()) {
       for (const { message } of this.#reader.messagesOf(taken)) {
-        const putAside = taken.undecodable.get(message)
-        if (putAside === undefined) yield message
-        else await putAside()
+        const handleUndecodable = taken.undecodable.get(message)
+        if (handleUndecodable === undefined) yield message
+        else await handleUndecodable()
       }
     }
   }
@@ -66,17 +63,17 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
   /** Yields messages in the batches in which they were stored. This is the fastest way to read. */
   async *batches(): AsyncGenerator<MessageBatch<K, V>, void, undefined> {
     for await (const taken of this.#batches()) {
-      for (const { batch, putAside } of portionsOf(taken)) {
+      for (const { batch, handleUndecodable } of portionsOf(taken)) {
         if (!this.#reader.isCurrent(taken)) break
-        if (putAside !== undefined) await putAside()
+        if (handleUndecodable !== undefined) await handleUndecodable()
         else if (batch.messages.length > 0) yield batch
       }
     }
   }
 
   /**
-   * Calls `handler` for each message, one after the other. Resolves at the end position, or when `signal` or `close` ends it. Rejects when
-   * the handler or reading fails.
+   * Calls `handler` for each message, sequentially. Resolves at the end position, when `signal` aborts, or on `close`. Rejects if the
+   * handler throws or the consumer fails.
    */
   async run(handler: Handler<K, V>, options: { readonly signal?: AbortSignal } = {}): Promise<void> {
     checkKnown(options, { signal: true }, 'run without a group')
@@ -87,7 +84,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     try {
       for await (const message of this) await handler(message, { signal })
     } catch (error) {
-      // A handler that heeds the signal may throw: that is no failure.
+      // A handler may throw in response to the abort signal, which is not a failure.
       if (!signal.aborted) throw error
     } finally {
       signal.removeEventListener('abort', stop)
@@ -99,33 +96,33 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     return streamOf(this[Symbol.asyncIterator](), () => this.close())
   }
 
-  /** Continues from an offset, in a partition that this consumer reads. Throws `UNKNOWN_PARTITION`. */
+  /** Moves the position in one of this consumer's partitions. Throws `UNKNOWN_PARTITION`. */
   async seek(position: PartitionPosition): Promise<void> {
     await this.#start()
     this.#reader.seek(position)
   }
 
-  /** Gives no more messages of these partitions, by default of all, until `resume`. What was read ahead is kept. */
+  /** Pauses delivery from these partitions (default: all) until `resume`. Prefetched records are kept. */
   pause(partitions?: readonly TopicPartition[]): void {
     this.#reader.pause(partitions)
   }
 
-  /** Continues with these partitions, by default with all. */
+  /** Resumes delivery from these partitions (default: all). */
   resume(partitions?: readonly TopicPartition[]): void {
     this.#reader.resume(partitions)
   }
 
-  /** The offset of the next record that the application gets, for each partition. */
+  /** Returns the offset of the next record to be delivered from each partition. */
   async positions(): Promise<PartitionPosition[]> {
     await this.#start()
     return this.#reader.positions()
   }
 
-  /** Asks the leaders how far each partition goes, and returns how far behind the consumer is. */
+  /** Fetches the high watermarks from the leaders and returns the lag of each partition. */
   async lag(options: { readonly signal?: AbortSignal } = {}): Promise<PartitionLag[]> {
     await this.#start()
     const partitions = [...this.#reader.partitions]
-    const ends = await askOffsets(this.#client, partitions, LATEST, options.signal)
+    const ends = await listOffsets(this.#client, partitions, LATEST, options.signal)
     return partitions.map(({ topic, partition, nextOffset: position }, index) => {
       const highWatermark = ends[index] ?? 0
       return {
@@ -151,14 +148,14 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     return this.close()
   }
 
-  async *#batches(): AsyncGenerator<Taken<K, V>, void, undefined> {
+  async *#batches(): AsyncGenerator<TakenBatch<K, V>, void, undefined> {
     try {
-      // A consumer that is closed while it starts just ends.
+      // Ignore start-up errors caused by closing the consumer.
       await this.#start().catch((error: unknown) => {
         if (!this.#reader.isClosed) throw error
       })
       for (;;) {
-        const taken = await this.#reader.next(() => this.#reader.partitions.every((one) => one.isAtEnd))
+        const taken = await this.#reader.next(() => this.#reader.partitions.every((candidate) => candidate.isAtEnd))
         if (taken === undefined) return
         yield taken
       }
@@ -180,7 +177,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     this.#watchLoop()
   }
 
-  #add({ topic, partition, start, end }: Span): void {
+  #add({ topic, partition, start, end }: PartitionRange): void {
     const fetch = new PartitionFetch(topic, partition, start, this.#client.runtime.clock.monotonic())
     fetch.endOffset = end
     this.#reader.add(fetch)
@@ -191,20 +188,20 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
     this.#watch = this.#client.runtime.timers.after(Math.min(WATCH_EVERY_MS, this.#settings.stallTimeoutMs), () => {
       const stalled = this.#reader.stalled()
       if (stalled !== undefined) this.#reader.fail(stalled)
-      void this.#lookAtTopics().finally(() => this.#watchLoop())
+      void this.#refreshTopics().finally(() => this.#watchLoop())
     })
   }
 
-  /** Adds new partitions of the topics. They are read from their start, because this consumer cannot have read any of them. */
-  async #lookAtTopics(): Promise<void> {
+  /** Refreshes the metadata and adds new partitions, which are read from the beginning. */
+  async #refreshTopics(): Promise<void> {
     const isFixed = this.#options.partitions !== undefined || (this.#options.end ?? 'never') !== 'never'
     await Promise.allSettled(
       [...this.#refs.keys()].map(async (topic) => {
-        // An error here is ignored: fetching meets the same problem and reports it.
+        // Errors are ignored here, because the fetcher encounters and reports the same ones.
         const info = await this.#client.refresh(topic)
         if (isFixed || this.#reader.isClosed) return
         for (const partition of info.partitions.keys())
-          if (!this.#reader.partitions.some((one) => one.topic === topic && one.partition === partition))
+          if (!this.#reader.partitions.some((candidate) => candidate.topic === topic && candidate.partition === partition))
             this.#add({ topic, partition, start: 0, end: Number.POSITIVE_INFINITY })
       }),
     )
@@ -212,7 +209,7 @@ export class Consumer<K, V> implements AsyncIterable<Message<K, V>>, AsyncDispos
   }
 }
 
-/** The references of topics, by name. */
+/** Indexes the topics by name. */
 export function refsOf<K, V>(topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[]): ReadonlyMap<string, TopicRef<K, V, never, never>> {
   return new Map((isMany(topics) ? topics : [topics]).map(refOf).map((ref) => [ref.name, ref]))
 }

@@ -1,19 +1,19 @@
-/** The fetch stream to one node: long polls out, batches back. */
+/** The stream of fetch requests (long polls) to one node. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { Carried } from '../../protocol/link-pace.ts'
+import type { TransferSample } from '../../protocol/adaptive-fetch-size.ts'
 import type { FetchRequestMessage, FetchResponseMessage, PartitionFetchResultMessage } from '../../protocol/log-codec.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { RequestStream, type SentRequest } from '../transport/request-stream.ts'
 import { leaderEpochPlusOne } from '../topic-metadata.ts'
-import type { Asked } from './partition-fetch.ts'
+import type { PendingFetch } from './partition-fetch.ts'
 
-/** An unanswered request is lost this long after the node was to answer it. */
-const ANSWER_GRACE_MS = 30_000
-/** A slow link gets more time: a second for so many bytes of the largest batch, which always comes whole. */
+/** A request times out this long after its `maxWaitMs` has elapsed. */
+const RESPONSE_GRACE_MS = 30_000
+/** The lowest supported bandwidth. The deadline is extended by the time to transfer the largest batch, which cannot be split. */
 const BYTES_PER_SECOND_MIN = 16 * 1024
 /**
- * Unanswered requests on one stream. A node reads no more of a stream that has `limits.requests_per_stream` (1,024) of them. Most may be
- * parked there, and a request behind them would wait until they end.
+ * The maximum number of pending requests per stream. A node stops reading a stream at `limits.requests_per_stream` (1,024), so a further
+ * request would be blocked behind the parked ones.
  */
 const REQUESTS_MAX = 500
 
@@ -25,17 +25,17 @@ export interface FetchSettings {
 }
 
 interface FetchRequest extends SentRequest {
-  readonly asked: readonly Asked[]
+  readonly pending: readonly PendingFetch[]
   readonly deadlineMs: number
 }
 
 export interface FetchStreamEvents {
-  answered(asked: Asked, result: PartitionFetchResultMessage): void
-  lost(asked: Asked, error: TidemarkError): void
-  /** An answer arrived. Called before `answered` for its partitions. */
-  carried(carried: Carried): void
-  /** All partitions of an answer, or of lost requests, were told. */
-  done(): void
+  onResult(pending: PendingFetch, result: PartitionFetchResultMessage): void
+  onLost(pending: PendingFetch, error: TidemarkError): void
+  /** Called for each response, before `onResult` is called for its partitions. */
+  onTransfer(carried: TransferSample): void
+  /** Called after all partitions of a response, or of lost requests, have been reported. */
+  onDone(): void
 }
 
 export class FetchStream {
@@ -49,18 +49,18 @@ export class FetchStream {
     this.#settings = settings
     this.#events = events
     this.#requests = new RequestStream(client, address, (connection, stream) => connection.openFetch(stream), {
-      answered: (request, response) => this.#answered(request, response),
-      lost: (requests, error) => {
-        for (const request of requests) for (const asked of request.asked) events.lost(asked, error)
-        events.done()
+      onResponse: (request, response) => this.#onResponse(request, response),
+      onLost: (requests, error) => {
+        for (const request of requests) for (const pending of request.pending) events.onLost(pending, error)
+        events.onDone()
       },
-      nextLookMs: () => {
-        const deadlinesMs = [...this.#requests.unanswered.values()].map(({ deadlineMs }) => deadlineMs)
+      nextCheckMs: () => {
+        const deadlinesMs = [...this.#requests.pendingRequests.values()].map(({ deadlineMs }) => deadlineMs)
         return Math.min(...deadlinesMs) - client.runtime.clock.monotonic()
       },
-      look: () => {
+      checkTimeouts: () => {
         const nowMs = client.runtime.clock.monotonic()
-        if (this.#requests.unanswered.values().some(({ deadlineMs }) => deadlineMs <= nowMs)) this.#requests.timeOut()
+        if (this.#requests.pendingRequests.values().some(({ deadlineMs }) => deadlineMs <= nowMs)) this.#requests.timeOut()
       },
     })
   }
@@ -69,39 +69,44 @@ export class FetchStream {
     return this.#requests.isIdle(nowMs)
   }
 
-  get hasRoom(): boolean {
-    return this.#requests.unanswered.size < REQUESTS_MAX
+  get hasCapacity(): boolean {
+    return this.#requests.pendingRequests.size < REQUESTS_MAX
   }
 
   /**
-   * After many seeks most requests are parked at the node for nobody. If ending the stream would make room, ends it: partitions that still
-   * want an answer ask again.
+   * After many seeks, most parked requests are obsolete. If so, resets the stream to free their slots; the others are retried. Returns
+   * whether it did.
    */
-  makeRoom(): boolean {
-    const wanted = [...this.#requests.unanswered.values()].filter(({ asked }) => asked.some((one) => one.partition.asked === one))
-    if (wanted.length > REQUESTS_MAX / 2) return false
+  resetIfMostlyObsolete(): boolean {
+    const active = [...this.#requests.pendingRequests.values()].filter(({ pending }) =>
+      pending.some((entry) => entry.partition.pending === entry),
+    )
+    if (active.length > REQUESTS_MAX / 2) return false
     this.#requests.abandon(new TidemarkError('BUSY'))
     return true
   }
 
-  /** Asks for these partitions in one request, whose answer has about `maxBytes`. */
-  ask(asked: readonly Asked[], maxBytes: number): void {
+  /** Fetches these partitions in one request, with a response of about `maxBytes`. */
+  fetch(pending: readonly PendingFetch[], maxBytes: number): void {
     const { clock, random } = this.#client.runtime
-    // Spread, so that a thousand idle consumers do not all return in the same moment.
+    // Add jitter, so that the long polls of many idle consumers do not expire at once.
     const maxWaitMs = Math.round(this.#settings.maxWaitMs * (0.8 + random.float() * 0.2))
     const correlationId = this.#requests.nextId()
     const sentMs = clock.monotonic()
-    const largestBytes = Math.max(maxBytes, ...asked.map(({ partition }) => this.#client.knownTopic(partition.topic)?.maxMessageBytes ?? 0))
-    const deadlineMs = sentMs + maxWaitMs + ANSWER_GRACE_MS + (1000 * largestBytes) / BYTES_PER_SECOND_MIN
+    const largestBytes = Math.max(
+      maxBytes,
+      ...pending.map(({ partition }) => this.#client.knownTopic(partition.topic)?.maxMessageBytes ?? 0),
+    )
+    const deadlineMs = sentMs + maxWaitMs + RESPONSE_GRACE_MS + (1000 * largestBytes) / BYTES_PER_SECOND_MIN
     this.#requests.send(
-      { correlationId, sentMs, asked, deadlineMs },
+      { correlationId, sentMs, pending, deadlineMs },
       {
         correlationId,
         maxWaitMs,
-        // Before an end position less may be left than `minBytes`, and nothing behind it is wanted.
-        minBytes: asked.some(({ partition }) => Number.isFinite(partition.endOffset)) ? 1 : this.#settings.minBytes,
+        // With an end position, fewer than `minBytes` may remain to be read.
+        minBytes: pending.some(({ partition }) => Number.isFinite(partition.endOffset)) ? 1 : this.#settings.minBytes,
         maxBytes,
-        partitions: asked.map(({ partition }) => {
+        partitions: pending.map(({ partition }) => {
           const info = this.#client.knownTopic(partition.topic)
           partition.topicId ??= info?.topicId
           return {
@@ -112,7 +117,7 @@ export class FetchStream {
             lastEpochPlusOne: partition.lastEpoch + 1,
             offset: partition.fetchOffset,
             suspect: partition.isSuspect,
-            maxBytes: Math.max(info?.maxMessageBytes ?? 1, Math.floor(maxBytes / asked.length)),
+            maxBytes: Math.max(info?.maxMessageBytes ?? 1, Math.floor(maxBytes / pending.length)),
           }
         }),
       },
@@ -123,18 +128,19 @@ export class FetchStream {
     this.#requests.close()
   }
 
-  #answered(request: FetchRequest, response: FetchResponseMessage): void {
-    this.#events.carried({
+  #onResponse(request: FetchRequest, response: FetchResponseMessage): void {
+    this.#events.onTransfer({
       bytes: response.partitions.reduce((sum, { batches }) => sum + batches.reduce((bytes, { length }) => bytes + length, 0), 0),
-      askedMs: request.sentMs,
+      requestedAtMs: request.sentMs,
       nowMs: this.#client.runtime.clock.monotonic(),
-      mayHaveWaited: !request.asked.some(({ expectedBytes }) => expectedBytes > 0),
+      mayHaveWaited: !request.pending.some(({ expectedBytes }) => expectedBytes > 0),
     })
-    for (const [index, asked] of request.asked.entries()) {
+    for (const [index, pending] of request.pending.entries()) {
       const result = response.partitions[index]
-      if (result === undefined) this.#events.lost(asked, new TidemarkError('UNAVAILABLE', 'the node left a partition out of its answer'))
-      else this.#events.answered(asked, result)
+      if (result === undefined)
+        this.#events.onLost(pending, new TidemarkError('UNAVAILABLE', 'the fetch response does not include a requested partition'))
+      else this.#events.onResult(pending, result)
     }
-    this.#events.done()
+    this.#events.onDone()
   }
 }

@@ -1,47 +1,47 @@
 /**
- * Reads ahead: keeps long polls open at every leader, within a budget of bytes.
+ * Prefetches records within a memory budget, by keeping long polls open to each leader.
  *
- * - A partition is in at most one request at a time. It is asked for again as soon as its answer is here and the budget allows, while the
- *   application still works on that answer.
- * - Partitions that become free in the same turn share requests. A partition that becomes free while other requests are parked gets one of
- *   its own, so that an idle partition never holds up a busy one.
- * - The budget counts the batches that were read ahead, and what is on its way from partitions that are behind. It is exceeded only when
- *   the application waits and can use nothing of what is there.
- * - No more is on its way from a node than the link to it carries in a second or two.
+ * - A partition is in at most one request at a time. It is fetched again as soon as its response arrives and the budget allows, while the
+ *   application is still processing earlier records.
+ * - Partitions that become fetchable in the same event loop turn share a request. A partition that becomes fetchable while other requests
+ *   are parked gets a new request, so an idle partition never delays a busy one.
+ * - The budget covers prefetched batches and the data in flight for lagging partitions. It is exceeded only if the application is waiting
+ *   and cannot use any of the prefetched data.
+ * - The data in flight from a node is limited to what the connection can transfer in one or two seconds.
  */
 import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { LinkPace } from '../../protocol/link-pace.ts'
+import { AdaptiveFetchSize } from '../../protocol/adaptive-fetch-size.ts'
 import type { PartitionFetchResultMessage } from '../../protocol/log-codec.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { inRequests } from '../transport/transport.ts'
 import { backoffMs } from '../../protocol/retry.ts'
 import { type FetchSettings, FetchStream } from './fetch-stream.ts'
-import type { Asked, FetchedBatch, PartitionFetch } from './partition-fetch.ts'
+import type { PendingFetch, FetchedBatch, PartitionFetch } from './partition-fetch.ts'
 
 export interface FetcherEvents {
   /** Batches arrived, or a high watermark moved. */
   arrived(): void
-  /** The log does not have the position of this partition any more. */
+  /** The position of the partition is outside the log. */
   outOfRange(partition: PartitionFetch, error: TidemarkError): void
   /** Whether to retry the partition after this error. */
   isRetriable(error: TidemarkError): boolean
-  /** This partition cannot be read. */
+  /** The partition failed with a non-retriable error. */
   failed(partition: PartitionFetch, error: TidemarkError): void
 }
 
-/** Partitions in one request. Each answer costs work for all partitions of its request, even if it brings records of only one. */
+/** Limits the partitions per request, because each response costs work for all of them, even if only one has records. */
 const PARTITIONS_PER_REQUEST = 50
-/** A request asks for at least this share of the budget: many small answers cost more than they save. */
-const LEAST_SHARE = 1 / 16
+/** The minimum fetch size as a fraction of the budget, because many small responses are inefficient. */
+const BUDGET_FRACTION_MIN = 1 / 16
 
-/** The link to a node. */
+/** The flow control state for one node. */
 interface Link {
-  readonly pace: LinkPace
-  /** Bytes on their way, from partitions that are behind. */
+  readonly fetchSize: AdaptiveFetchSize
+  /** The bytes expected from in-flight fetches of lagging partitions. */
   expectedBytes: number
 }
 
@@ -50,15 +50,15 @@ export class Fetcher {
   readonly #settings: FetchSettings
   readonly #events: FetcherEvents
   readonly #partitions = new Set<PartitionFetch>()
-  /** By address of the node. Several streams when one is full. */
+  /** Keyed by node address. Another stream is opened when the existing ones are full. */
   readonly #streams = new Map<string, FetchStream[]>()
   readonly #links = new Map<string, Link>()
   readonly #timers = new Set<Timer>()
   #bufferedBytes = 0
   #expectedBytes = 0
-  /** The application waits, and can use nothing of what was read ahead. */
+  /** The application is waiting and cannot use any of the prefetched data. */
   #isStarving = false
-  #isDue = false
+  #isScheduled = false
   #isHeld = false
   #isClosed = false
 
@@ -73,22 +73,22 @@ export class Fetcher {
     this.schedule()
   }
 
-  /** Reads this partition no more. Drops what was read ahead, and the answer that is still to come. */
+  /** Stops fetching the partition. Discards its prefetched batches and any pending response. */
   remove(partition: PartitionFetch): void {
     this.#partitions.delete(partition)
     this.#bufferedBytes -= partition.seek(partition.fetchOffset, this.#client.runtime.clock.monotonic())
     this.schedule()
   }
 
-  /** The application took the oldest batch of a partition. */
-  took(batch: FetchedBatch, partition: PartitionFetch): void {
+  /** Releases the budget of a batch that the application has taken. */
+  release(batch: FetchedBatch, partition: PartitionFetch): void {
     partition.bufferedBytes -= batch.buffer.length
     this.#bufferedBytes -= batch.buffer.length
     this.#isStarving = false
     this.schedule()
   }
 
-  /** The application waits for a batch. `took` ends that. */
+  /** Signals that the application is waiting for a batch. Cleared by `release`. */
   starve(): void {
     this.#isStarving = true
     this.schedule()
@@ -99,7 +99,7 @@ export class Fetcher {
     this.schedule()
   }
 
-  /** Continues from `offset`. Earlier batches that were read ahead still count. */
+  /** Continues fetching at `offset`, and keeps the prefetched batches before it. */
   readFrom(partition: PartitionFetch, offset: number): void {
     this.#bufferedBytes -= partition.readFrom(offset, this.#client.runtime.clock.monotonic())
     this.schedule()
@@ -110,36 +110,36 @@ export class Fetcher {
   }
 
   /**
-   * Fetches a damaged batch, which begins at `offset`, once more. Its bytes may have changed on the way. If the leader's disk is at fault,
-   * another node will lead. Throws `error` if it is no damage, or if the batch comes damaged again.
+   * Fetches a corrupt batch at `offset` once more: it may have been corrupted in transit, and a disk fault on the leader triggers a
+   * failover. Rethrows `error` if it is not a corruption error or the batch was already refetched.
    */
-  askAgain(partition: PartitionFetch, offset: number, error: unknown): void {
+  refetchCorrupt(partition: PartitionFetch, offset: number, error: unknown): void {
     if (partition.isSuspect || !TidemarkError.is(error) || error.code !== 'CORRUPT_BATCH') throw error
     this.readFrom(partition, offset)
     partition.isSuspect = true
   }
 
-  /** While it is held, nothing more is asked for. What is on its way still comes. */
+  /** Suspends or resumes fetching. Requests in flight still complete. */
   hold(isHeld: boolean): void {
     this.#isHeld = isHeld
     this.schedule()
   }
 
-  /** Sends requests for all partitions that may be asked for, at the end of this turn. */
+  /** Schedules requests for all fetchable partitions at the end of this event loop turn. */
   schedule(): void {
-    if (this.#isDue || this.#isClosed) return
-    this.#isDue = true
+    if (this.#isScheduled || this.#isClosed) return
+    this.#isScheduled = true
     queueMicrotask(() => {
-      this.#isDue = false
-      if (!this.#isClosed && !this.#isHeld) this.#ask()
+      this.#isScheduled = false
+      if (!this.#isClosed && !this.#isHeld) this.#sendFetches()
     })
   }
 
-  /** The metadata is fresh: partitions whose leader has moved are asked for at the new leader. */
+  /** Call after a metadata refresh. Redirects pending fetches whose partition has a new leader. */
   followLeaders(): void {
     for (const partition of this.#partitions) {
       const address = this.#client.knownTopic(partition.topic)?.partitions[partition.partition]?.address
-      if (address !== undefined && partition.asked !== undefined && partition.asked.address !== address) partition.asked = undefined
+      if (address !== undefined && partition.pending !== undefined && partition.pending.address !== address) partition.pending = undefined
     }
     this.schedule()
   }
@@ -150,76 +150,76 @@ export class Fetcher {
     for (const timer of this.#timers) timer.cancel()
   }
 
-  #ask(): void {
+  #sendFetches(): void {
     const { prefetchBytes, fetchBytes } = this.#settings
-    const roomBytes = prefetchBytes - this.#bufferedBytes - this.#expectedBytes
-    if (roomBytes <= 0 && !this.#isStarving) return
-    const byNode = new Map<string, Asked[]>()
-    const shareBytes = roomBytes > 0 ? prefetchBytes / this.#partitions.size : 0
+    const freeBytes = prefetchBytes - this.#bufferedBytes - this.#expectedBytes
+    if (freeBytes <= 0 && !this.#isStarving) return
+    const byNode = new Map<string, PendingFetch[]>()
+    const shareBytes = freeBytes > 0 ? prefetchBytes / this.#partitions.size : 0
     for (const partition of this.#partitions) {
-      if (!this.#isAskable(partition, shareBytes)) continue
+      if (!this.#isFetchable(partition, shareBytes)) continue
       const address = this.#client.knownTopic(partition.topic)?.partitions[partition.partition]?.address
       if (address === undefined) {
         this.#findLeader(partition)
         continue
       }
       const link = this.#linkTo(address)
-      if (partition.isBehind && link.expectedBytes >= link.pace.bytes) continue
-      const asked = { partition, address, expectedBytes: 0 }
-      partition.asked = asked
+      if (partition.isBehind && link.expectedBytes >= link.fetchSize.bytes) continue
+      const pending = { partition, address, expectedBytes: 0 }
+      partition.pending = pending
       const group = byNode.get(address)
-      if (group === undefined) byNode.set(address, [asked])
-      else group.push(asked)
+      if (group === undefined) byNode.set(address, [pending])
+      else group.push(pending)
     }
-    const requests = [...byNode].flatMap(([address, asked]) => {
-      const { pace, expectedBytes } = this.#linkTo(address)
-      const parts = inRequests(asked, PARTITIONS_PER_REQUEST)
-      return parts.map((part) => ({ address, part, linkBytes: Math.max(pace.bytes - expectedBytes, 1) / parts.length }))
+    const requests = [...byNode].flatMap(([address, pending]) => {
+      const { fetchSize, expectedBytes } = this.#linkTo(address)
+      const parts = inRequests(pending, PARTITIONS_PER_REQUEST)
+      return parts.map((part) => ({ address, part, linkBytes: Math.max(fetchSize.bytes - expectedBytes, 1) / parts.length }))
     })
-    const shareMaxBytes = Math.min(fetchBytes, Math.max(roomBytes, prefetchBytes * LEAST_SHARE) / requests.length)
+    const shareMaxBytes = Math.min(fetchBytes, Math.max(freeBytes, prefetchBytes * BUDGET_FRACTION_MIN) / requests.length)
     for (const { address, part, linkBytes } of requests) {
       const maxBytes = Math.ceil(Math.min(shareMaxBytes, linkBytes))
-      const behind = part.filter(({ partition }) => partition.isBehind)
-      for (const asked of behind) this.#expect(asked, Math.ceil(maxBytes / behind.length))
-      this.#streamTo(address).ask(part, maxBytes)
+      const lagging = part.filter(({ partition }) => partition.isBehind)
+      for (const pending of lagging) this.#expect(pending, Math.ceil(maxBytes / lagging.length))
+      this.#streamTo(address).fetch(part, maxBytes)
     }
   }
 
   #linkTo(address: string): Link {
     let link = this.#links.get(address)
     if (link === undefined) {
-      link = { pace: new LinkPace(this.#settings.prefetchBytes), expectedBytes: 0 }
+      link = { fetchSize: new AdaptiveFetchSize(this.#settings.prefetchBytes), expectedBytes: 0 }
       this.#links.set(address, link)
     }
     return link
   }
 
-  /** Counts `bytes` as expected of this partition. */
-  #expect(asked: Asked, bytes: number): void {
-    const moreBytes = bytes - asked.expectedBytes
-    asked.expectedBytes = bytes
-    this.#expectedBytes += moreBytes
-    this.#linkTo(asked.address).expectedBytes += moreBytes
+  /** Sets the bytes expected from this fetch and updates the totals. */
+  #expect(pending: PendingFetch, bytes: number): void {
+    const deltaBytes = bytes - pending.expectedBytes
+    pending.expectedBytes = bytes
+    this.#expectedBytes += deltaBytes
+    this.#linkTo(pending.address).expectedBytes += deltaBytes
   }
 
-  #isAskable(partition: PartitionFetch, shareBytes: number): boolean {
-    if (partition.asked !== undefined || partition.isPaused || partition.isWaiting || partition.fetchOffset >= partition.endOffset)
+  #isFetchable(partition: PartitionFetch, shareBytes: number): boolean {
+    if (partition.pending !== undefined || partition.isPaused || partition.isWaiting || partition.fetchOffset >= partition.endOffset)
       return false
     return partition.bufferedBytes === 0 || partition.bufferedBytes < shareBytes
   }
 
   #streamTo(address: string): FetchStream {
-    const present = this.#streams.get(address)?.find((stream) => stream.hasRoom || stream.makeRoom())
-    if (present !== undefined) return present
+    const existing = this.#streams.get(address)?.find((stream) => stream.hasCapacity || stream.resetIfMostlyObsolete())
+    if (existing !== undefined) return existing
     this.#closeIdle()
     const stream = new FetchStream(this.#client, address, this.#settings, {
-      answered: (asked, result) => this.#answered(asked, result),
-      lost: (asked, error) => {
-        this.#expect(asked, 0)
-        this.#failed(asked, error)
+      onResult: (pending, result) => this.#onResult(pending, result),
+      onLost: (pending, error) => {
+        this.#expect(pending, 0)
+        this.#onFetchError(pending, error)
       },
-      carried: (carried) => this.#linkTo(address).pace.answered(carried),
-      done: () => {
+      onTransfer: (sample) => this.#linkTo(address).fetchSize.onResponse(sample),
+      onDone: () => {
         this.#events.arrived()
         this.schedule()
       },
@@ -228,7 +228,7 @@ export class Fetcher {
     return stream
   }
 
-  /** A node that was asked for nothing for long leads none of these partitions. */
+  /** Closes the streams to nodes that no longer lead any of the partitions, as indicated by a long idle time. */
   #closeIdle(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
     for (const [address, streams] of this.#streams) {
@@ -242,21 +242,21 @@ export class Fetcher {
     }
   }
 
-  #answered(asked: Asked, result: PartitionFetchResultMessage): void {
-    const { partition } = asked
-    this.#expect(asked, 0)
-    if (partition.asked !== asked) return
+  #onResult(pending: PendingFetch, result: PartitionFetchResultMessage): void {
+    const { partition } = pending
+    this.#expect(pending, 0)
+    if (partition.pending !== pending) return
     if (result.error !== undefined) {
-      this.#failed(asked, fromErrorDetail(result.error))
+      this.#onFetchError(pending, fromErrorDetail(result.error))
       return
     }
-    partition.asked = undefined
+    partition.pending = undefined
     partition.failureCount = 0
     partition.highWatermark = result.highWatermark
-    // Nodes serve partitions in the order of the request. A partition that got batches goes to the end, so that the others have their turn.
+    // Nodes fill a response in request order. Move a partition that received batches to the end, for fairness.
     if (result.batches.length > 0 && this.#partitions.delete(partition)) this.#partitions.add(partition)
     try {
-      for (const joined of result.batches) for (const buffer of splitBatches(joined)) this.#keep(partition, buffer)
+      for (const joined of result.batches) for (const buffer of splitBatches(joined)) this.#bufferBatch(partition, buffer)
     } catch (error) {
       this.#fail(partition, TidemarkError.from(error))
     }
@@ -266,7 +266,7 @@ export class Fetcher {
     if (!this.#isClosed && this.#partitions.has(partition)) this.#events.failed(partition, error)
   }
 
-  #keep(partition: PartitionFetch, buffer: Buffer): void {
+  #bufferBatch(partition: PartitionFetch, buffer: Buffer): void {
     const lastOffset = readLastOffset(buffer)
     if (lastOffset < partition.fetchOffset) return
     if (readBaseOffset(buffer) >= partition.endOffset) {
@@ -280,18 +280,21 @@ export class Fetcher {
     partition.lastEpoch = readLeaderEpoch(buffer)
   }
 
-  #failed(asked: Asked, error: TidemarkError): void {
-    const { partition } = asked
-    if (partition.asked !== asked || this.#isClosed) return
-    partition.asked = undefined
+  #onFetchError(pending: PendingFetch, error: TidemarkError): void {
+    const { partition } = pending
+    if (partition.pending !== pending || this.#isClosed) return
+    partition.pending = undefined
     if (error.code === 'OFFSET_OUT_OF_RANGE') this.#events.outOfRange(partition, error)
-    else if (error.code === 'UNKNOWN_TOPIC_ID' || error.code === 'UNKNOWN_PARTITION') this.#checkTopic(asked, error)
+    else if (error.code === 'UNKNOWN_TOPIC_ID' || error.code === 'UNKNOWN_PARTITION') this.#checkTopic(pending, error)
     else if (this.#events.isRetriable(error)) this.#retryLater(partition, error)
     else this.#fail(partition, error)
   }
 
-  /** The node does not know the id of the topic, or this partition: it was deleted, or the node has not heard of it yet. */
-  #checkTopic({ partition }: Asked, error: TidemarkError): void {
+  /**
+   * The node does not have the topic id or partition. Either the topic was deleted or the node's metadata is lagging; a refresh shows
+   * which.
+   */
+  #checkTopic({ partition }: PendingFetch, error: TidemarkError): void {
     partition.isWaiting = true
     this.#client.refresh(partition.topic).then(
       (info) => {
@@ -300,12 +303,12 @@ export class Fetcher {
         if (partition.topicId?.equals(info.topicId) === true) this.#retryLater(partition, error)
         else this.#fail(partition, error)
       },
-      (caught: unknown) => this.#notTold(partition, TidemarkError.from(caught)),
+      (caught: unknown) => this.#onMetadataError(partition, TidemarkError.from(caught)),
     )
   }
 
   #retryLater(partition: PartitionFetch, error: TidemarkError): void {
-    if (error.code !== 'BUSY') this.#client.learnLeader(partition.topic, partition.partition, error)
+    if (error.code !== 'BUSY') this.#client.updateLeader(partition.topic, partition.partition, error)
     const { random, timers } = this.#client.runtime
     partition.isWaiting = true
     partition.lastError = error
@@ -326,12 +329,11 @@ export class Fetcher {
           this.#retryLater(partition, new TidemarkError('LEADER_NOT_AVAILABLE'))
         else this.schedule()
       },
-      (caught: unknown) => this.#notTold(partition, TidemarkError.from(caught)),
+      (caught: unknown) => this.#onMetadataError(partition, TidemarkError.from(caught)),
     )
   }
 
-  /** The topic could not be looked up. */
-  #notTold(partition: PartitionFetch, error: TidemarkError): void {
+  #onMetadataError(partition: PartitionFetch, error: TidemarkError): void {
     partition.isWaiting = false
     if (this.#isClosed) return
     if (this.#events.isRetriable(error)) this.#retryLater(partition, error)

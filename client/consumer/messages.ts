@@ -1,4 +1,4 @@
-/** Decodes the records of a batch into the messages that an application gets. */
+/** Decodes record batches into messages for the application. */
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { type RecordPlace, TidemarkError } from '../../protocol/errors.ts'
 import { recordJson } from '../../protocol/record-json.ts'
@@ -7,7 +7,7 @@ import { decodeField } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Message, MessageJson, OnDecodeError } from '../types.ts'
 
-/** About the memory that the records of one `MessageBatch` take. A larger stored batch is delivered in several parts. */
+/** The approximate memory limit of one `MessageBatch`. A larger stored batch is delivered in several parts. */
 const PART_BYTES = 16 * 1024 * 1024
 
 /** Messages of one partition, in order. */
@@ -15,20 +15,20 @@ export interface MessageBatch<K, V> {
   readonly topic: string
   readonly partition: number
   readonly messages: readonly Message<K, V>[]
-  /** One past the last record that could be read when the batch was fetched. */
+  /** The high watermark of the partition when the batch was fetched. */
   readonly highWatermark: bigint
 }
 
-/** Gives a record that cannot be decoded to `onDecodeError`. Called when the record's turn comes. */
-export type PutAside = () => void | Promise<void>
+/** Passes an undecodable record to `onDecodeError`. Called when delivery reaches that record. */
+export type UndecodableHandler = () => void | Promise<void>
 
 export interface Decoded<K, V> {
   readonly messages: readonly Message<K, V>[]
+  /** The placeholder messages for undecodable records. They have no key or value and are not delivered to the application. */
+  readonly undecodable: ReadonlyMap<Message<K, V>, UndecodableHandler>
   /**
-   * Which of the messages stand for records that cannot be decoded. They have neither key nor value, and the application does not get them.
+   * Set if the messages do not cover the whole batch: the offset of the next part, or of an undecodable record that will fail the consumer.
    */
-  readonly undecodable: ReadonlyMap<Message<K, V>, PutAside>
-  /** Set if the messages end before the batch does: where its next part begins, or a record that cannot be decoded and ends reading. */
   readonly restOffset: number | undefined
 }
 
@@ -46,11 +46,11 @@ export function scannerOf(buffer: Buffer, checkCrc: boolean): RecordScanner {
 /** The next records with offsets in `[from, end)`, and the offset of the record after them if there is one. */
 async function readPart(scanner: RecordScanner, from: number, end: number): Promise<{ records: RecordView[]; restOffset?: number }> {
   const records: RecordView[] = []
-  let [partBytes, lastSeen] = [0, from]
+  let [partBytes, lastScannedOffset] = [0, from]
   try {
     const isComplete = await scanner.scan({
       select: (offset) => {
-        lastSeen = offset
+        lastScannedOffset = offset
         return offset < from ? 'skip' : offset < end ? 'take' : 'stop'
       },
       admit: (bytes) => records.length === 0 || partBytes + bytes <= PART_BYTES,
@@ -59,7 +59,7 @@ async function readPart(scanner: RecordScanner, from: number, end: number): Prom
         partBytes += bytes
       },
     })
-    return isComplete || lastSeen >= end ? { records } : { records, restOffset: lastSeen }
+    return isComplete || lastScannedOffset >= end ? { records } : { records, restOffset: lastScannedOffset }
   } catch (error) {
     // The records before one that is too large are delivered first.
     if (scanner.oversizedOffset === undefined || records.length === 0) throw error
@@ -68,8 +68,8 @@ async function readPart(scanner: RecordScanner, from: number, end: number): Prom
 }
 
 /**
- * The next messages of a batch with offsets in `[from, end)`. Throws `CORRUPT_BATCH`. Throws `SERIALIZATION_FAILED` when the first of them
- * cannot be decoded and ends reading.
+ * Decodes the next messages of a batch with offsets in `[from, end)`. Throws `CORRUPT_BATCH`, or `SERIALIZATION_FAILED` if the first record
+ * is undecodable and `onDecodeError` is `fail`.
  */
 export async function decodeBatch<K, V>(
   ref: TopicRef<K, V, never, never>,
@@ -78,7 +78,7 @@ export async function decodeBatch<K, V>(
   { from, end, onDecodeError }: DecodingOptions,
 ): Promise<Decoded<K, V>> {
   const messages: Message<K, V>[] = []
-  const undecodable = new Map<Message<K, V>, PutAside>()
+  const undecodable = new Map<Message<K, V>, UndecodableHandler>()
   const { records, restOffset } = await readPart(scanner, from, end)
   for (const record of records) {
     try {
@@ -90,7 +90,7 @@ export async function decodeBatch<K, V>(
         if (messages.length > 0) return { messages, undecodable, restOffset: record.offset }
         const { code, message, cause, outcome } = error
         const detail = `${message}; the option \`onDecodeError\` skips such records`
-        throw new TidemarkError(code, detail, { cause, outcome, record: placeOf(ref, partition, record) })
+        throw new TidemarkError(code, detail, { cause, outcome, record: locationOf(ref, partition, record) })
       }
       if (onDecodeError === 'skip') continue
       const message = new StoredMessage<K, V>(ref.name, partition, record, null, null)
@@ -101,18 +101,18 @@ export async function decodeBatch<K, V>(
   return { messages, undecodable, restOffset }
 }
 
-function placeOf({ name }: { readonly name: string }, partition: number, record: RecordView): RecordPlace {
+function locationOf({ name }: { readonly name: string }, partition: number, record: RecordView): RecordPlace {
   const offset = BigInt(record.offset)
   return { topic: name, partition, offset, nextOffset: offset + 1n }
 }
 
-/** The message of a record. Throws `SERIALIZATION_FAILED`, or rejects with it if a codec is asynchronous. */
+/** Decodes one record. Throws `SERIALIZATION_FAILED`, or rejects with it if a codec is asynchronous. */
 export function decodeRecord<K, V>(
   ref: TopicRef<K, V, never, never>,
   partition: number,
   record: RecordView,
 ): Message<K, V> | Promise<Message<K, V>> {
-  const where = (): RecordPlace => placeOf(ref, partition, record)
+  const where = (): RecordPlace => locationOf(ref, partition, record)
   const key = decodeField(ref.key, record.key, where, 'key')
   const value = decodeField(ref.value, record.value, where, 'value')
   if (key instanceof Promise || value instanceof Promise)
@@ -122,7 +122,7 @@ export function decodeRecord<K, V>(
   return new StoredMessage(ref.name, partition, record, key, value)
 }
 
-/** A record as it is stored, with what its key and value were decoded to. */
+/** A consumed record with both its raw and its decoded key and value. */
 export class StoredMessage<K, V> implements Message<K, V> {
   readonly topic: string
   readonly partition: number
@@ -133,7 +133,7 @@ export class StoredMessage<K, V> implements Message<K, V> {
   readonly headers: ReadonlyMap<string, Buffer | null>
   readonly raw: Buffer | null
   readonly rawKey: Buffer | null
-  /** As stored: a name may occur more than once. */
+  /** The original header list, which can contain repeated names. */
   readonly #headers: RecordView['headers']
 
   constructor(topic: string, partition: number, record: RecordView, key: K | null, value: V | null) {
@@ -149,7 +149,7 @@ export class StoredMessage<K, V> implements Message<K, V> {
     this.#headers = record.headers
   }
 
-  /** All headers of a message, also those with the same name. */
+  /** All headers of a message, including repeated names. */
   static headersOf(message: Message<unknown, unknown>): RecordView['headers'] {
     return message instanceof StoredMessage ? message.#headers : [...message.headers]
   }
@@ -162,7 +162,7 @@ export class StoredMessage<K, V> implements Message<K, V> {
 
 const NO_HEADERS: ReadonlyMap<string, Buffer | null> = new Map()
 
-/** Messages as a web stream. Nothing is read before somebody pulls. */
+/** Wraps the messages in a web stream, which reads only on demand. */
 export function streamOf<T>(messages: AsyncGenerator<T, void, undefined>, close: () => Promise<void>): ReadableStream<T> {
   return new ReadableStream<T>(
     {

@@ -1,54 +1,54 @@
-/** How far one partition is read: what was asked for, what was fetched, and what the application took. */
+/** The read state of one partition: its fetch offset, prefetched batches and delivery position. */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 
-/** A batch as it arrived, not decoded yet. */
+/** A fetched batch that has not been decoded yet. */
 export interface FetchedBatch {
   readonly buffer: Buffer
-  /** The first offset that is wanted. A batch may begin before that. */
+  /** The first offset to deliver. The batch may start earlier. */
   readonly from: number
 }
 
-/** A partition in a request to a node. */
-export interface Asked {
+/** One partition in an in-flight fetch request. */
+export interface PendingFetch {
   readonly partition: PartitionFetch
   readonly address: string
-  /** Bytes that are expected at once. 0: the partition is at the end of its log. */
+  /** The bytes expected in an immediate response. 0 if the partition is caught up. */
   expectedBytes: number
 }
 
 export class PartitionFetch {
   readonly topic: string
   readonly partition: number
-  /** The id of the topic that is read, known from the first fetch on. A topic that is created under the same name later is another one. */
+  /** Set by the first fetch, to detect that the topic was deleted and recreated. */
   topicId: Buffer | undefined
-  /** The next offset to ask for. */
+  /** The next offset to fetch. */
   fetchOffset: number
-  /** The leader epoch of the last fetched batch, which lies just before `fetchOffset`. -1: not known. */
+  /** The leader epoch of the batch before `fetchOffset`, or -1 if unknown. */
   lastEpoch = -1
-  /** The last batch came damaged. The next fetch asks the leader to check its disk. */
+  /** The last batch was corrupt. The next fetch requests that the leader verify its copy on disk. */
   isSuspect = false
-  /** One past the last batch that the application took. */
+  /** The offset after the last batch that the application took. */
   position: number
-  /** The next offset within the batch that the application is reading. Undefined: it has the whole batch. */
+  /** The next offset within a partially delivered batch. Undefined if the whole batch was delivered. */
   withinBatch: number | undefined
   /** Reading stops before this offset. */
   endOffset = Number.POSITIVE_INFINITY
   highWatermark = 0
   buffered: FetchedBatch[] = []
   bufferedBytes = 0
-  /** The request that is under way. Answers to older requests are dropped. */
-  asked: Asked | undefined
+  /** The current fetch. Responses to earlier fetches are discarded. */
+  pending: PendingFetch | undefined
   isPaused = false
   isWaiting = false
-  /** Grows with every seek. Batches that were taken before are not current any more. */
+  /** Incremented by each seek, to invalidate batches that were taken before it. */
   generation = 0
-  /** One past the last record that the application got since its last seek. Only another seek may go back behind it. */
+  /** The offset after the last record delivered since the last seek. Only an explicit seek may move below it. */
   deliveredOffset = 0
   failureCount = 0
   /** The last error, while `failureCount` is not 0. */
   lastError: TidemarkError | undefined
-  /** When the application last got a batch, or there was none to get, monotonic. */
+  /** Monotonic time at which the application last received a batch or the partition was caught up. */
   progressMs: number
 
   constructor(topic: string, partition: number, position: number, nowMs: number) {
@@ -59,7 +59,7 @@ export class PartitionFetch {
     this.progressMs = nowMs
   }
 
-  /** Whether the last answer told of more records. */
+  /** Whether the last response reported a high watermark above the fetch offset. */
   get isBehind(): boolean {
     return this.fetchOffset < Math.min(this.highWatermark, this.endOffset)
   }
@@ -68,15 +68,15 @@ export class PartitionFetch {
     return this.position >= this.endOffset
   }
 
-  /** The application got everything up to `lastOffset`. */
-  took(lastOffset: number): void {
+  /** Advances the position past `lastOffset`. */
+  advancePast(lastOffset: number): void {
     this.position = Math.min(lastOffset + 1, this.endOffset)
     this.#skipToEnd()
     this.deliveredOffset = this.position
     this.isSuspect = false
   }
 
-  /** The log continues beyond the end position. The records before that may all have been compacted away: none will come any more. */
+  /** Called when a fetched batch starts at or after the end position. The remaining offsets before it were removed by compaction. */
   passedEnd(): void {
     this.fetchOffset = this.endOffset
     this.#skipToEnd()
@@ -86,12 +86,12 @@ export class PartitionFetch {
     if (this.fetchOffset >= this.endOffset && this.buffered.length === 0) this.position = this.endOffset
   }
 
-  /** The next offset the application gets. */
+  /** The offset of the next record to deliver. */
   get nextOffset(): number {
     return this.withinBatch ?? this.position
   }
 
-  /** The application continues from `offset`. Drops what was read ahead, and returns its bytes. */
+  /** Moves the position to `offset`. Discards all prefetched batches and returns their size. */
   seek(offset: number, nowMs: number): number {
     const droppedBytes = this.bufferedBytes
     this.buffered = []
@@ -102,7 +102,7 @@ export class PartitionFetch {
     return droppedBytes
   }
 
-  /** Continues fetching from `offset`. Drops what was read ahead from there on, and returns its bytes. */
+  /** Continues fetching at `offset`. Discards the prefetched batches from that offset on and returns their size. */
   readFrom(offset: number, nowMs: number): number {
     const kept = this.buffered.filter(({ buffer }) => readLastOffset(buffer) < offset)
     const keptBytes = kept.reduce((sum, { buffer }) => sum + buffer.length, 0)
@@ -112,20 +112,20 @@ export class PartitionFetch {
     this.fetchOffset = offset
     this.lastEpoch = -1
     if (kept.length === 0) this.position = offset
-    this.asked = undefined
+    this.pending = undefined
     this.failureCount = 0
     this.progressMs = nowMs
     return droppedBytes
   }
 
-  /** Puts back a batch whose rest, from offset `from` on, the application takes later. Returns the bytes that are buffered more. */
+  /** Requeues a partially delivered batch, to continue at offset `from`. Returns the increase in buffered bytes. */
   putBack({ buffer }: FetchedBatch, from: number): number {
     this.position = from
     this.withinBatch = undefined
-    // The same batch may have been put back before, for a later offset.
-    const isBack = this.buffered[0]?.buffer === buffer
-    this.buffered.splice(0, isBack ? 1 : 0, { buffer, from })
-    if (isBack) return 0
+    // The batch may already have been requeued with a later offset.
+    const isRequeued = this.buffered[0]?.buffer === buffer
+    this.buffered.splice(0, isRequeued ? 1 : 0, { buffer, from })
+    if (isRequeued) return 0
     this.bufferedBytes += buffer.length
     return buffer.length
   }

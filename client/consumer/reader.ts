@@ -1,7 +1,7 @@
 /**
- * Reads partitions and gives out what came, batch by batch. Consumers with and without a group share it.
+ * Delivers decoded batches from a set of partitions. Used by consumers with and without a group.
  *
- * Records of a partition come in order. Partitions take turns, a batch each. They may be added and removed at any time.
+ * Records are ordered within a partition. Partitions are served round-robin, one batch at a time, and can be added or removed at any time.
  */
 import { readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -13,19 +13,19 @@ import { cancelled } from '../../protocol/retry.ts'
 import type { TopicRef } from '../topic.ts'
 import type { Message, PartitionPosition } from '../types.ts'
 import { Fetcher } from './fetcher.ts'
-import { decodeBatch, type Decoded, type MessageBatch, type PutAside, scannerOf } from './messages.ts'
+import { decodeBatch, type Decoded, type MessageBatch, type UndecodableHandler, scannerOf } from './messages.ts'
 import type { FetchedBatch, PartitionFetch } from './partition-fetch.ts'
-import { askOffsets, EARLIEST, LATEST, toOffset } from './positions.ts'
+import { listOffsets, EARLIEST, LATEST, toOffset } from './positions.ts'
 import type { ConsumerSettings } from './settings.ts'
 
-/** A decoded batch, and where it came from. */
-export interface Taken<K, V> {
+/** A decoded batch and its source. */
+export interface TakenBatch<K, V> {
   readonly partition: PartitionFetch
-  /** Of the partition, when the batch was taken. */
+  /** The generation of the partition when the batch was taken. */
   readonly generation: number
   readonly batch: MessageBatch<K, V>
   readonly undecodable: Decoded<K, V>['undecodable']
-  /** Where the partition continues after the batch. If records were compacted away, that is further than its last record. */
+  /** The offset at which the partition continues. After compaction, there can be a gap between the last record and this offset. */
   readonly nextOffset: number
   readonly leaderEpoch: number
   readonly raw: FetchedBatch
@@ -39,32 +39,32 @@ export interface ReaderOptions<K, V> {
   readonly failed?: (partition: PartitionFetch, error: TidemarkError) => void
   /** Accepts errors after which a fetch is retried although their code is not retriable. */
   readonly isTransient?: (error: TidemarkError) => boolean
-  /** The position of a partition was deleted. It is read from `offset` once this resolves. */
-  readonly jumping?: (partition: PartitionFetch, offset: number) => Promise<void>
+  /** Called before an out-of-range position is reset to `offset`. Fetching continues when the promise resolves. */
+  readonly beforeReset?: (partition: PartitionFetch, offset: number) => Promise<void>
 }
 
-/** A call of `next` that waits for a batch. */
-interface Asking {
+/** A pending call to `next`. */
+interface PendingRead {
   /** Monotonic. */
   readonly sinceMs: number
-  /** Whether the application would take a batch of this partition now. */
-  readonly isWanted: (partition: PartitionFetch) => boolean
+  /** Whether the application can accept a batch from this partition now. */
+  readonly canAccept: (partition: PartitionFetch) => boolean
 }
 
 export class Reader<K, V> {
   readonly #client: ClusterClient
   readonly #options: ReaderOptions<K, V>
   readonly #fetcher: Fetcher
-  /** In the order in which they take turns. */
+  /** In round-robin order. */
   #partitions: PartitionFetch[] = []
   #arrival: Deferred<void> | undefined
   #failure: TidemarkError | undefined
   #isClosed = false
   #isHeld = false
   readonly #aborted = (): void => this.fail(cancelled(this.#options.signal))
-  /** Undefined while the application does not wait for a batch. */
-  #asking: Asking | undefined
-  /** The scanners of batches that were delivered in part, so that the next part continues where they are. */
+  /** Set while the application is waiting for a batch. */
+  #pendingRead: PendingRead | undefined
+  /** The scanners of partially delivered batches, kept so that decoding can resume at the next part. */
   readonly #scanners = new WeakMap<Buffer, RecordScanner>()
 
   constructor(client: ClusterClient, options: ReaderOptions<K, V>) {
@@ -103,51 +103,50 @@ export class Reader<K, V> {
     this.#fetcher.add(partition)
   }
 
-  /** Drops what was read ahead of the partition. Batches that were taken from it are not current any more. */
+  /** Discards the partition's prefetched batches and invalidates the batches already taken from it. */
   remove(partition: PartitionFetch): void {
-    this.#partitions = this.#partitions.filter((one) => one !== partition)
+    this.#partitions = this.#partitions.filter((candidate) => candidate !== partition)
     this.#fetcher.remove(partition)
   }
 
   /** Throws `UNKNOWN_PARTITION`. */
   find({ topic, partition }: TopicPartition): PartitionFetch {
-    const found = this.#partitions.find((one) => one.topic === topic && one.partition === partition)
+    const found = this.#partitions.find((candidate) => candidate.topic === topic && candidate.partition === partition)
     if (found === undefined) throw new TidemarkError('UNKNOWN_PARTITION', `this consumer does not read ${topic}-${partition}`)
     return found
   }
 
   /**
-   * The next batch of a partition that `isWanted`. Undefined once the reader is closed, or once nothing is left to take and `isDone`.
-   * Throws what ended reading.
+   * Returns the next batch from a partition for which `canAccept` is true. Returns undefined once the reader is closed, or if no batch is
+   * available and `isDone` returns true. Throws if the reader has failed.
    */
-  async next(isDone: () => boolean, isWanted: (partition: PartitionFetch) => boolean = () => true): Promise<Taken<K, V> | undefined> {
-    this.#asking = { sinceMs: this.#client.runtime.clock.monotonic(), isWanted }
+  async next(isDone: () => boolean, canAccept: (partition: PartitionFetch) => boolean = () => true): Promise<TakenBatch<K, V> | undefined> {
+    this.#pendingRead = { sinceMs: this.#client.runtime.clock.monotonic(), canAccept }
     try {
       for (;;) {
         if (this.#failure !== undefined) throw this.#failure
         if (this.#isClosed) return undefined
-        const partition = this.#nextPartition(isWanted)
+        const partition = this.#nextPartition(canAccept)
         if (partition !== undefined) {
           const taken = await this.#take(partition)
           if (taken !== undefined) return taken
           continue
         }
         if (isDone()) return undefined
-        // While all handlers are at work no partition is wanted, and nothing more need be fetched.
-        if (this.#partitions.some((one) => one.buffered.length === 0 && isWanted(one))) this.#fetcher.starve()
+        // While all handlers are busy, no partition is accepted and the budget need not be exceeded.
+        if (this.#partitions.some((candidate) => candidate.buffered.length === 0 && canAccept(candidate))) this.#fetcher.starve()
         this.#arrival ??= createDeferred<void>()
         await this.#arrival.promise
       }
     } finally {
-      this.#asking = undefined
+      this.#pendingRead = undefined
     }
   }
 
   /**
-   * The messages of a batch one by one. Stops early when the batch is not current any more. If its partition is paused or the reader is
-   * held, the rest comes later.
+   * Yields the messages of a batch. Stops if the batch is invalidated. If the partition is paused or the reader is held, requeues the rest.
    */
-  *messagesOf(taken: Taken<K, V>): ReturnType<typeof nextOffsetsOf<K, V>> {
+  *messagesOf(taken: TakenBatch<K, V>): ReturnType<typeof nextOffsetsOf<K, V>> {
     const { partition, raw } = taken
     for (const next of nextOffsetsOf(taken)) {
       if (!this.isCurrent(taken)) return
@@ -160,12 +159,12 @@ export class Reader<K, V> {
     }
   }
 
-  /** Whether the batch still counts. Closing, a seek and the loss of the partition take effect at once, not at the end of the batch. */
-  isCurrent({ partition, generation }: Taken<K, V>): boolean {
+  /** Whether the batch is still valid. A close, seek or lost partition invalidates it immediately, even in the middle of the batch. */
+  isCurrent({ partition, generation }: TakenBatch<K, V>): boolean {
     return !this.#isClosed && partition.generation === generation
   }
 
-  /** A call of `next` that waits looks again. */
+  /** Wakes a pending call to `next`. */
   wake(): void {
     const arrival = this.#arrival
     this.#arrival = undefined
@@ -178,7 +177,7 @@ export class Reader<K, V> {
     this.wake()
   }
 
-  /** Continues from `offset` and drops what was read ahead. Throws `UNKNOWN_PARTITION`, `USAGE`. */
+  /** Moves the position and discards prefetched batches. Throws `UNKNOWN_PARTITION` or `USAGE`. */
   seek({ topic, partition, offset }: PartitionPosition): void {
     const found = this.find({ topic, partition })
     this.#fetcher.seek(found, toOffset(offset))
@@ -200,7 +199,7 @@ export class Reader<K, V> {
     this.wake()
   }
 
-  /** While the reader is held it reads nothing and gives nothing out, whichever partitions are paused or resumed. */
+  /** Suspends or resumes all fetching and delivery, independently of `pause` and `resume`. */
   hold(isHeld: boolean): void {
     this.#isHeld = isHeld
     const nowMs = this.#client.runtime.clock.monotonic()
@@ -213,25 +212,28 @@ export class Reader<K, V> {
     return this.#partitions.map(({ topic, partition, nextOffset }) => ({ topic, partition, offset: BigInt(nextOffset) }))
   }
 
-  /** The first partition that has more to read but brings nothing, although the application waits for it, as an error. */
+  /**
+   * Returns a `STALLED` error for the first lagging partition that has delivered nothing for the stall timeout while the application was
+   * waiting.
+   */
   stalled(): TidemarkError | undefined {
-    if (this.#asking === undefined) return undefined
-    const { sinceMs, isWanted } = this.#asking
+    if (this.#pendingRead === undefined) return undefined
+    const { sinceMs, canAccept } = this.#pendingRead
     const { stallTimeoutMs } = this.#options.settings
     const nowMs = this.#client.runtime.clock.monotonic()
     for (const partition of this.#partitions) {
       const { topic, position, highWatermark, endOffset, isPaused, failureCount, lastError } = partition
       const isBehind = position < Math.min(highWatermark, endOffset) || failureCount > 0
-      if (!isBehind || isPaused || this.#isHeld || !isWanted(partition)) partition.progressMs = nowMs
+      if (!isBehind || isPaused || this.#isHeld || !canAccept(partition)) partition.progressMs = nowMs
       if (nowMs - Math.max(partition.progressMs, sinceMs) <= stallTimeoutMs) continue
-      const where = `${topic}-${partition.partition} stands at offset ${position} of ${highWatermark}`
-      const reason = failureCount > 0 && lastError !== undefined ? `; last: ${lastError.message} (${lastError.code})` : ''
-      return new TidemarkError('STALLED', `${where} and nothing came for ${stallTimeoutMs} ms${reason}`, { cause: lastError })
+      const where = `${topic}-${partition.partition} is stalled at offset ${position} of ${highWatermark}`
+      const reason = failureCount > 0 && lastError !== undefined ? `; last error: ${lastError.message} (${lastError.code})` : ''
+      return new TidemarkError('STALLED', `${where}: no records for ${stallTimeoutMs} ms${reason}`, { cause: lastError })
     }
     return undefined
   }
 
-  /** Fetches from the leaders that the metadata names now. A node that led before may be silent, and say nothing of its successor. */
+  /** Redirects fetches to the leaders in the current metadata. A former leader may hang instead of returning an error. */
   followLeaders(): void {
     this.#fetcher.followLeaders()
   }
@@ -243,10 +245,10 @@ export class Reader<K, V> {
     this.wake()
   }
 
-  /** The partition whose turn it is, among those that are wanted and have a batch. It goes to the end of the line. */
-  #nextPartition(isWanted: (partition: PartitionFetch) => boolean): PartitionFetch | undefined {
+  /** Picks the next eligible partition that has a batch, and moves it to the end of the round-robin order. */
+  #nextPartition(canAccept: (partition: PartitionFetch) => boolean): PartitionFetch | undefined {
     if (this.#isHeld) return undefined
-    const at = this.#partitions.findIndex((partition) => partition.buffered.length > 0 && !partition.isPaused && isWanted(partition))
+    const at = this.#partitions.findIndex((partition) => partition.buffered.length > 0 && !partition.isPaused && canAccept(partition))
     if (at < 0) return undefined
     const [partition] = this.#partitions.splice(at, 1)
     if (partition !== undefined) this.#partitions.push(partition)
@@ -254,27 +256,27 @@ export class Reader<K, V> {
   }
 
   #select(partitions: readonly TopicPartition[] | undefined): readonly PartitionFetch[] {
-    return partitions === undefined ? this.#partitions : partitions.map((one) => this.find(one))
+    return partitions === undefined ? this.#partitions : partitions.map((candidate) => this.find(candidate))
   }
 
-  /** Undefined when the batch is not current any more, or came damaged and is fetched once more. */
-  async #take(partition: PartitionFetch): Promise<Taken<K, V> | undefined> {
+  /** Decodes the partition's next batch. Returns undefined if it was invalidated meanwhile, or is corrupt and is being refetched. */
+  async #take(partition: PartitionFetch): Promise<TakenBatch<K, V> | undefined> {
     const { topic, generation } = partition
     const raw = partition.buffered.shift()
-    if (raw === undefined) throw new TidemarkError('INTERNAL', 'a partition with data has none')
-    this.#fetcher.took(raw, partition)
+    if (raw === undefined) throw new TidemarkError('INTERNAL', 'the selected partition has no buffered batch')
+    this.#fetcher.release(raw, partition)
     const decoded = await this.#decode(partition, raw).catch((error: unknown) => {
-      if (generation === partition.generation) this.#fetcher.askAgain(partition, raw.from, error)
+      if (generation === partition.generation) this.#fetcher.refetchCorrupt(partition, raw.from, error)
     })
     if (decoded === undefined || generation !== partition.generation) return undefined
     const { messages, undecodable, restOffset } = decoded
     if (restOffset !== undefined) {
       this.#fetcher.putBack(raw, partition, restOffset)
-      // The partition keeps its turn, so that few batches are partly decompressed at a time.
+      // Keep this partition first, to limit the number of partially decompressed batches.
       this.#partitions.sort((a, b) => Number(b === partition) - Number(a === partition))
     }
     const lastOffset = restOffset === undefined ? readLastOffset(raw.buffer) : restOffset - 1
-    partition.took(lastOffset)
+    partition.advancePast(lastOffset)
     partition.progressMs = this.#client.runtime.clock.monotonic()
     const batch = { topic, partition: partition.partition, messages, highWatermark: BigInt(partition.highWatermark) }
     const nextOffset = Math.min(lastOffset + 1, partition.endOffset)
@@ -307,15 +309,15 @@ export class Reader<K, V> {
     const isCurrent = (): boolean => generation === partition.generation
     partition.isWaiting = true
     try {
-      const [offset = 0] = await askOffsets(this.#client, [partition], policy === 'earliest' ? EARLIEST : LATEST, this.#options.signal)
-      // The log ends before records that were read: it has lost some. To continue there would be to go back.
+      const [offset = 0] = await listOffsets(this.#client, [partition], policy === 'earliest' ? EARLIEST : LATEST, this.#options.signal)
+      // The log was truncated below offsets that were already delivered. Resetting would move backwards.
       if (isCurrent() && offset < partition.deliveredOffset) throw error
-      if (isCurrent()) await this.#options.jumping?.(partition, offset)
+      if (isCurrent()) await this.#options.beforeReset?.(partition, offset)
       if (isCurrent()) this.#fetcher.readFrom(partition, offset)
     } catch (caught) {
       const failure = TidemarkError.from(caught)
       if (isCurrent() && !failure.retriable) this.fail(failure)
-      // The next fetch is out of range as well, and leads here again. If that never ends, `stalled` reports it.
+      // The next fetch is out of range again and retries the reset. `stalled` reports it if that never succeeds.
       partition.failureCount++
     }
     partition.isWaiting = false
@@ -324,7 +326,7 @@ export class Reader<K, V> {
   }
 }
 
-/** An error of a whole batch or of one oversized record, with its position and how to skip it. */
+/** Adds the location, and how to skip it, to the error for an unreadable batch or oversized record. */
 function unreadable(
   { topic, partition }: PartitionFetch,
   { buffer, from }: FetchedBatch,
@@ -340,47 +342,45 @@ function unreadable(
   }
   const next = readLastOffset(buffer) + 1
   const range = `offset ${from} to ${next - 1}`
-  const detail = `${topic}-${partition} cannot be read from ${range}: ${error.message}; start at offset ${next} to continue behind it`
+  const detail = `${topic}-${partition} cannot be read from ${range}: ${error.message}; start at offset ${next} to skip this batch`
   const record = { topic, partition, offset: BigInt(from), nextOffset: BigInt(next) }
   return new TidemarkError(error.code, detail, { cause: error, record })
 }
 
-/** The messages of a batch, each with the offset at which its partition continues. Behind the last message that is the end of the batch. */
+/** Pairs each message with the offset to commit after it. For the last message, that is the end of the batch. */
 export function* nextOffsetsOf<K, V>({
   batch,
   nextOffset,
-}: Taken<K, V>): Generator<{ readonly message: Message<K, V>; readonly nextOffset: number }> {
+}: TakenBatch<K, V>): Generator<{ readonly message: Message<K, V>; readonly nextOffset: number }> {
   const { messages } = batch
   for (const [index, message] of messages.entries())
     yield { message, nextOffset: index === messages.length - 1 ? nextOffset : Number(message.offset) + 1 }
 }
 
-/**
- * A part of a batch that an application gets whole, or a record that cannot be decoded; and the offset at which the partition continues.
- */
+/** A run of decoded messages or a single undecodable record, with the offset at which the partition continues. */
 export type Portion<K, V> = { readonly nextOffset: number } & (
-  | { readonly batch: MessageBatch<K, V>; readonly putAside?: undefined }
-  | { readonly batch?: undefined; readonly putAside: PutAside }
+  | { readonly batch: MessageBatch<K, V>; readonly handleUndecodable?: undefined }
+  | { readonly batch?: undefined; readonly handleUndecodable: UndecodableHandler }
 )
 
 /** Splits a batch at the records that cannot be decoded. */
-export function portionsOf<K, V>(taken: Taken<K, V>): Iterable<Portion<K, V>> {
+export function portionsOf<K, V>(taken: TakenBatch<K, V>): Iterable<Portion<K, V>> {
   const { batch, undecodable, nextOffset } = taken
-  return undecodable.size === 0 ? [{ batch, nextOffset }] : divided(taken)
+  return undecodable.size === 0 ? [{ batch, nextOffset }] : splitAtUndecodable(taken)
 }
 
-function* divided<K, V>(taken: Taken<K, V>): Generator<Portion<K, V>> {
+function* splitAtUndecodable<K, V>(taken: TakenBatch<K, V>): Generator<Portion<K, V>> {
   const { batch, undecodable } = taken
   let messages: Message<K, V>[] = []
   for (const { message, nextOffset } of nextOffsetsOf(taken)) {
-    const putAside = undecodable.get(message)
-    if (putAside === undefined) {
+    const handleUndecodable = undecodable.get(message)
+    if (handleUndecodable === undefined) {
       messages.push(message)
       continue
     }
     if (messages.length > 0) yield { batch: { ...batch, messages }, nextOffset: Number(message.offset) }
     messages = []
-    yield { putAside, nextOffset }
+    yield { handleUndecodable, nextOffset }
   }
   if (messages.length > 0) yield { batch: { ...batch, messages }, nextOffset: taken.nextOffset }
 }

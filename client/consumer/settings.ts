@@ -1,4 +1,4 @@
-/** The options of a consumer, parsed and checked once. */
+/** Parses and validates consumer options. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Duration, parseDuration, parseSize, UINT32_MAX } from '../../protocol/units.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
@@ -6,11 +6,11 @@ import type { ConsumerOptions, OnDecodeError, ReadingOptions, StartPosition } fr
 import type { FetchSettings } from './fetch-stream.ts'
 
 export interface ConsumerSettings extends FetchSettings {
-  /** Infinite: never. */
+  /** Infinity if disabled. */
   readonly stallTimeoutMs: number
   readonly checkCrc: boolean
   readonly onOutOfRange: 'error' | 'earliest' | 'latest'
-  /** `run` of a group may decide about it. */
+  /** Mutable, because the options of a group's `run` can override it. */
   onDecodeError: OnDecodeError
 }
 
@@ -27,19 +27,19 @@ export const KNOWN_READING: KnownOptions<ReadingOptions> = {
   signal: true,
 }
 
-const KNOWN: KnownOptions<ConsumerOptions> = { group: true, start: true, end: true, partitions: true, ...KNOWN_READING }
+const KNOWN_OPTIONS: KnownOptions<ConsumerOptions> = { group: true, start: true, end: true, partitions: true, ...KNOWN_READING }
 
 /** Throws `USAGE`. */
 export function consumerSettings(options: ConsumerOptions): ConsumerSettings {
-  if (options?.start === undefined) throw new TidemarkError('USAGE', 'a consumer needs `start`: where to begin is never guessed')
-  checkKnown(options, KNOWN, 'a consumer')
+  if (options?.start === undefined) throw new TidemarkError('USAGE', 'a consumer needs `start`, for example "earliest" or "latest"')
+  checkKnown(options, KNOWN_OPTIONS, 'a consumer')
   checkStart(options.start)
   const bad = options.partitions?.find((partition) => !Number.isInteger(partition) || partition < 0)
   if (bad !== undefined) throw new TidemarkError('USAGE', `${bad} is not a partition`)
   return readingSettings(options, '5m')
 }
 
-/** Throws `USAGE`. `others`: choices besides those of every consumer. */
+/** Throws `USAGE`. `others` lists additional allowed keywords. */
 export function checkStart(start: StartPosition | 'committed', others: readonly string[] = []): void {
   if (typeof start !== 'object') checkChoice(start, ['earliest', 'latest', ...others], 'start')
 }

@@ -1,24 +1,24 @@
 /**
- * Sends that cannot put their records into batches at once: the topic is not known yet, a codec is still loading, or the buffer is full.
+ * Holds sends whose records cannot be appended immediately, because topic metadata is missing, a codec is loading, or the buffer is full.
  *
- * Sends to one topic wait in line, so that records keep the order of the calls. How long a send may wait counts from its call, not from its
- * turn: sends that wait for the same thing time out together, not one after the other.
+ * Sends are queued per topic to preserve their order. Each timeout starts when `send` is called, not when it reaches the head of the queue,
+ * so sends that wait for the same condition time out together.
  */
 import { loadCodec } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
-import { atMost, BACKOFF_MAX_MS, untilAborted } from '../../protocol/retry.ts'
+import { waitAtMost, BACKOFF_MAX_MS, untilAborted } from '../../protocol/retry.ts'
 import type { Accumulator } from './accumulator.ts'
 import type { SendGroup } from './send-group.ts'
 import type { EncodedRecord } from './record-encoding.ts'
 import type { RecreatedTopics } from './recreated-topics.ts'
 import type { ProducerSettings } from './settings.ts'
 
-/** The records of one send that are in no batch yet. */
+/** A send with records that have not been appended to a batch yet. */
 export interface BlockedSend {
   readonly topic: string
   readonly records: readonly (EncodedRecord | Promise<EncodedRecord>)[]
-  /** Index of the first record that is in no batch. */
+  /** The index of the first record that has not been appended. */
   readonly from: number
   readonly group: SendGroup
   readonly signal: AbortSignal | undefined
@@ -30,8 +30,8 @@ export class BlockedSends {
   readonly #recreated: RecreatedTopics
   readonly #maxBlockMs: number
   #codecLoading: Promise<unknown> | undefined
-  /** By topic, the end of its line: resolves when everybody in it has left. */
-  readonly #lines = new Map<string, Promise<void>>()
+  /** For each topic, a promise that resolves when its last queued send has been appended or has failed. */
+  readonly #queueTails = new Map<string, Promise<void>>()
   readonly #waiting = new Set<SendGroup>()
   #closed: TidemarkError | undefined
 
@@ -44,34 +44,34 @@ export class BlockedSends {
     this.#codecLoading?.catch(() => {})
   }
 
-  /** Whether a send to this topic has to wait, if only because others do. */
+  /** Whether a new send to this topic must be queued, for example behind other blocked sends. */
   mustWait(topic: string): boolean {
-    return this.#codecLoading !== undefined || this.#lines.has(topic) || this.#recreated.held(topic) !== undefined
+    return this.#codecLoading !== undefined || this.#queueTails.has(topic) || this.#recreated.held(topic) !== undefined
   }
 
-  /** Waits behind the other sends to the topic. The group is told what becomes of it. */
+  /** Queues a send behind the other sends to its topic. Errors are reported to its `group`. */
   add(send: BlockedSend): void {
     const { topic, group } = send
-    const left = this.#wait(send, this.#lines.get(topic)).catch((caught: unknown) => group.failRest(TidemarkError.from(caught)))
-    this.#lines.set(topic, left)
+    const done = this.#wait(send, this.#queueTails.get(topic)).catch((caught: unknown) => group.failRest(TidemarkError.from(caught)))
+    this.#queueTails.set(topic, done)
     this.#waiting.add(group)
-    void left.then(() => {
+    void done.then(() => {
       this.#waiting.delete(group)
-      if (this.#lines.get(topic) === left) this.#lines.delete(topic)
+      if (this.#queueTails.get(topic) === done) this.#queueTails.delete(topic)
     })
   }
 
-  /** Resolves when records can be compressed; undefined: they can, or need not be. */
+  /** Resolves when the compression codec is loaded. Undefined if no codec is loading. */
   get codecLoading(): Promise<unknown> | undefined {
     return this.#codecLoading
   }
 
-  /** Resolves when the sends that wait now, to one topic or to all, have their records in batches or have failed. */
-  async passed(topic?: string): Promise<void> {
-    await (topic === undefined ? Promise.all(this.#lines.values()) : this.#lines.get(topic))
+  /** Resolves when the currently blocked sends (to one topic, or all) have been appended or have failed. */
+  async drained(topic?: string): Promise<void> {
+    await (topic === undefined ? Promise.all(this.#queueTails.values()) : this.#queueTails.get(topic))
   }
 
-  /** Fails all sends that wait. */
+  /** Fails all blocked sends. */
   close(error: TidemarkError): void {
     this.#closed = error
     for (const group of this.#waiting) group.failRest(error)
@@ -83,7 +83,7 @@ export class BlockedSends {
     const { buffer } = this.#accumulator
     const recreated = this.#recreated
     let sinceMs = clock.monotonic()
-    // Encoding and looking up the topic begin now and are awaited in turn. Until then their failures must not count as unhandled.
+    // Encoding and the metadata lookup start now but are awaited later, so suppress unhandled rejections.
     const encoded = Promise.all(records.map(async (record) => record))
     encoded.catch(() => {})
     const found = this.#client.lastKnownTopic(topic) === undefined ? this.#lookUp(topic, before !== undefined, signal) : undefined
@@ -93,7 +93,7 @@ export class BlockedSends {
     const known = this.#client.lastKnownTopic(topic) ?? (await (found ?? this.#lookUp(topic, false, signal)))
     await this.#codecLoading
     const ready = await untilAborted(encoded, signal)
-    if (from === 0) await this.#check(known, ready, sinceMs, signal)
+    if (from === 0) await this.#validate(known, ready, sinceMs, signal)
     for (const [index, record] of ready.entries()) {
       if (index < from) continue
       await buffer.take(record.sizeBytes, sinceMs + this.#maxBlockMs - clock.monotonic(), signal)
@@ -107,35 +107,35 @@ export class BlockedSends {
         buffer.release(record.sizeBytes)
         throw error
       }
-      // The last of many records may wait long for its turn. Only the time without any progress is limited.
+      // Restart the timeout after each record. It limits the time without progress, not the duration of a large send.
       sinceMs = clock.monotonic()
     }
   }
 
   /**
-   * Throws what is wrong with a record. The topic may have grown, or may allow larger records, since the client last asked for it. So a
-   * record is only refused after asking again, unless no node answers.
+   * Throws if a record is invalid for the topic. Refreshes the metadata first, if a node responds, because the partition count or size
+   * limit may have increased.
    */
-  async #check(known: TopicInfo, records: readonly EncodedRecord[], calledMs: number, signal: AbortSignal | undefined): Promise<void> {
+  async #validate(known: TopicInfo, records: readonly EncodedRecord[], calledMs: number, signal: AbortSignal | undefined): Promise<void> {
     const client = this.#client
     const { clock, timers } = client.runtime
-    const refusal = (): TidemarkError | undefined => {
+    const findError = (): TidemarkError | undefined => {
       const info = client.lastKnownTopic(known.name) ?? known
       return records
         .values()
-        .map((record) => this.#accumulator.refusalOf(info, record))
+        .map((record) => this.#accumulator.validate(info, record))
         .find((error) => error !== undefined)
     }
-    if (refusal() === undefined) return
-    const leftMs = Math.max(0, calledMs + client.requestTimeoutMs - clock.monotonic())
-    const asked = Promise.resolve(client.topicSince(known.name, calledMs))
-    await atMost(timers, leftMs, untilAborted(asked, signal)).catch(() => {})
-    const certain = refusal()
-    if (certain !== undefined) throw certain
+    if (findError() === undefined) return
+    const remainingMs = Math.max(0, calledMs + client.requestTimeoutMs - clock.monotonic())
+    const refreshed = Promise.resolve(client.topicSince(known.name, calledMs))
+    await waitAtMost(timers, remainingMs, untilAborted(refreshed, signal)).catch(() => {})
+    const confirmedError = findError()
+    if (confirmedError !== undefined) throw confirmedError
   }
 
-  /** Asks for the topic, for as long as a request may take from now on. */
-  async #lookUp(topic: string, isBehind: boolean, signal: AbortSignal | undefined): Promise<TopicInfo> {
+  /** Fetches the topic's metadata, waiting up to the request timeout from now. */
+  async #lookUp(topic: string, isQueuedBehindOthers: boolean, signal: AbortSignal | undefined): Promise<TopicInfo> {
     const client = this.#client
     const { clock, timers } = client.runtime
     const untilMs = clock.monotonic() + client.requestTimeoutMs
@@ -143,10 +143,10 @@ export class BlockedSends {
       return client.knownTopic(topic) ?? (await untilAborted(client.refresh(topic, true), signal))
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      const leftMs = untilMs - clock.monotonic()
-      // Requests for the same topic are joined: this may have been the request of an earlier send, which timed out sooner.
-      if (!isBehind || !error.retriable || leftMs < BACKOFF_MAX_MS) throw error
-      await atMost(timers, leftMs, untilAborted(client.refresh(topic, true), signal))
+      const remainingMs = untilMs - clock.monotonic()
+      // Metadata requests are shared, so this may be the earlier timeout of a previous send. Retry for the remaining time.
+      if (!isQueuedBehindOthers || !error.retriable || remainingMs < BACKOFF_MAX_MS) throw error
+      await waitAtMost(timers, remainingMs, untilAborted(client.refresh(topic, true), signal))
       const info = client.lastKnownTopic(topic)
       if (info === undefined) throw error
       return info

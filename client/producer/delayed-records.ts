@@ -1,8 +1,8 @@
 /**
- * Records with a `delay` or a `deliverAt`. Nodes keep them until they are due, so a `send` is over as soon as a node has them.
+ * Sends records that have a `delay` or `deliverAt`. The cluster stores them until they are due, so `send` resolves once they are stored.
  *
- * Of each topic one request is under way at a time, and the records that come meanwhile travel together in the next. A request that is sent
- * again has the same producer id and sequence, by which the nodes know it.
+ * Each topic has one request in flight at a time, and records that arrive meanwhile are batched into the next. A retry carries the same
+ * producer id and sequence, so nodes can deduplicate it.
  */
 import { DELAYED_RECORDS_MAX, type DueTime } from '../../protocol/delays.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
@@ -13,19 +13,24 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { untilAborted } from '../../protocol/retry.ts'
 import type { EncodedRecord } from './record-encoding.ts'
 import type { SendGroup } from './send-group.ts'
-import { NOTHING_WRITTEN } from './sender.ts'
+import { NOTHING_WRITTEN } from './produce-errors.ts'
 import type { ProducerSettings } from './settings.ts'
 
-/** A request ends with the record with which it reaches this size. */
+/** The target request size. The record that reaches it is still included. */
 const REQUEST_BYTES = 1024 * 1024
 
-/** Idle topics whose producer ids are remembered. */
+/** The maximum number of idle topics whose producer ids are cached. */
 const IDLE_TOPICS_MAX = 100
 
-/** Errors that may be about one record, and refuse the whole request. */
-const OF_ONE_RECORD: ReadonlySet<ErrorCode> = new Set(['RECORD_TOO_LARGE', 'INVALID_RECORD', 'INVALID_TIMESTAMP', 'UNKNOWN_PARTITION'])
+/** Errors with which a single invalid record can fail the whole request. */
+const RECORD_LEVEL_ERRORS: ReadonlySet<ErrorCode> = new Set([
+  'RECORD_TOO_LARGE',
+  'INVALID_RECORD',
+  'INVALID_TIMESTAMP',
+  'UNKNOWN_PARTITION',
+])
 
-interface Waiting {
+interface PendingRecord {
   readonly message: DelayedRecord
   readonly due: DueTime
   readonly sizeBytes: number
@@ -36,7 +41,7 @@ interface Waiting {
 
 interface TopicDelays {
   readonly name: string
-  readonly waiting: Waiting[]
+  readonly waiting: PendingRecord[]
   isSending: boolean
   producer: { readonly id: number; nextSequence: number } | undefined
   addedCount: number
@@ -45,9 +50,9 @@ interface TopicDelays {
 }
 
 export interface DelayedRecordsEvents {
-  /** Records no longer take this room in the buffer. */
+  /** Releases the buffer space of settled records. */
   settled(bytes: number): void
-  /** Records failed that no `send` waits for. */
+  /** Enqueued records failed, and there is no `send` promise to reject. */
   lost(error: TidemarkError, topic: string, recordCount: number): void
 }
 
@@ -71,11 +76,11 @@ export class DelayedRecords {
     topic.addedCount++
     if (topic.isSending) return
     topic.isSending = true
-    // Once all records of this turn are here.
+    // Defer sending, to batch all records added in this event loop turn.
     queueMicrotask(() => void this.#sendAll(topic))
   }
 
-  /** Resolves when all records that are here now are kept by a node, or have failed. Rejects with `CANCELLED` by `signal`. */
+  /** Resolves when all currently buffered records are stored or have failed. Rejects with `CANCELLED` if `signal` aborts. */
   async flushed(signal: AbortSignal | undefined): Promise<void> {
     const busy = [...this.#topics.values()].filter(({ addedCount, settledCount }) => settledCount < addedCount)
     const flushes = busy.map(({ addedCount, flushes }) => {
@@ -86,7 +91,7 @@ export class DelayedRecords {
     if (flushes.length > 0) await untilAborted(Promise.all(flushes), signal)
   }
 
-  /** Fails all records that no node has acknowledged. */
+  /** Fails all unacknowledged records. */
   close(error: TidemarkError): void {
     this.#closed.abort(error)
   }
@@ -107,42 +112,50 @@ export class DelayedRecords {
     if (this.#topics.size > IDLE_TOPICS_MAX) this.#topics.delete(topic.name)
   }
 
-  /** Never rejects: the records are told what became of them. */
-  async #send(topic: TopicDelays, records: readonly Waiting[]): Promise<void> {
+  /** Never rejects; errors are reported to the records' sends. */
+  async #send(topic: TopicDelays, records: readonly PendingRecord[]): Promise<void> {
     let attemptCount = 0
     try {
       if (this.#closed.signal.aborted) throw this.#closed.signal.reason
-      const { dueMs } = await this.#ask(topic, records, () => attemptCount++)
+      const { dueMs } = await this.#request(topic, records, () => attemptCount++)
       for (const [at, { group, index }] of records.entries()) {
         const timestamp = dueMs[at] as number
         group?.succeed(index, { topic: topic.name, partition: -1, offset: -1n, timestamp, deliverAt: timestamp })
       }
       this.#settled(topic, records)
     } catch (caught) {
-      const why = TidemarkError.from(this.#closed.signal.aborted ? this.#closed.signal.reason : caught)
-      const isUnwritten = attemptCount === 0 || (attemptCount === 1 && NOTHING_WRITTEN.has(why.code))
-      // Nobody knows how far the nodes have counted.
+      const cause = TidemarkError.from(this.#closed.signal.aborted ? this.#closed.signal.reason : caught)
+      const isUnwritten = attemptCount === 0 || (attemptCount === 1 && NOTHING_WRITTEN.has(cause.code))
+      // The sequence state on the nodes is unknown, so use a new producer id.
       if (!isUnwritten) topic.producer = undefined
-      if (isUnwritten && records.length > 1 && OF_ONE_RECORD.has(why.code)) {
+      if (isUnwritten && records.length > 1 && RECORD_LEVEL_ERRORS.has(cause.code)) {
         const half = records.length >> 1
         await this.#send(topic, records.slice(0, half))
         await this.#send(topic, records.slice(half))
         return
       }
-      const error = new TidemarkError(why.code, why.message, { cause: why, outcome: isUnwritten ? 'failed' : 'indeterminate' })
+      const error = new TidemarkError(cause.code, cause.message, { cause, outcome: isUnwritten ? 'failed' : 'indeterminate' })
       for (const { group } of records) group?.fail(error)
-      const unheardCount = records.filter(({ group }) => group === undefined).length
-      if (unheardCount > 0) this.#events.lost(error, topic.name, unheardCount)
+      const enqueuedCount = records.filter(({ group }) => group === undefined).length
+      if (enqueuedCount > 0) this.#events.lost(error, topic.name, enqueuedCount)
       this.#settled(topic, records)
     }
   }
 
-  /** Asks until a node has the records, or their delivery timeout is reached. Resolves with the times at which they are due. */
-  async #ask(topic: TopicDelays, records: readonly Waiting[], attempted: () => void): Promise<{ readonly dueMs: readonly number[] }> {
+  /** Retries until the records are stored or their delivery timeout expires. Returns their due times. */
+  async #request(
+    topic: TopicDelays,
+    records: readonly PendingRecord[],
+    attempted: () => void,
+  ): Promise<{ readonly dueMs: readonly number[] }> {
     const { clock } = this.#client.runtime
     const { signal } = this.#closed
-    const left = (): number => Math.max(1, (records[0] as Waiting).createdMs + this.#settings.deliveryTimeoutMs - clock.monotonic())
-    topic.producer ??= { id: (await this.#client.call('initProducer', {}, { signal, timeoutMs: left() })).producerId, nextSequence: 0 }
+    const remainingMs = (): number =>
+      Math.max(1, (records[0] as PendingRecord).createdMs + this.#settings.deliveryTimeoutMs - clock.monotonic())
+    topic.producer ??= {
+      id: (await this.#client.call('initProducer', {}, { signal, timeoutMs: remainingMs() })).producerId,
+      nextSequence: 0,
+    }
     const { producer } = topic
     const request = {
       topic: topic.name,
@@ -161,26 +174,31 @@ export class DelayedRecords {
             ? { $case: 'delayMs', value: Math.max(0, Math.round(due.atMs - clock.now())) }
             : { $case: 'deliverAtMs', value: due.atMs }
     }
-    const answer = await this.#client.call('delayRecords', request, { signal, timeoutMs: left(), onAttempt })
+    const response = await this.#client.call('delayRecords', request, { signal, timeoutMs: remainingMs(), onAttempt })
     producer.nextSequence = sequenceAfter(producer.nextSequence, records.length)
-    return answer
+    return response
   }
 
-  #settled(topic: TopicDelays, records: readonly Waiting[]): void {
+  #settled(topic: TopicDelays, records: readonly PendingRecord[]): void {
     topic.settledCount += records.length
     while (topic.flushes[0] !== undefined && topic.flushes[0].untilCount <= topic.settledCount) topic.flushes.shift()?.done.resolve()
     this.#events.settled(records.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0))
   }
 }
 
-/** The application may change its buffers once `send` has returned. */
+/** Copies the buffers, because the application may modify them after `send` returns. */
 function messageOf({ key, value, headers, timestampMs, partition, due }: EncodedRecord): DelayedRecord {
-  const own = (bytes: Buffer | null): Buffer | undefined => (bytes === null ? undefined : Buffer.from(bytes))
-  const record = { timestampMs, key: own(key), value: own(value), headers: headers.map(([name, bytes]) => ({ name, value: own(bytes) })) }
+  const copy = (bytes: Buffer | null): Buffer | undefined => (bytes === null ? undefined : Buffer.from(bytes))
+  const record = {
+    timestampMs,
+    key: copy(key),
+    value: copy(value),
+    headers: headers.map(([name, bytes]) => ({ name, value: copy(bytes) })),
+  }
   return { record, partition, due: undefined, originalDelayMs: due?.delayMs }
 }
 
-function countOfRequest(waiting: readonly Waiting[]): number {
+function countOfRequest(waiting: readonly PendingRecord[]): number {
   let bytes = 0
   const last = waiting.findIndex(({ sizeBytes }, at) => (bytes += sizeBytes) >= REQUEST_BYTES || at + 1 === DELAYED_RECORDS_MAX)
   return last < 0 ? waiting.length : last + 1

@@ -1,14 +1,14 @@
-/** Which partition a record goes to: the one it names, its key's, or the one whose batch is being filled. */
+/** Chooses the partition of a record: its explicit partition, the hash of its key, or the sticky partition. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
-import type { PartitionQueue } from './accumulator.ts'
+import type { PartitionQueue } from './partition-queue.ts'
 import type { EncodedRecord } from './record-encoding.ts'
 
-/** How often to ask whether a partition without a leader has one again. */
-const LEADER_SOUGHT_EVERY_MS = 1000
+/** The minimum interval between metadata refreshes for a leaderless partition. */
+const LEADER_REFRESH_INTERVAL_MS = 1000
 
-/** The partition that gets the records without a key, and the order of the batch they fill there. */
+/** The partition that currently receives records without a key, and the `order` of the batch that they are filling. */
 interface Sticky {
   readonly partition: number
   readonly order: number
@@ -24,11 +24,11 @@ export class PartitionChoice {
     this.#queueOf = queueOf
   }
 
-  /** Throws `UNKNOWN_PARTITION` for an explicit one that is not there. */
+  /** Throws `UNKNOWN_PARTITION` if an explicit partition does not exist. */
   choose(info: TopicInfo, record: EncodedRecord): PartitionQueue {
     if (record.partition !== undefined) {
-      const refusal = partitionRefusal(info, record.partition)
-      if (refusal !== undefined) throw refusal
+      const error = unknownPartitionError(info, record.partition)
+      if (error !== undefined) throw error
       return this.#queueOf(info.name, record.partition)
     }
     if (record.key !== null) return this.#queueOf(info.name, partitionForKey(info.partitioner, record.key, info.partitions.length))
@@ -39,7 +39,7 @@ export class PartitionChoice {
     this.#sticky.delete(topic)
   }
 
-  /** Records without a key fill one batch, then go on with the next partition that has a leader. */
+  /** Records without a key fill one batch, and then move on to the next partition that has a leader. */
   #stickyQueue(info: TopicInfo): PartitionQueue {
     const { name, partitions } = info
     const sticky = this.#sticky.get(name)
@@ -51,18 +51,17 @@ export class PartitionChoice {
       if (isFilling && partitions[sticky.partition]?.address !== undefined) return queue
       from = (isFilling ? sticky.partition : sticky.partition + 1) % partitions.length
     }
-    const partition = this.#nextLed(info, from)
+    const partition = this.#nextWithLeader(info, from)
     const queue = this.#queueOf(name, partition)
     this.#sticky.set(name, { partition, order: queue.open?.order ?? queue.nextOrder })
     return queue
   }
 
-  /** The first partition from `from` on that has a leader; `from` itself when none has. */
-  #nextLed({ name, partitions }: TopicInfo, from: number): number {
+  /** The first partition at or after `from` (wrapping around) that has a leader, or `from` if none has. */
+  #nextWithLeader({ name, partitions }: TopicInfo, from: number): number {
     if (partitions[from]?.address !== undefined) return from
-    const sinceMs = this.#client.runtime.clock.monotonic() - LEADER_SOUGHT_EVERY_MS
-    // No record goes to a partition without a leader, so nothing else would ask for its leader. If no node answers, the next record asks
-    // again.
+    const sinceMs = this.#client.runtime.clock.monotonic() - LEADER_REFRESH_INTERVAL_MS
+    // Leaderless partitions are skipped, so nothing else would refresh their metadata. If this fails, a later record retries.
     Promise.resolve(this.#client.topicSince(name, sinceMs)).catch(() => {})
     for (let at = from + 1; at < from + partitions.length; at++)
       if (partitions[at % partitions.length]?.address !== undefined) return at % partitions.length
@@ -70,7 +69,7 @@ export class PartitionChoice {
   }
 }
 
-export function partitionRefusal(info: TopicInfo, partition: number): TidemarkError | undefined {
+export function unknownPartitionError(info: TopicInfo, partition: number): TidemarkError | undefined {
   const count = info.partitions.length
   if (Number.isInteger(partition) && partition >= 0 && partition < count) return undefined
   return new TidemarkError('UNKNOWN_PARTITION', `topic ${info.name} has no partition ${partition}; it has ${count}`, { outcome: 'failed' })

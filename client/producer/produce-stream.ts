@@ -1,4 +1,4 @@
-/** The produce stream to one node: batches out, and what became of each of them back. */
+/** The stream of produce requests to one node. */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Acks as WireAcks } from '../../protocol/gen/tidemark/v1/log.ts'
@@ -6,7 +6,7 @@ import type { ProduceRequestMessage, ProduceResponseMessage } from '../../protoc
 import type { ClusterClient } from '../cluster-client.ts'
 import { RequestStream, type SentRequest } from '../transport/request-stream.ts'
 import type { Acks } from '../types.ts'
-import type { PartitionQueue, ProducerBatch } from './accumulator.ts'
+import type { PartitionQueue, ProducerBatch } from './partition-queue.ts'
 import type { ProducerSettings } from './settings.ts'
 
 export interface SentBatch {
@@ -16,15 +16,15 @@ export interface SentBatch {
   readonly leaderEpoch: number
 }
 
-/** Each batch gets one of the first three. */
+/** Each batch results in exactly one call to `acknowledged`, `rejected` or `lost`. */
 export interface ProduceStreamEvents {
   acknowledged(sent: SentBatch, baseOffset: number, appendTimeMs: number): void
-  /** The node answered with an error. `isUnwritten`: it says that this request wrote nothing. */
-  refused(sent: SentBatch, error: TidemarkError, isUnwritten: boolean): void
-  /** No answer will come. The batch may have been written. */
+  /** The node returned an error. `isUnwritten` is true if it confirmed that nothing was written. */
+  rejected(sent: SentBatch, error: TidemarkError, isUnwritten: boolean): void
+  /** No response will arrive. The batch may have been written. */
   lost(sent: SentBatch, error: TidemarkError): void
-  /** The node has not answered for a while: another node may lead by now. Called again and again while that lasts. */
-  silent(sent: readonly SentBatch[]): void
+  /** The node is slow to respond, so the leader may have changed. Called repeatedly until it responds. */
+  unresponsive(sent: readonly SentBatch[]): void
 }
 
 interface ProduceRequest extends SentRequest {
@@ -34,14 +34,14 @@ interface ProduceRequest extends SentRequest {
 
 const WIRE_ACKS: Readonly<Record<Acks, WireAcks>> = { all: WireAcks.ALL, leader: WireAcks.LEADER, none: WireAcks.NONE }
 
-/** An unanswered request is lost this long after the node's own timeout. */
-const ANSWER_GRACE_MS = 5000
-/** A slow link gets more time: a second for so many bytes of the request. */
+/** A request times out this long after the timeout that was sent to the node. */
+const RESPONSE_GRACE_MS = 5000
+/** The lowest supported bandwidth. The timeout is extended by the time to transfer the request. */
 const BYTES_PER_SECOND_MIN = 16 * 1024
-/** A node that is silent for so long may hang. */
-const SILENCE_MS = 500
+/** The time without a response after which the node may be hung. */
+const UNRESPONSIVE_AFTER_MS = 500
 
-/** A node reads a whole request before it looks into it, and refuses one that is too large. A single batch may be larger than this. */
+/** Nodes buffer a whole request and reject one that is too large. A single batch may exceed this limit. */
 const REQUEST_BYTES_MAX = 4 * 1024 * 1024
 
 export class ProduceStream {
@@ -50,8 +50,11 @@ export class ProduceStream {
   readonly #settings: ProducerSettings
   readonly #events: ProduceStreamEvents
   readonly #requests: RequestStream<ProduceRequest, ProduceRequestMessage, ProduceResponseMessage>
-  /** When the oldest request was answered, monotonic. Over a slow link the answers to those behind it come only after that. */
-  #turnMs = 0
+  /**
+   * Monotonic time at which the oldest request last completed. The next request's timeout starts then, because on a slow link it was queued
+   * behind.
+   */
+  #headCompletedMs = 0
 
   constructor(client: ClusterClient, address: string, settings: ProducerSettings, events: ProduceStreamEvents) {
     this.#client = client
@@ -59,12 +62,12 @@ export class ProduceStream {
     this.#settings = settings
     this.#events = events
     this.#requests = new RequestStream(client, address, (connection, stream) => connection.openProduce(stream), {
-      answered: (request, response) => this.#answered(request, response),
-      lost: (requests, error) => {
+      onResponse: (request, response) => this.#onResponse(request, response),
+      onLost: (requests, error) => {
         for (const request of requests) for (const sent of request.sent) events.lost(sent, error)
       },
-      nextLookMs: () => this.#nextLookMs(),
-      look: () => this.#look(),
+      nextCheckMs: () => this.#nextCheckMs(),
+      checkTimeouts: () => this.#checkTimeouts(),
     })
   }
 
@@ -73,13 +76,13 @@ export class ProduceStream {
     let from = 0
     let bytes = 0
     for (const [at, { batch }] of sent.entries()) {
-      const more = batch.bytes?.length ?? 0
-      if (at > from && bytes + more > REQUEST_BYTES_MAX) {
+      const batchBytes = batch.bytes?.length ?? 0
+      if (at > from && bytes + batchBytes > REQUEST_BYTES_MAX) {
         this.#sendRequest(sent.slice(from, at), bytes)
         from = at
         bytes = 0
       }
-      bytes += more
+      bytes += batchBytes
     }
     this.#sendRequest(from === 0 ? sent : sent.slice(from), bytes)
   }
@@ -88,7 +91,7 @@ export class ProduceStream {
     return this.#requests.isIdle(nowMs)
   }
 
-  /** Waits for no more answers: all unanswered batches are lost. */
+  /** Stops waiting for responses and reports all pending batches as lost. */
   abandon(error: TidemarkError): void {
     this.#requests.abandon(error)
   }
@@ -116,43 +119,47 @@ export class ProduceStream {
     )
   }
 
-  #answered({ correlationId, sent: batches }: ProduceRequest, response: ProduceResponseMessage): void {
+  #onResponse({ correlationId, sent: batches }: ProduceRequest, response: ProduceResponseMessage): void {
     const oldest = this.#oldest
-    if (oldest === undefined || oldest.correlationId > correlationId) this.#turnMs = this.#client.runtime.clock.monotonic()
+    if (oldest === undefined || oldest.correlationId > correlationId) this.#headCompletedMs = this.#client.runtime.clock.monotonic()
     for (const [index, sent] of batches.entries()) {
       const result = response.partitions[index]
       if (result === undefined) {
-        this.#events.lost(sent, new TidemarkError('INTERNAL', `${this.#address} left a partition out of its answer`))
+        this.#events.lost(
+          sent,
+          new TidemarkError('INTERNAL', `the produce response from ${this.#address} does not include a requested partition`),
+        )
         continue
       }
-      this.#client.learnGrowth(sent.queue.topic, result.partitionCount, sent.topicId)
-      if (result.error !== undefined) this.#events.refused(sent, fromErrorDetail(result.error), result.notWritten === true)
+      this.#client.updatePartitionCount(sent.queue.topic, result.partitionCount, sent.topicId)
+      if (result.error !== undefined) this.#events.rejected(sent, fromErrorDetail(result.error), result.notWritten === true)
       else this.#events.acknowledged(sent, result.baseOffset, result.logAppendTimeMs)
     }
   }
 
-  #nextLookMs(): number {
-    const { silentMs, longestMs } = this.#silence()
-    return silentMs < SILENCE_MS ? SILENCE_MS - silentMs : Math.min(SILENCE_MS, longestMs - silentMs)
+  #nextCheckMs(): number {
+    const { waitedMs, timeoutMs } = this.#oldestWait()
+    return waitedMs < UNRESPONSIVE_AFTER_MS ? UNRESPONSIVE_AFTER_MS - waitedMs : Math.min(UNRESPONSIVE_AFTER_MS, timeoutMs - waitedMs)
   }
 
-  #look(): void {
-    const { silentMs, longestMs } = this.#silence()
-    if (silentMs >= longestMs) this.#requests.timeOut()
-    else if (silentMs >= SILENCE_MS) this.#events.silent([...this.#requests.unanswered.values()].flatMap(({ sent }) => sent))
+  #checkTimeouts(): void {
+    const { waitedMs, timeoutMs } = this.#oldestWait()
+    if (waitedMs >= timeoutMs) this.#requests.timeOut()
+    else if (waitedMs >= UNRESPONSIVE_AFTER_MS)
+      this.#events.unresponsive([...this.#requests.pendingRequests.values()].flatMap(({ sent }) => sent))
   }
 
-  /** How long the node has owed the answer to the oldest request, and how long it may take. */
-  #silence(): { readonly silentMs: number; readonly longestMs: number } {
+  /** How long the oldest request has been waiting for its response, and its timeout. */
+  #oldestWait(): { readonly waitedMs: number; readonly timeoutMs: number } {
     const { sentMs, bytes } = this.#oldest as ProduceRequest
     return {
-      silentMs: this.#client.runtime.clock.monotonic() - Math.max(sentMs, this.#turnMs),
-      longestMs: this.#settings.requestTimeoutMs + ANSWER_GRACE_MS + (1000 * bytes) / BYTES_PER_SECOND_MIN,
+      waitedMs: this.#client.runtime.clock.monotonic() - Math.max(sentMs, this.#headCompletedMs),
+      timeoutMs: this.#settings.requestTimeoutMs + RESPONSE_GRACE_MS + (1000 * bytes) / BYTES_PER_SECOND_MIN,
     }
   }
 
   get #oldest(): ProduceRequest | undefined {
-    const [oldest] = this.#requests.unanswered.values()
+    const [oldest] = this.#requests.pendingRequests.values()
     return oldest
   }
 }

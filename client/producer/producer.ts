@@ -1,12 +1,11 @@
 /**
- * Takes records from the application.
+ * The public producer API.
  *
- * Records go into the open batch of their partition. A batch is sent at once when nothing else of its partition is in flight; otherwise it
- * fills until an answer comes. So a single awaited send waits for nobody, and many sends at once travel together.
+ * Records are appended to the open batch of their partition. The batch is sent immediately if the partition has nothing in flight, and
+ * otherwise keeps filling until a response arrives. A single send therefore has no added latency, and concurrent sends are batched.
  *
- * The path of a record: this file encodes it (`record-encoding.ts`), `accumulator.ts` holds it in a batch, `sender.ts` finds the leader of
- * its partition, `produce-stream.ts` carries the batch there. The acknowledgement comes back the same way, to the promise in
- * `send-group.ts`.
+ * A record is encoded by `record-encoding.ts`, batched by `accumulator.ts`, routed to its leader by `sender.ts` and written by
+ * `produce-stream.ts`. The acknowledgement resolves the promise in `send-group.ts`.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
@@ -22,23 +21,23 @@ import { Sender } from './sender.ts'
 import { producerSettings } from './settings.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 
-/** `enqueue` refuses a record only by metadata that is at most this old. */
-const REFUSING_METADATA_MS = 1000
+/** `enqueue` rejects a record only if the metadata is at most this old. Otherwise it returns false, and `ready` refreshes the metadata. */
+const VALIDATION_METADATA_AGE_MAX_MS = 1000
 
 /** How long `close` waits for acknowledgements. */
 const CLOSE_TIMEOUT_MS = 10_000
 
-/** What `enqueue` lacked when it returned false: metadata of a topic, or room. */
-interface Refused {
+/** Why `enqueue` returned false: it needs the metadata of `topic`, or `bytes` of buffer space. */
+interface EnqueueCondition {
   readonly topic: string | undefined
-  /** The metadata must have been asked for at this time or later, monotonic. */
+  /** The metadata must have been requested at or after this monotonic time. */
   readonly sinceMs: number
   readonly bytes: number
 }
 
-const ANYTHING: Refused = { topic: undefined, sinceMs: Number.NEGATIVE_INFINITY, bytes: 1 }
+const DEFAULT_CONDITION: EnqueueCondition = { topic: undefined, sinceMs: Number.NEGATIVE_INFINITY, bytes: 1 }
 
-/** Sends records. `send` waits for the acknowledgement of its records; `enqueue` does not wait, and is faster for many. */
+/** Produces records. `send` returns a promise for the acknowledgement; `enqueue` does not, and has higher throughput. */
 export class Producer implements AsyncDisposable {
   readonly #client: ClusterClient
   readonly #onFailure: ProducerOptions['onFailure']
@@ -46,8 +45,8 @@ export class Producer implements AsyncDisposable {
   readonly #recreated: RecreatedTopics
   readonly #blocked: BlockedSends
   readonly #sender: Sender
-  /** What the last `enqueue` that returned false lacked. `ready` waits for it. */
-  #refused: Refused = ANYTHING
+  /** The condition that `ready` waits for, set when `enqueue` returns false. */
+  #enqueueCondition: EnqueueCondition = DEFAULT_CONDITION
   /** The first failure of an enqueued record since the last `flush`. */
   #firstFailure: TidemarkError | undefined
   #closing: Promise<void> | undefined
@@ -55,7 +54,7 @@ export class Producer implements AsyncDisposable {
   readonly #ended: () => void
   readonly #clientClosed = (): void => void this.close().catch(() => {})
 
-  /** `isShared`: several parts of an application use it, so `close` does not end it. `ended` is called when it is closed. */
+  /** While `isShared` returns true, `close` only flushes. `ended` is called after the producer has closed. */
   constructor(client: ClusterClient, options: ProducerOptions = {}, isShared = (): boolean => false, ended = (): void => {}) {
     this.#isShared = isShared
     this.#ended = ended
@@ -76,25 +75,24 @@ export class Producer implements AsyncDisposable {
     client.closed.addEventListener('abort', this.#clientClosed, { once: true })
   }
 
-  /** Bytes of records not yet acknowledged. */
+  /** The size of all unacknowledged records, in bytes. */
   get bufferedBytes(): number {
     return this.#accumulator.buffer.usedBytes
   }
 
   /**
-   * Sends a record. Resolves when it is acknowledged. The `outcome` of an error says whether the record may have been written all the same.
+   * Sends a record, and resolves when it is acknowledged. On failure, the error's `outcome` indicates whether the record may have been
+   * written.
    *
-   * A record with a `delay` or a `deliverAt` is acknowledged when the nodes keep it: from then on it comes at its time, whatever becomes of
-   * this application.
+   * A record with `delay` or `deliverAt` is acknowledged once the cluster has stored it. It is then delivered on time even if this
+   * application exits.
    */
   send<K, V>(
     topic: WrittenTopic<K, V>,
     record: OutgoingRecord<NoInfer<K>, NoInfer<V>>,
     options?: { readonly signal?: AbortSignal },
   ): Promise<Receipt>
-  /**
-   * Sends several records, or none when one of them cannot be encoded. Resolves when all are acknowledged, rejects with the first failure.
-   */
+  /** Sends several records. If one cannot be encoded, none is sent. Resolves when all are acknowledged, or rejects with the first error. */
   send<K, V>(
     topic: WrittenTopic<K, V>,
     records: readonly OutgoingRecord<NoInfer<K>, NoInfer<V>>[],
@@ -105,14 +103,14 @@ export class Producer implements AsyncDisposable {
     records: OutgoingRecord<K, V> | readonly OutgoingRecord<K, V>[],
     options?: { readonly signal?: AbortSignal },
   ): Promise<Receipt | Receipt[]> {
-    // No async function: with small records, promises are most of what a send costs.
+    // Not an async function, because promise overhead dominates the cost of sending small records.
     try {
       const signal = options?.signal
       this.#checkOpen()
       if (signal?.aborted) throw cancelled(signal, 'failed')
-      const isOne = !isMany(records)
-      const group = new SendGroup(isOne ? 1 : records.length, isOne)
-      this.#submit(refOf(topic), isOne ? [records] : records, group, signal)
+      const isSingle = !isMany(records)
+      const group = new SendGroup(isSingle ? 1 : records.length, isSingle)
+      this.#submit(refOf(topic), isSingle ? [records] : records, group, signal)
       if (signal !== undefined) group.listenTo(signal)
       return group.promise
     } catch (error) {
@@ -121,30 +119,30 @@ export class Producer implements AsyncDisposable {
   }
 
   /**
-   * Takes a record without waiting for anything. Returns false when the buffer is full or the topic is not known yet: await `ready` and try
+   * Buffers a record without waiting. Returns false if the buffer is full or the topic's metadata is not loaded yet; await `ready` and try
    * again.
    *
-   * Failures are reported to `onFailure` and by the next `flush`. The codecs of the topic have to work synchronously.
+   * Delivery failures are reported to `onFailure` and by the next `flush`. The topic's codecs must be synchronous.
    */
   enqueue<K, V>(topic: WrittenTopic<K, V>, record: OutgoingRecord<NoInfer<K>, NoInfer<V>>): boolean {
     this.#checkOpen()
     const ref = refOf(topic)
     const info = this.#client.lastKnownTopic(ref.name)
     if (info === undefined || this.#blocked.mustWait(ref.name)) {
-      this.#refused = { ...ANYTHING, topic: ref.name }
+      this.#enqueueCondition = { ...DEFAULT_CONDITION, topic: ref.name }
       return false
     }
     const encoded = encodeRecord(ref, record, this.#client.runtime.clock.now())
-    if (encoded instanceof Promise) throw new TidemarkError('USAGE', 'enqueue needs codecs that work synchronously; use send')
-    const refusal = this.#accumulator.refusalOf(info, encoded)
-    if (refusal !== undefined) {
-      const sinceMs = this.#client.runtime.clock.monotonic() - REFUSING_METADATA_MS
-      if (info.toldMs >= sinceMs) throw refusal
-      this.#refused = { ...ANYTHING, topic: ref.name, sinceMs }
+    if (encoded instanceof Promise) throw new TidemarkError('USAGE', 'enqueue requires synchronous codecs; use send instead')
+    const validationError = this.#accumulator.validate(info, encoded)
+    if (validationError !== undefined) {
+      const sinceMs = this.#client.runtime.clock.monotonic() - VALIDATION_METADATA_AGE_MAX_MS
+      if (info.receivedAtMs >= sinceMs) throw validationError
+      this.#enqueueCondition = { ...DEFAULT_CONDITION, topic: ref.name, sinceMs }
       return false
     }
     if (!this.#accumulator.buffer.tryTake(encoded.sizeBytes)) {
-      this.#refused = { ...ANYTHING, bytes: encoded.sizeBytes }
+      this.#enqueueCondition = { ...DEFAULT_CONDITION, bytes: encoded.sizeBytes }
       return false
     }
     this.#accumulator.append(info, encoded, undefined, 0)
@@ -152,26 +150,26 @@ export class Producer implements AsyncDisposable {
   }
 
   /**
-   * Resolves when `enqueue` would take the record that it last refused, and `topic` is known. Rejects with `UNKNOWN_TOPIC`, `BUFFER_FULL`,
-   * `CANCELLED`.
+   * Resolves when the record for which `enqueue` last returned false can be enqueued, and the metadata of `topic` is loaded. Rejects with
+   * `UNKNOWN_TOPIC`, `BUFFER_FULL` or `CANCELLED`.
    */
   async ready(options: { readonly topic?: string | { readonly name: string }; readonly signal?: AbortSignal } = {}): Promise<void> {
     const { topic, signal } = options
     this.#checkOpen()
-    const refused = this.#refused
-    this.#refused = ANYTHING
+    const condition = this.#enqueueCondition
+    this.#enqueueCondition = DEFAULT_CONDITION
     if (this.#blocked.codecLoading !== undefined) await untilAborted(this.#blocked.codecLoading, signal)
-    const names = new Set([typeof topic === 'object' ? topic.name : topic, refused.topic])
+    const names = new Set([typeof topic === 'object' ? topic.name : topic, condition.topic])
     for (const name of names) {
       if (name === undefined) continue
-      // Waiting for a topic is a first use, as sending is: nodes may create it.
+      // Like a send, this is a first use of the topic and may auto-create it.
       const isNew = this.#client.lastKnownTopic(name) === undefined
-      const found = isNew ? this.#client.refresh(name, true) : this.#client.topicSince(name, refused.sinceMs)
+      const found = isNew ? this.#client.refresh(name, true) : this.#client.topicSince(name, condition.sinceMs)
       await untilAborted(Promise.resolve(found), signal)
-      await untilAborted(this.#blocked.passed(name), signal)
+      await untilAborted(this.#blocked.drained(name), signal)
       await untilAborted(Promise.resolve(this.#recreated.held(name)), signal)
     }
-    await this.#accumulator.buffer.waitForRoom(refused.bytes, signal)
+    await this.#accumulator.buffer.waitForSpace(condition.bytes, signal)
   }
 
   /**
@@ -179,8 +177,8 @@ export class Producer implements AsyncDisposable {
    * since the last `flush`.
    */
   async flush(options: { readonly signal?: AbortSignal } = {}): Promise<void> {
-    await untilAborted(this.#blocked.passed(), options.signal)
-    this.#sender.hurry()
+    await untilAborted(this.#blocked.drained(), options.signal)
+    this.#sender.flushOpenBatches()
     await this.#accumulator.flushed(options.signal)
     const failure = this.#firstFailure
     this.#firstFailure = undefined
@@ -188,11 +186,11 @@ export class Producer implements AsyncDisposable {
   }
 
   /**
-   * Sends what is left, for up to 10 s. Records that are not acknowledged by then fail. A shared producer stays open until its client
-   * closes.
+   * Flushes for up to 10 s and closes the producer. Records that are still unacknowledged then fail. The shared producer stays open until
+   * its client closes.
    */
   close(): Promise<void> {
-    if (this.#isShared() && !this.#client.closed.aborted) return this.#sendRest()
+    if (this.#isShared() && !this.#client.closed.aborted) return this.#flushWithTimeout()
     this.#closing ??= this.#close()
     return this.#closing
   }
@@ -201,7 +199,7 @@ export class Producer implements AsyncDisposable {
     return this.close()
   }
 
-  /** Puts the records into batches at once, or behind the sends that are blocked. */
+  /** Appends the records to batches if possible, and otherwise queues them as a blocked send. */
   #submit<K, V>(
     ref: TopicRef<unknown, unknown, K, V>,
     records: readonly OutgoingRecord<K, V>[],
@@ -221,9 +219,9 @@ export class Producer implements AsyncDisposable {
     }
   }
 
-  /** Appends as many records as there is room for. None if one seems to be refused: `BlockedSends` checks that against fresh metadata. */
+  /** Appends as many records as fit in the buffer. Appends none if one appears invalid; `BlockedSends` revalidates with fresh metadata. */
   #appendFitting(info: TopicInfo, encoded: readonly EncodedRecord[], group: SendGroup): number {
-    if (encoded.some((record) => this.#accumulator.refusalOf(info, record) !== undefined)) return 0
+    if (encoded.some((record) => this.#accumulator.validate(info, record) !== undefined)) return 0
     for (const [index, record] of encoded.entries()) {
       if (!this.#accumulator.buffer.tryTake(record.sizeBytes)) return index
       this.#accumulator.append(info, record, group, index)
@@ -231,7 +229,7 @@ export class Producer implements AsyncDisposable {
     return encoded.length
   }
 
-  /** `onFailure` runs in a microtask of its own: what it throws must not disturb the producer. */
+  /** Runs `onFailure` in its own microtask, so that an exception in it cannot corrupt the producer's state. */
   #lost(error: TidemarkError, topic: string, partition: number, recordCount: number): void {
     this.#firstFailure ??= error
     if (this.#onFailure !== undefined) queueMicrotask(() => this.#onFailure?.(error, { topic, partition, recordCount }))
@@ -243,7 +241,7 @@ export class Producer implements AsyncDisposable {
 
   async #close(): Promise<void> {
     try {
-      if (!this.#client.closed.aborted) await this.#sendRest()
+      if (!this.#client.closed.aborted) await this.#flushWithTimeout()
     } finally {
       this.#client.closed.removeEventListener('abort', this.#clientClosed)
       const unacknowledged = new TidemarkError('CLOSED', 'the producer was closed before the record was acknowledged')
@@ -255,7 +253,7 @@ export class Producer implements AsyncDisposable {
     }
   }
 
-  async #sendRest(): Promise<void> {
+  async #flushWithTimeout(): Promise<void> {
     const timeout = new AbortController()
     const timer = this.#client.runtime.timers.after(CLOSE_TIMEOUT_MS, () => timeout.abort())
     try {

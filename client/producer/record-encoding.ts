@@ -4,7 +4,7 @@ import { BATCH_HEADER_BYTES } from '../../protocol/batch-header.ts'
 import { DECOMPRESSED_BYTES_MAX_DEFAULT } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type DueTime, dueTimeOf } from '../../protocol/delays.ts'
-import { unitMistake } from '../../protocol/times.ts'
+import { timestampUnitProblem } from '../../protocol/times.ts'
 import type { TopicInfo } from '../cluster-client.ts'
 import { encodeField } from '../serialization.ts'
 import type { TopicRef } from '../topic.ts'
@@ -16,17 +16,17 @@ export interface EncodedRecord {
   readonly headers: readonly HeaderEntry[]
   readonly timestampMs: number
   readonly partition: number | undefined
-  /** The most bytes it can take in a batch. */
+  /** Upper bound on the record's size in a batch. */
   readonly sizeBytes: number
-  /** Undefined: it is written at once. */
+  /** Set only for delayed records. */
   readonly due?: DueTime | undefined
 }
 
 const NO_HEADERS: readonly HeaderEntry[] = []
 
 /**
- * Returns a promise only when a codec does; its record then has bytes of its own, as from `withOwnBytes`. Throws `INVALID_TIMESTAMP`, and
- * `SERIALIZATION_FAILED` also for an undefined value: a misspelt property must not become a tombstone.
+ * Returns a promise only if a codec is asynchronous; the record's buffers are then copied, as in `withOwnBytes`. Throws `INVALID_TIMESTAMP`
+ * or `SERIALIZATION_FAILED`. An undefined value is rejected, so that a misspelled property does not become a tombstone.
  */
 export function encodeRecord<K, V>(
   ref: TopicRef<unknown, unknown, K, V>,
@@ -34,22 +34,22 @@ export function encodeRecord<K, V>(
   nowMs: number,
 ): EncodedRecord | Promise<EncodedRecord> {
   if (record.value === undefined)
-    throw new TidemarkError(
-      'SERIALIZATION_FAILED',
-      `a record for ${ref.name} has no value; null is one, and deletes its key where the topic is compacted`,
-      { outcome: 'failed' },
-    )
+    throw new TidemarkError('SERIALIZATION_FAILED', `a record for ${ref.name} has no value; use null to send a tombstone`, {
+      outcome: 'failed',
+    })
   const key = encodeField(ref.key, record.key, ref.name, 'key')
   const value = encodeField(ref.value, record.value, ref.name, 'value')
   const headers = record.headers === undefined ? NO_HEADERS : headerEntries(record.headers)
   const timestampMs = record.timestamp ?? nowMs
-  const mistake = timestampMistake(timestampMs)
-  if (mistake !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', mistake, { outcome: 'failed' })
+  const problem = timestampProblem(timestampMs)
+  if (problem !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', problem, { outcome: 'failed' })
   const rest = { timestampMs, partition: record.partition, due: dueTimeOf(record, nowMs) }
   if (!(key instanceof Promise || value instanceof Promise)) return assembled(key, value, headers, rest)
-  const own = ownHeaders(headers)
-  const encoded = Promise.all([ownOf(key, record.key), ownOf(value, record.value)]).then((fields) => assembled(...fields, own, rest))
-  // Nobody awaits this record when another record of the same send is refused at once.
+  const copiedHeaders = copyHeaders(headers)
+  const encoded = Promise.all([copyIfShared(key, record.key), copyIfShared(value, record.value)]).then((fields) =>
+    assembled(...fields, copiedHeaders, rest),
+  )
+  // This promise is never awaited if another record of the same send fails synchronously.
   encoded.catch(() => {})
   return encoded
 }
@@ -63,17 +63,17 @@ function assembled(
   return { key, value, headers, timestampMs, partition, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers), due }
 }
 
-/** The timestamp may come from untyped code: it can be anything. */
-function timestampMistake(timestampMs: unknown): string | undefined {
+/** Accepts any value, because the timestamp may come from untyped code. */
+function timestampProblem(timestampMs: unknown): string | undefined {
   if (typeof timestampMs === 'number' && timestampMs >= 0) {
-    const mistake = unitMistake(timestampMs)
-    if (mistake !== undefined || Number.isSafeInteger(timestampMs)) return mistake
+    const problem = timestampUnitProblem(timestampMs)
+    if (problem !== undefined || Number.isSafeInteger(timestampMs)) return problem
   }
   const given = typeof timestampMs === 'string' ? JSON.stringify(timestampMs) : String(timestampMs)
-  return `timestamp ${given} is not a whole number of milliseconds since 1970, such as Date.now() gives`
+  return `timestamp ${given} is not a whole number of milliseconds since 1970, as returned by Date.now()`
 }
 
-/** Copies what the application owns, for records that have to wait: it may change its buffers once `send` has returned. */
+/** Copies the application's buffers for records that must wait, because the application may modify them after `send` returns. */
 export function withOwnBytes<K, V>(
   encoded: readonly (EncodedRecord | Promise<EncodedRecord>)[],
   given: readonly OutgoingRecord<K, V>[],
@@ -83,18 +83,18 @@ export function withOwnBytes<K, V>(
     const { key, value, headers } = record
     return {
       ...record,
-      key: ownOf(key, given[index]?.key),
-      value: ownOf(value, given[index]?.value),
-      headers: ownHeaders(headers),
+      key: copyIfShared(key, given[index]?.key),
+      value: copyIfShared(value, given[index]?.value),
+      headers: copyHeaders(headers),
     }
   })
 }
 
-function ownHeaders(headers: readonly HeaderEntry[]): readonly HeaderEntry[] {
-  return headers.map(([name, bytes]): HeaderEntry => [name, ownOf(bytes, bytes)])
+function copyHeaders(headers: readonly HeaderEntry[]): readonly HeaderEntry[] {
+  return headers.map(([name, bytes]): HeaderEntry => [name, copyIfShared(bytes, bytes)])
 }
 
-function ownOf<T extends Buffer | null | Promise<Buffer>>(bytes: T, given: unknown): T | Buffer {
+function copyIfShared<T extends Buffer | null | Promise<Buffer>>(bytes: T, given: unknown): T | Buffer {
   return Buffer.isBuffer(bytes) && given instanceof Uint8Array && given.buffer === bytes.buffer ? Buffer.from(bytes) : bytes
 }
 
@@ -112,13 +112,13 @@ function headerEntries(headers: OutgoingHeaders): readonly HeaderEntry[] {
 }
 
 /**
- * Refuses a record that the node would refuse, or that no reader would decompress. Compression may still make a record small enough for the
- * node.
+ * Returns an error if the record exceeds `max.message.bytes`. With compression, the record may still fit, so only the decompression limit
+ * of consumers is checked.
  */
-export function sizeRefusal(info: TopicInfo, record: EncodedRecord, isCompressed: boolean): TidemarkError | undefined {
+export function recordSizeError(info: TopicInfo, record: EncodedRecord, isCompressed: boolean): TidemarkError | undefined {
   const bytes = record.sizeBytes + BATCH_HEADER_BYTES
   const limit = isCompressed ? DECOMPRESSED_BYTES_MAX_DEFAULT : info.maxMessageBytes
   if (bytes <= limit) return undefined
-  const name = isCompressed ? 'what is decompressed at once' : `max.message.bytes of ${info.name}`
+  const name = isCompressed ? 'the decompression limit' : `max.message.bytes of ${info.name}`
   return new TidemarkError('RECORD_TOO_LARGE', `a record of about ${bytes} bytes is larger than ${name} (${limit})`, { outcome: 'failed' })
 }

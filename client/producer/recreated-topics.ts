@@ -1,20 +1,21 @@
 /**
- * Topics that were deleted and created again with another number of partitions while the producer had records for them.
+ * Handles a topic that is deleted and recreated with a different partition count while the producer has records for it.
  *
- * Keys belong to other partitions then. The topic is held: none of its records is taken or sent until everything in flight is answered.
- * Then the records that were certainly not written are distributed over the new partitions, in their order. Records that may have been
- * written to the old topic fail.
+ * The mapping from keys to partitions changes, so the topic is held: no records are appended or sent until all in-flight batches have
+ * completed. Records that were definitely not written are then repartitioned in order. Records that may have been written to the old topic
+ * fail.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient, TopicInfo } from '../cluster-client.ts'
-import type { Accumulator, PartitionQueue, ProducerBatch } from './accumulator.ts'
-import { partitionRefusal } from './partition-choice.ts'
+import type { Accumulator } from './accumulator.ts'
+import type { PartitionQueue, ProducerBatch } from './partition-queue.ts'
+import { unknownPartitionError } from './partition-choice.ts'
 
 export class RecreatedTopics {
   readonly #client: ClusterClient
   readonly #accumulator: Accumulator
-  /** Each topic as it was when it was last looked at. */
+  /** The last observed metadata of each topic. */
   readonly #known = new Map<string, TopicInfo>()
   readonly #held = new Map<string, Deferred<void>>()
 
@@ -23,7 +24,7 @@ export class RecreatedTopics {
     this.#accumulator = accumulator
   }
 
-  /** Undefined while records of the topic can be taken and sent. Otherwise resolves when they can be again. */
+  /** If the topic is held, returns a promise that resolves when it is released. */
   held(topic: string): Promise<void> | undefined {
     const info = this.#client.lastKnownTopic(topic)
     const known = this.#known.get(topic)
@@ -34,30 +35,30 @@ export class RecreatedTopics {
     return this.#held.size === 0 ? undefined : this.#held.get(topic)?.promise
   }
 
-  /** A batch of the topic that was in flight is answered. */
-  answered(topic: string): void {
-    if (this.#held.has(topic)) this.#redistributeOnceAnswered(topic)
+  /** Call when an in-flight batch of the topic has completed. */
+  onBatchCompleted(topic: string): void {
+    if (this.#held.has(topic)) this.#redistributeIfIdle(topic)
   }
 
   forget(topics: readonly string[]): void {
     for (const topic of topics) if (!this.#held.has(topic)) this.#known.delete(topic)
   }
 
-  /** Whoever waits continues, and finds the producer closed. */
+  /** Releases all waiters, which then fail because the producer is closed. */
   close(): void {
     for (const { resolve } of this.#held.values()) resolve()
     this.#held.clear()
   }
 
   #recreated(known: TopicInfo, { name, partitions }: TopicInfo): void {
-    // The leaders of the new topic accept any sequence as the first: one batch has to be written before the next is sent.
+    // The new leaders accept any first sequence, so limit each partition to one in-flight batch again.
     for (const { identity } of this.#accumulator.queuesOf(name)) if (identity !== undefined) identity.isKnown = false
     if (known.partitions.length === partitions.length || this.#held.has(name)) return
     this.#held.set(name, createDeferred<void>())
-    this.#redistributeOnceAnswered(name)
+    this.#redistributeIfIdle(name)
   }
 
-  #redistributeOnceAnswered(topic: string): void {
+  #redistributeIfIdle(topic: string): void {
     const info = this.#known.get(topic)
     const queues = this.#accumulator.queuesOf(topic)
     if (info === undefined || queues.some(({ inFlight }) => inFlight.length > 0)) return
@@ -71,13 +72,13 @@ export class RecreatedTopics {
     const accumulator = this.#accumulator
     const old = queues.flatMap((queue) => queue.takeWaiting().map((batch) => ({ queue, batch }))).filter(({ batch }) => !batch.isSettled)
     for (const { queue, batch } of old) if (!batch.mayBeWritten) this.#placeRecords(info, queue, batch)
-    // Records that named a partition which no longer exists are still in its queue.
+    // Records with an explicit partition that no longer exists are still in their old queue.
     const orphaned = queues.flatMap((queue) => {
-      const refusal = partitionRefusal(info, queue.partition)
-      return refusal === undefined ? [] : queue.takeWaiting().map((batch) => ({ queue, batch, refusal }))
+      const error = unknownPartitionError(info, queue.partition)
+      return error === undefined ? [] : queue.takeWaiting().map((batch) => ({ queue, batch, error }))
     })
     accumulator.moved(accumulator.queuesOf(info.name))
-    for (const { queue, batch, refusal } of orphaned) accumulator.fail(queue, batch, refusal)
+    for (const { queue, batch, error } of orphaned) accumulator.fail(queue, batch, error)
     const recreated = new TidemarkError(
       'UNKNOWN_TOPIC_ID',
       `topic ${info.name} was deleted and created again; the records may have been written to the deleted topic`,
@@ -88,9 +89,9 @@ export class RecreatedTopics {
   #placeRecords(info: TopicInfo, old: PartitionQueue, batch: ProducerBatch): void {
     const filled = new Set<PartitionQueue>()
     for (const placed of batch.takeRecords()) {
-      const isOrphaned = placed.record.partition !== undefined && partitionRefusal(info, placed.record.partition) !== undefined
+      const isOrphaned = placed.record.partition !== undefined && unknownPartitionError(info, placed.record.partition) !== undefined
       const queue = isOrphaned ? old : this.#accumulator.queueFor(info, placed.record)
-      // A batch is as old as its first record, so records of different age do not share one.
+      // A batch's delivery timeout starts with its first record, so do not mix records of different ages.
       if (!filled.has(queue)) queue.closeOpen()
       filled.add(queue)
       this.#accumulator.place(info, queue, placed, batch.createdMs)

@@ -1,41 +1,40 @@
-/** The records of one `send`, and the promise that tells what became of them. */
+/** Tracks the records of one `send` call and settles its promise. */
 import { type Outcome, TidemarkError } from '../../protocol/errors.ts'
 import type { Receipt } from '../types.ts'
 
 export class SendGroup {
-  /** One receipt, or a list. */
   readonly promise: Promise<Receipt | Receipt[]>
   readonly #receipts: Receipt[]
-  /** Records that have neither succeeded nor failed yet. */
-  #openCount: number
+  /** The number of unsettled records. */
+  #pendingCount: number
   #appendedCount = 0
-  #isRestGone = false
+  #isRestFailed = false
   #failure: TidemarkError | undefined
   /** At least one record is written, or may be. */
   #mayBeWritten = false
-  #isOver = false
-  readonly #isOne: boolean
+  #isSettled = false
+  readonly #isSingle: boolean
   #resolve!: (receipts: Receipt | Receipt[]) => void
   #reject!: (error: unknown) => void
 
-  /** `isOne`: the promise gives the receipt itself, not a list of one. */
-  constructor(recordCount: number, isOne: boolean) {
-    this.#isOne = isOne
+  /** With `isSingle`, the promise resolves to a receipt instead of an array. */
+  constructor(recordCount: number, isSingle: boolean) {
+    this.#isSingle = isSingle
     this.#receipts = new Array<Receipt>(recordCount)
-    this.#openCount = recordCount
+    this.#pendingCount = recordCount
     this.promise = new Promise((resolve, reject) => {
       this.#resolve = resolve
       this.#reject = reject
     })
-    if (recordCount === 0) this.#tell()
+    if (recordCount === 0) this.#resolveReceipts()
   }
 
-  /** Why the send will fail. Once it is set, no more of its records need be sent. */
+  /** The first error. Once it is set, the remaining records need not be sent. */
   get failure(): TidemarkError | undefined {
     return this.#failure
   }
 
-  /** A record is in a batch, which will tell what becomes of it. */
+  /** Records that one more record was appended to a batch, which will settle it. */
   appended(): void {
     this.#appendedCount++
   }
@@ -47,8 +46,8 @@ export class SendGroup {
   }
 
   /**
-   * A record has failed. The promise rejects with the first failure once all records are settled, because only then it is known whether any
-   * was written.
+   * Fails one record. The promise rejects with the first error only after all records are settled, because the outcome depends on all of
+   * them.
    */
   fail(error: TidemarkError): void {
     this.#failure ??= error
@@ -56,20 +55,20 @@ export class SendGroup {
     this.#settle(1)
   }
 
-  /** Fails all records that are in no batch yet. */
+  /** Fails all records that have not been appended to a batch. */
   failRest(error: TidemarkError): void {
-    if (this.#isRestGone) return
-    this.#isRestGone = true
+    if (this.#isRestFailed) return
+    this.#isRestFailed = true
     this.#failure ??= error
     this.#settle(this.#receipts.length - this.#appendedCount)
   }
 
-  /** Gives up waiting when `signal` aborts. Records that are in a batch may still be written. */
+  /** Rejects the promise when `signal` aborts. Records that are already in a batch may still be written. */
   listenTo(signal: AbortSignal): void {
     const abort = (): void => {
       const outcome = this.#appendedCount > 0 ? 'indeterminate' : 'failed'
       this.#failure ??= new TidemarkError('CANCELLED', undefined, { cause: signal.reason, outcome })
-      this.#end(this.#failure, outcome)
+      this.#rejectWith(this.#failure, outcome)
     }
     if (signal.aborted) abort()
     else {
@@ -80,22 +79,22 @@ export class SendGroup {
   }
 
   #settle(recordCount: number): void {
-    this.#openCount -= recordCount
-    if (this.#openCount > 0 || this.#isOver) return
-    if (this.#failure !== undefined) this.#end(this.#failure, this.#mayBeWritten ? 'indeterminate' : 'failed')
+    this.#pendingCount -= recordCount
+    if (this.#pendingCount > 0 || this.#isSettled) return
+    if (this.#failure !== undefined) this.#rejectWith(this.#failure, this.#mayBeWritten ? 'indeterminate' : 'failed')
     else {
-      this.#isOver = true
-      this.#tell()
+      this.#isSettled = true
+      this.#resolveReceipts()
     }
   }
 
-  #tell(): void {
-    this.#resolve(this.#isOne ? (this.#receipts[0] as Receipt) : this.#receipts)
+  #resolveReceipts(): void {
+    this.#resolve(this.#isSingle ? (this.#receipts[0] as Receipt) : this.#receipts)
   }
 
-  #end(error: TidemarkError, outcome: Outcome): void {
-    if (this.#isOver) return
-    this.#isOver = true
+  #rejectWith(error: TidemarkError, outcome: Outcome): void {
+    if (this.#isSettled) return
+    this.#isSettled = true
     const { code, message, cause, retriable, retryAfterMs } = error
     this.#reject(error.outcome === outcome ? error : new TidemarkError(code, message, { cause, retriable, retryAfterMs, outcome }))
   }

@@ -1,74 +1,41 @@
 /**
- * Sends batches to the leaders of their partitions, in order, each once.
+ * Sends batches to their partition leaders, in order and without duplicates.
  *
- * What may become of a batch, and what follows:
+ * The possible results of an attempt:
  *
- * - The leader acknowledges it: its records succeed.
- * - It is refused for now, or lost with its connection: it is sent again with the same sequences. The batches behind it wait (see
- *   `PartitionQueue`).
- * - It is refused for good and certainly not written: its records fail (`failed`), and the batches behind it take its sequences.
- * - It is given up although it may have been written: its records fail (`indeterminate`), and the partition continues under a new producer
- *   id. The old sequences are never used for anything else.
- * - It is refused because the leader has lost track of the producer: its records fail, and the partition continues under a new producer id.
+ * - Acknowledged: the records succeed.
+ * - Retriable error or lost connection: the batch is retried with the same sequence numbers, and later batches wait (see `PartitionQueue`).
+ * - Fatal error, definitely not written: the records fail (`failed`), and later batches reuse the sequence numbers.
+ * - Abandoned, possibly written: the records fail (`indeterminate`), and the partition continues with a new producer id. The old sequence
+ *   numbers are never reused.
+ * - The leader's producer state has diverged: the records fail, and the partition continues with a new producer id.
  *
- * Records fail at their delivery timeout whatever their batch is doing. A batch in flight then keeps its place until it is answered,
- * because the answer decides what happens to its sequences. So does a batch that waits behind it with sequences of its own.
+ * Records fail at their delivery timeout regardless of the state of their batch. An expired in-flight batch stays in its queue until its
+ * response arrives, because the response determines what happens to its sequence numbers. So does a later batch that already has sequence
+ * numbers.
  */
-import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer, Timers } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { backoffMs, pause } from '../../protocol/retry.ts'
-import type { Accumulator, Identity, PartitionQueue, ProducerBatch } from './accumulator.ts'
+import { backoffMs, sleep } from '../../protocol/retry.ts'
+import type { Accumulator } from './accumulator.ts'
+import type { PartitionQueue, ProducerBatch, SequenceState } from './partition-queue.ts'
+import { LOST_TRACK, MAY_STILL_COMMIT, NOTHING_WRITTEN } from './produce-errors.ts'
 import { ProduceStream, type SentBatch } from './produce-stream.ts'
 import type { RecreatedTopics } from './recreated-topics.ts'
 import type { ProducerSettings } from './settings.ts'
-
-/**
- * Errors that prove that nothing was written. Any other error may follow a write: a leader that is deposed, or whose topic is deleted,
- * answers the requests that still wait with NOT_LEADER, LEADER_NOT_AVAILABLE or UNKNOWN_TOPIC_ID.
- */
-export const NOTHING_WRITTEN: ReadonlySet<ErrorCode> = new Set([
-  'BUSY',
-  'NOT_ENOUGH_REPLICAS',
-  'FENCED_LEADER_EPOCH',
-  'UNKNOWN_LEADER_EPOCH',
-  'OUT_OF_ORDER_SEQUENCE',
-  'INVALID_PRODUCER_EPOCH',
-  'CORRUPT_BATCH',
-  'UNKNOWN_TOPIC',
-  'UNKNOWN_PARTITION',
-  'RECORD_TOO_LARGE',
-  'INVALID_TOPIC_NAME',
-  'INVALID_ACKS',
-  'INVALID_TIMESTAMP',
-  'INVALID_REQUEST',
-  'INVALID_RECORD',
-  'UNSUPPORTED_COMPRESSION',
-  'LIMIT_EXCEEDED',
-  'UNSUPPORTED',
-  'TOPIC_AUTHORIZATION_FAILED',
-])
-
-/** Errors of a batch that is written and may yet be acknowledged. */
-const STILL_WRITING: ReadonlySet<ErrorCode> = new Set(['REQUEST_TIMED_OUT', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'])
-
-/**
- * The leader lacks batches that were acknowledged, or has batches that were not. To continue under another producer id without an error
- * would hide a loss, or write records twice.
- */
-const LOST_TRACK: ReadonlySet<ErrorCode> = new Set(['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH'])
 
 export class Sender {
   readonly #client: ClusterClient
   readonly #accumulator: Accumulator
   readonly #recreated: RecreatedTopics
   readonly #settings: ProducerSettings
-  /** By address of the node. */
+  /** Keyed by node address. */
   readonly #streams = new Map<string, ProduceStream>()
   readonly #linger: Linger
-  /** For partitions that have no producer id yet. They share it until one of them has to part with it. */
+  /** The producer id for partitions that have none yet. It is shared until one partition has to abandon it. */
   #producerId: Promise<number> | undefined
-  #isDrainDue = false
+  #isDrainScheduled = false
   #isClosed = false
   #expiryTimer: Timer | undefined
 
@@ -82,24 +49,24 @@ export class Sender {
     })
   }
 
-  /** A queue got a record. Batches leave once all records of this turn are in them. */
+  /** Call after appending a record. Sending is deferred to the end of this event loop turn, to batch more records. */
   wake(): void {
     this.#scheduleDrain()
     this.#watchExpiry()
   }
 
   /** Sends open batches without lingering. */
-  hurry(): void {
+  flushOpenBatches(): void {
     for (const queue of this.#accumulator.busy) queue.closeOpen()
     this.#scheduleDrain()
   }
 
-  /** Partitions that have no producer id yet get a new one. The others keep theirs. */
+  /** Makes partitions without a producer id request a new one. Other partitions keep theirs. */
   renewProducerId(): void {
     this.#producerId = undefined
   }
 
-  /** Sends nothing more, and fails everything that is not acknowledged. */
+  /** Stops sending and fails all unacknowledged batches. */
   close(error: TidemarkError): void {
     this.#isClosed = true
     this.#linger.close()
@@ -115,15 +82,15 @@ export class Sender {
   }
 
   #scheduleDrain(): void {
-    if (this.#isDrainDue || this.#isClosed) return
-    this.#isDrainDue = true
+    if (this.#isDrainScheduled || this.#isClosed) return
+    this.#isDrainScheduled = true
     queueMicrotask(() => {
-      this.#isDrainDue = false
+      this.#isDrainScheduled = false
       if (!this.#isClosed) this.#drain()
     })
   }
 
-  /** Sends every batch that may be sent, one request for each node and round. */
+  /** Sends all sendable batches. Each round sends one batch per partition, grouped by node. */
   #drain(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
     for (let isMore = true; isMore; ) {
@@ -144,7 +111,7 @@ export class Sender {
     this.#linger.arm(this.#accumulator.busy, nowMs)
   }
 
-  /** Where the batches of the queue go. Undefined while the leader, or a producer id, is being asked for. */
+  /** Returns the leader for the queue. If the leader or producer id is missing, requests it and returns undefined. */
   #leaderOf(queue: PartitionQueue): { address: string; topicId: Buffer; leaderEpoch: number } | undefined {
     if (this.#settings.idempotent && queue.identity === undefined) {
       this.#prepare(queue, async () => {
@@ -164,7 +131,7 @@ export class Sender {
     return undefined
   }
 
-  /** Does what the queue needs before it can send, until that works or fails for good. */
+  /** Pauses the queue while `work` runs. After a retriable error, the next drain tries again; other errors fail the queue. */
   #prepare(queue: PartitionQueue, work: () => Promise<void>): void {
     queue.pauseCount++
     work()
@@ -183,14 +150,14 @@ export class Sender {
     this.#scheduleDrain()
   }
 
-  /** For a partition that has not had the current producer id yet. */
-  async #newIdentity(): Promise<Identity> {
+  /** Only for a partition that has not used the current producer id before. */
+  async #newIdentity(): Promise<SequenceState> {
     this.#producerId ??= this.#client.call('initProducer', {}).then(({ producerId }) => producerId)
-    const asked = this.#producerId
+    const pendingId = this.#producerId
     try {
-      return { id: await asked, epoch: 0, nextSequence: 0, isKnown: false }
+      return { id: await pendingId, epoch: 0, nextSequence: 0, isKnown: false }
     } catch (error) {
-      if (this.#producerId === asked) this.#producerId = undefined
+      if (this.#producerId === pendingId) this.#producerId = undefined
       throw error
     }
   }
@@ -201,16 +168,16 @@ export class Sender {
       this.#closeIdle()
       stream = new ProduceStream(this.#client, address, this.#settings, {
         acknowledged: (sent, baseOffset, appendTimeMs) => this.#acknowledged(sent, baseOffset, appendTimeMs),
-        refused: (sent, error, isUnwritten) => this.#failed(sent, error, !isUnwritten && !NOTHING_WRITTEN.has(error.code)),
+        rejected: (sent, error, isUnwritten) => this.#failed(sent, error, !isUnwritten && !NOTHING_WRITTEN.has(error.code)),
         lost: (sent, error) => this.#failed(sent, error, true),
-        silent: (sent) => this.#lookForLeaders(address, sent),
+        unresponsive: (sent) => this.#checkForNewLeaders(address, sent),
       })
       this.#streams.set(address, stream)
     }
     return stream
   }
 
-  /** A node to which nothing was sent for long leads none of this producer's partitions. */
+  /** Closes the streams to nodes that no longer lead any of the partitions, as indicated by a long idle time. */
   #closeIdle(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
     for (const [address, stream] of this.#streams) {
@@ -220,8 +187,8 @@ export class Sender {
     }
   }
 
-  /** The node does not answer. Abandons it if another node leads one of these partitions by now. */
-  #lookForLeaders(address: string, sent: readonly SentBatch[]): void {
+  /** Refreshes the metadata when a node is unresponsive, and abandons its stream if one of the partitions has a new leader. */
+  #checkForNewLeaders(address: string, sent: readonly SentBatch[]): void {
     const topics = new Set(sent.map(({ queue }) => queue.topic))
     Promise.all([...topics].map((topic) => this.#client.refresh(topic))).then(
       () => {
@@ -230,9 +197,11 @@ export class Sender {
           return leader !== undefined && leader !== address && queue.inFlight.includes(batch)
         })
         if (!hasMoved || this.#isClosed) return
-        this.#streams.get(address)?.abandon(new TidemarkError('UNAVAILABLE', `${address} does not answer, and another node leads`))
+        this.#streams
+          .get(address)
+          ?.abandon(new TidemarkError('UNAVAILABLE', `${address} is not responding, and the partition has a new leader`))
       },
-      // No node knows of another leader: the request ends with its own timeout.
+      // If the refresh fails, the request ends with its own timeout.
       () => {},
     )
   }
@@ -241,46 +210,46 @@ export class Sender {
     queue.acknowledged(batch)
     if (batch.identity !== undefined) batch.identity.isKnown = true
     this.#accumulator.succeed(queue, batch, this.#settings.acks === 'none' ? -1 : baseOffset, appendTimeMs)
-    this.#answered(queue)
+    this.#onBatchCompleted(queue)
   }
 
   #failed({ queue, batch }: SentBatch, error: TidemarkError, mayBeWritten: boolean): void {
     batch.lastError = error
     if (mayBeWritten) batch.mayBeWritten = true
     queue.isRecovering = true
-    // The name belongs to another topic now, whose leader knows nothing of the producer.
+    // The topic was recreated, so its leader has no state for this producer.
     if (error.code === 'UNKNOWN_TOPIC_ID' && batch.identity !== undefined) batch.identity.isKnown = false
     if (this.#isRetriable(queue, batch, error)) {
       queue.putBack(batch)
       queue.retryAfterMs = Math.max(queue.retryAfterMs, error.retryAfterMs ?? 0)
-      if (error.code !== 'BUSY' && error.code !== 'DISK_FULL') this.#client.learnLeader(queue.topic, queue.partition, error)
+      if (error.code !== 'BUSY' && error.code !== 'DISK_FULL') this.#client.updateLeader(queue.topic, queue.partition, error)
     } else {
-      // The topic's limit is lower than the client remembers: the next batches have to be smaller.
-      if (error.code === 'RECORD_TOO_LARGE') this.#client.forget(queue.topic)
+      // The topic's size limit was lowered. Refresh the metadata to make later batches smaller.
+      if (error.code === 'RECORD_TOO_LARGE') this.#client.invalidateLeaders(queue.topic)
       queue.finish(batch)
       if (batch.mayBeWritten || LOST_TRACK.has(error.code)) queue.needsRenewal = true
       else queue.gaps.push(batch)
       this.#accumulator.fail(queue, batch, error)
     }
-    this.#answered(queue)
+    this.#onBatchCompleted(queue)
   }
 
   #isRetriable(queue: PartitionQueue, batch: ProducerBatch, error: TidemarkError): boolean {
     if (error.code === 'OUT_OF_ORDER_SEQUENCE') return queue.hasEarlierUnsettled(batch) || queue.gaps.length > 0
-    // Without sequences the leader cannot tell the second attempt from new records.
-    if (!this.#settings.idempotent && STILL_WRITING.has(error.code)) return false
-    // The metadata has the partition, so its leader will know it soon.
+    // Without sequence numbers, the leader cannot deduplicate a retry.
+    if (!this.#settings.idempotent && MAY_STILL_COMMIT.has(error.code)) return false
+    // The client's metadata has the partition, so the leader's metadata will catch up.
     return error.retriable || error.code === 'UNKNOWN_PARTITION'
   }
 
-  #answered(queue: PartitionQueue): void {
+  #onBatchCompleted(queue: PartitionQueue): void {
     if (queue.isRecovering && queue.inFlight.length === 0) this.#recover(queue)
-    this.#recreated.answered(queue.topic)
+    this.#recreated.onBatchCompleted(queue.topic)
     if (queue.isIdle) this.#accumulator.busy.delete(queue)
     this.#scheduleDrain()
   }
 
-  /** Everything that was in flight is answered: puts the queue in order, and sends again after a pause. */
+  /** Repairs the queue's sequence state after all in-flight batches have completed, and retries after a backoff. */
   #recover(queue: PartitionQueue): void {
     queue.recovered()
     for (const gap of queue.gaps.splice(0)) queue.closeGap(gap)
@@ -294,21 +263,19 @@ export class Sender {
     queue.retryAfterMs = 0
     if (queue.waiting.length === 0 || this.#isClosed) return
     queue.pauseCount++
-    pause(waitMs, timers, this.#client.closed)
+    sleep(waitMs, timers, this.#client.closed)
       .catch((closed: unknown) => this.#failAll(queue, TidemarkError.from(closed)))
       .finally(() => this.#resume(queue))
   }
 
-  /**
-   * The partition continues under a new producer id: the sequences of the old one are not used for anything else. Nothing may be in flight.
-   */
+  /** Switches the partition to a new producer id, so that the old sequence numbers are never reused. Requires that nothing is in flight. */
   #renewIdentity(queue: PartitionQueue): void {
     queue.needsRenewal = false
     this.renewProducerId()
     queue.identity = undefined
   }
 
-  /** One timer for all batches: it fires when the oldest of them has reached its delivery timeout. */
+  /** Sets a single timer for the delivery timeout of the oldest batch. */
   #watchExpiry(): void {
     if (this.#expiryTimer !== undefined) return
     let oldestMs = Number.POSITIVE_INFINITY
@@ -325,8 +292,8 @@ export class Sender {
 
   /** Fails the batches of the queue that have reached their delivery timeout. */
   #expire(queue: PartitionQueue): void {
-    const bornBeforeMs = this.#client.runtime.clock.monotonic() - this.#settings.deliveryTimeoutMs
-    const isExpired = (batch: ProducerBatch): boolean => batch.createdMs <= bornBeforeMs
+    const createdBeforeMs = this.#client.runtime.clock.monotonic() - this.#settings.deliveryTimeoutMs
+    const isExpired = (batch: ProducerBatch): boolean => batch.createdMs <= createdBeforeMs
     if (queue.open !== undefined && isExpired(queue.open)) queue.closeOpen()
     if (queue.inFlight.length > 0) this.#expireInPlace(queue, isExpired)
     else this.#expireWaiting(queue, isExpired)
@@ -334,11 +301,11 @@ export class Sender {
   }
 
   #expireWaiting(queue: PartitionQueue, isExpired: (batch: ProducerBatch) => boolean): void {
-    // A batch that may have been written ends the producer id of its partition. Others that may have been written fail with it: sent under
-    // the new id they could be written twice.
-    const isUnknown = queue.waiting.some((batch) => isExpired(batch) && batch.mayBeWritten)
-    const failed = this.#failWaiting(queue, (batch) => isExpired(batch) || (isUnknown && batch.mayBeWritten))
-    if (isUnknown) this.#renewIdentity(queue)
+    // Expiring a possibly written batch requires a new producer id. Other possibly written batches must fail too, because resending them
+    // with the new id could create duplicates.
+    const hasUnknownOutcome = queue.waiting.some((batch) => isExpired(batch) && batch.mayBeWritten)
+    const failed = this.#failWaiting(queue, (batch) => isExpired(batch) || (hasUnknownOutcome && batch.mayBeWritten))
+    if (hasUnknownOutcome) this.#renewIdentity(queue)
     else for (const batch of failed) if (batch.baseSequence >= 0) queue.closeGap(batch)
   }
 
@@ -348,12 +315,12 @@ export class Sender {
     for (const batch of queue.waiting) {
       if (!isExpired(batch)) continue
       this.#accumulator.fail(queue, batch, this.#timedOut(batch))
-      // Its records were told that it failed, so it must not be sent any more.
+      // Its records have failed, so the batch must not be sent.
       queue.isRecovering = true
     }
   }
 
-  /** Takes the waiting batches that `isFailed` names out of the queue and fails them. Nothing of theirs may be in flight. */
+  /** Removes and fails the waiting batches that match `isFailed`. None of them may be in flight. */
   #failWaiting(queue: PartitionQueue, isFailed: (batch: ProducerBatch) => boolean): ProducerBatch[] {
     const failed = queue.waiting.filter(isFailed)
     for (const batch of failed) {
@@ -363,7 +330,7 @@ export class Sender {
     return failed
   }
 
-  /** Fails everything of the queue that is not in flight. */
+  /** Fails all batches of the queue that are not in flight. */
   #failAll(queue: PartitionQueue, error: TidemarkError): void {
     const failed = queue.takeWaiting()
     for (const batch of failed) this.#accumulator.fail(queue, batch, error)
@@ -376,7 +343,7 @@ export class Sender {
   }
 
   #timedOut(batch: ProducerBatch): TidemarkError {
-    const reason = batch.lastError === undefined ? '' : `; last: ${batch.lastError.message} (${batch.lastError.code})`
+    const reason = batch.lastError === undefined ? '' : `; last error: ${batch.lastError.message} (${batch.lastError.code})`
     const detail = `${batch.topic}-${batch.partition} did not acknowledge within ${this.#settings.deliveryTimeoutMs} ms${reason}`
     return new TidemarkError('DELIVERY_TIMED_OUT', detail, { cause: batch.lastError })
   }
@@ -395,7 +362,9 @@ export class Linger {
     this.#due = due
   }
 
-  /** `nowMs`: monotonic. A batch behind one in flight, or behind a pause, needs no timer: the answer or the end of the pause sends it. */
+  /**
+   * `nowMs` is monotonic. Queues that are paused or have batches in flight need no timer, because the response or resume triggers a drain.
+   */
   arm(queues: Iterable<PartitionQueue>, nowMs: number): void {
     if (this.#lingerMs === 0) return
     this.#timer?.cancel()

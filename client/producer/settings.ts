@@ -1,4 +1,4 @@
-/** The options of a producer, parsed and checked once. */
+/** Parses and validates producer options. */
 import { type CompressionName, codecNumber } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../../protocol/ids.ts'
@@ -19,7 +19,7 @@ export interface ProducerSettings {
   readonly requestTimeoutMs: number
 }
 
-const KNOWN: KnownOptions<ProducerOptions> = {
+const KNOWN_OPTIONS: KnownOptions<ProducerOptions> = {
   acks: true,
   idempotent: true,
   linger: true,
@@ -34,7 +34,7 @@ const KNOWN: KnownOptions<ProducerOptions> = {
 }
 
 export function producerSettings(options: ProducerOptions): ProducerSettings {
-  checkKnown(options, KNOWN, 'a producer')
+  checkKnown(options, KNOWN_OPTIONS, 'a producer')
   const acks = options.acks ?? 'all'
   if (acks !== 'all' && acks !== 'leader' && acks !== 'none')
     throw new TidemarkError('INVALID_ACKS', `acks is ${JSON.stringify(acks)}, expected all, leader or none`)
@@ -44,7 +44,7 @@ export function producerSettings(options: ProducerOptions): ProducerSettings {
   codecNumber(compression)
   const inFlightMax = options.maxInFlight ?? DUPLICATE_WINDOW
   if (!Number.isInteger(inFlightMax) || inFlightMax < 1 || inFlightMax > DUPLICATE_WINDOW)
-    throw new TidemarkError('USAGE', `maxInFlight is ${inFlightMax}, allowed is 1 to ${DUPLICATE_WINDOW}`)
+    throw new TidemarkError('USAGE', `maxInFlight is ${inFlightMax}, expected 1 to ${DUPLICATE_WINDOW}`)
   return {
     acks,
     idempotent,

@@ -1,9 +1,9 @@
 /**
- * A direct stream to a node: the messages of ProduceStream or FetchStream on a connection of their own, without HTTP/2. The contract has its
- * rules (`OpenStream`).
+ * A direct stream carries ProduceStream or FetchStream messages on a dedicated connection, without HTTP/2. The protocol is specified at
+ * `OpenStream` in the gRPC API.
  *
- * Nothing is sent before the node has said that it speaks this. If it does not, or something in between does not let it through, the owner
- * is told, and takes gRPC.
+ * Messages are held back until the node accepts the handshake. If the node or a proxy does not support direct streams, the owner falls back
+ * to gRPC.
  */
 import net from 'node:net'
 import { splitAddress } from '../../protocol/addresses.ts'
@@ -28,17 +28,17 @@ export interface DirectStreamOptions<Out, In> {
   /** `host:port`. */
   readonly address: string
   readonly clientId: string
-  /** What it shows of its caller. Undefined: nothing. */
+  /** The value of the `authorization` header, if any. */
   readonly authorization: string | undefined
-  /** Undefined: without TLS. */
+  /** Undefined for plaintext. */
   readonly tls: TlsClient | undefined
   readonly codec: DirectCodec<Out, In>
   readonly watch: Omit<WatchRules, 'isAwaited' | 'ask'>
   readonly maxBytes: number
   readonly events: StreamEvents<In>
-  /** The node has taken the connection and does not speak this. Nothing was sent of what the stream was given. */
-  notSpoken(unsent: readonly Out[]): void
-  /** Says why there is no connection, from the words of the system. */
+  /** Called if the peer accepts the connection but does not support direct streams. `unsent` has all messages passed to `send`. */
+  onUnsupported(unsent: readonly Out[]): void
+  /** Builds the error for a failed connection from the system's error message. */
   unreachable(details: string): TidemarkError
 }
 
@@ -46,13 +46,13 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
   readonly #options: DirectStreamOptions<Out, In>
   readonly #socket: net.Socket
   readonly #reader: MessageReader
-  /** Until the node has answered. */
+  /** Messages held back during the handshake. Undefined once the handshake has completed. */
   #unsent: Out[] | undefined = []
-  #awaitedCount = 0
+  #pendingCount = 0
   #isConnected = false
-  #isOver = false
-  /** The node has said why it ends the stream. */
-  #isRefused = false
+  #isClosed = false
+  /** The node closed the stream with an error frame. */
+  #hasErrorFrame = false
   #failure: TidemarkError | undefined
 
   constructor(options: DirectStreamOptions<Out, In>) {
@@ -61,7 +61,7 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
     this.#reader = new MessageReader({
       maxBytes,
       message: (bytes, flags) => this.#message(bytes, flags),
-      isPaused: () => this.#isOver,
+      isPaused: () => this.#isClosed,
       failed: (error) => this.#socket.destroy(TidemarkError.from(error)),
     })
     this.#socket = this.#connect()
@@ -74,25 +74,25 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
     this.#socket.on('close', () => this.#closed())
     watchConnection(this.#socket, {
       ...options.watch,
-      isAwaited: () => this.#unsent !== undefined || this.#awaitedCount > 0,
-      ask: () => this.#write(EMPTY_MESSAGE),
+      isAwaited: () => this.#unsent !== undefined || this.#pendingCount > 0,
+      ping: () => this.#write(EMPTY_MESSAGE),
     })
     const first = { method, clientId, address, authorization }
     const opening = messageFrame((message: OpenStream) => OpenStream.encode(message).finish(), first)
-    // One write: a node that does not know the preface must not get more after it has hung up, or its answer is lost.
+    // Use a single write. If more data reached a node after it rejected the preface and closed, its response would be lost.
     this.#write([Buffer.concat([Buffer.from(DIRECT_PREFACE), ...opening])])
   }
 
   #connect(): net.Socket {
     const { address, tls } = this.#options
     const { host, port } = splitAddress(address) ?? { host: address, port: 0 }
-    // Under TLS there is no reading into given memory.
+    // TLS sockets cannot read into a caller-provided buffer.
     if (tls !== undefined) return tls.connect(host, port).on('data', (chunk: Buffer) => this.#reader.push(chunk))
-    const memory = readMemory()
+    const readBuffer = readMemory()
     const onread = {
-      buffer: memory,
+      buffer: readBuffer,
       callback: (bytes: number): boolean => {
-        this.#reader.push(memory.subarray(0, bytes))
+        this.#reader.push(readBuffer.subarray(0, bytes))
         return true
       },
     }
@@ -100,18 +100,18 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
   }
 
   send(message: Out): void {
-    if (this.#isOver) return
+    if (this.#isClosed) return
     if (this.#unsent === undefined) this.#send(message)
     else this.#unsent.push(message)
   }
 
   close(): void {
-    this.#isOver = true
+    this.#isClosed = true
     this.#socket.destroy()
   }
 
   #send(message: Out): void {
-    this.#awaitedCount++
+    this.#pendingCount++
     this.#write(messageFrame(this.#options.codec.requestSerialize, message))
   }
 
@@ -121,28 +121,28 @@ export class DirectStream<Out, In> implements MessageStream<Out> {
 
   #message(bytes: Buffer, flags: number): void {
     if (flags === ENDS_WITH_ERROR) {
-      this.#isRefused = true
+      this.#hasErrorFrame = true
       this.#failure = decodeErrorDetail(bytes)
       this.#socket.destroy()
     } else if (this.#unsent !== undefined && bytes.length > 0) {
-      this.#socket.destroy() // speaks something else
+      this.#socket.destroy() // not a direct stream handshake
     } else if (this.#unsent !== undefined) {
       const unsent = this.#unsent
       this.#unsent = undefined
       for (const message of unsent) this.#send(message)
     } else if (bytes.length > 0) {
-      this.#awaitedCount--
+      this.#pendingCount--
       this.#options.events.message(this.#options.codec.responseDeserialize(bytes))
     }
   }
 
   #closed(): void {
-    if (this.#isOver) return
-    this.#isOver = true
-    const { address, events, notSpoken } = this.#options
+    if (this.#isClosed) return
+    this.#isClosed = true
+    const { address, events, onUnsupported } = this.#options
     const unsent = this.#unsent
-    // A node that does not know the preface says so in words, which are no message, and hangs up.
-    if (unsent !== undefined && this.#isConnected && !this.#isRefused) notSpoken(unsent)
+    // A node without direct streams responds to the preface with plain text and closes the connection.
+    if (unsent !== undefined && this.#isConnected && !this.#hasErrorFrame) onUnsupported(unsent)
     else events.closed(this.#failure ?? new TidemarkError('UNAVAILABLE', `${address} ended the stream`))
   }
 }

@@ -1,6 +1,6 @@
 /**
- * The real transport: a gRPC channel for each node address, and more when there are many streams to it. The first streams go past HTTP/2
- * where the node lets them (`direct-stream.ts`).
+ * The production transport: gRPC channels per node address, with more channels as the number of streams grows. The first few streams to a
+ * node bypass HTTP/2 if the node supports it (`direct-stream.ts`).
  */
 import * as grpc from '@grpc/grpc-js'
 import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../protocol/error-wire.ts'
@@ -23,28 +23,28 @@ import type { TlsClient } from '../../runtime/tls-client.ts'
 import { type DirectCodec, DirectStream } from './direct-stream.ts'
 import { securityOf, tlsClientOf } from '../auth/tls.ts'
 import type { TlsOptions } from '../types.ts'
-import { isTlsTrouble, unreachableText } from './unreachable.ts'
+import { isTlsError, unreachableText } from './unreachable.ts'
 import type { CallOptions, Connection, MessageStream, StreamEvents, Transport, UnaryCalls } from './transport.ts'
 import { zeroCopyWriter } from './zero-copy-requests.ts'
 
-/** A connection that was not used for so long may be dropped. Its socket is closed by then. */
+/** A connection that is idle for this long can be evicted. grpc-js has closed its socket by then. */
 const IDLE_MS = 5 * 60_000
 
 /**
- * Streams on one channel. A node takes a number of calls on a connection (`limits.streams_per_connection`, 256), and others wait until one
- * ends. Streams do not end, so they must leave room for other calls.
+ * A node allows `limits.streams_per_connection` (256) concurrent calls per connection and queues the rest. Streams are long-lived, so they
+ * must leave capacity for unary calls.
  */
 const STREAMS_PER_CHANNEL_MAX = 100
 
-/** Direct streams to one node, each a connection. Hundreds of consumers share those of gRPC. */
+/** The maximum number of direct streams per node. Each uses its own connection, so further streams are multiplexed over gRPC. */
 const DIRECT_STREAMS_MAX = 8
 
-/** How long gRPC carries all streams to a node that does not speak directly: it may be a newer one after that. */
-const NOT_DIRECT_MS = 60_000
+/** How long to use only gRPC for a node without direct streams. Afterwards they are tried again, in case it was upgraded. */
+const DIRECT_RETRY_AFTER_MS = 60_000
 
 const OPTIONS: grpc.ChannelOptions = {
   ...CHANNEL_OPTIONS,
-  // Whoever calls waits between two attempts. The channel would wait as well, and fail a call while a node is there.
+  // Callers apply their own backoff. A long channel backoff would fail calls after the node has recovered.
   'grpc.max_reconnect_backoff_ms': 100,
   'grpc.client_idle_timeout_ms': IDLE_MS,
 }
@@ -53,7 +53,7 @@ const CALLS = { ...ClusterService, ...GroupsService, ...QueuesService, ...Quotas
 
 type Definition = grpc.MethodDefinition<unknown, unknown>
 
-/** The calls for authentication, ACLs, dead letters, delays, schedules and push subscriptions, which few applications need. */
+/** Lazily loads the services that few applications use: authentication, ACLs, dead letters, delayed records, schedules and webhooks. */
 async function loadRareCalls(): Promise<Readonly<Record<string, Definition>>> {
   const [{ AccessService }, { DeadLettersService }, { PushService }, { SchedulesService }] = await Promise.all([
     import('../../protocol/gen/tidemark/v1/access.ts'),
@@ -65,33 +65,33 @@ async function loadRareCalls(): Promise<Readonly<Record<string, Definition>>> {
 }
 
 export interface GrpcTransportOptions {
-  /** Names the application in the node's logs. */
+  /** Identifies the application in node logs. */
   readonly clientId?: string | undefined
-  /** Connects through the proxy that the environment names, except to this machine. */
+  /** Uses the proxy from the environment, except for the local machine. */
   readonly proxy?: boolean
-  /** Addresses that the user gave. All others come from nodes. */
+  /** The addresses configured by the user, as opposed to those advertised by nodes. */
   readonly bootstrap?: readonly string[]
-  /** Default: without TLS. */
+  /** Default: plaintext. */
   readonly tls?: boolean | TlsOptions | undefined
-  /** Default: as gRPC does. */
+  /** Replaces the grpc-js client, for simulations. */
   readonly dial?: Dial
-  /** Whether streams may go past HTTP/2. Default: when nothing else dials. */
+  /** Whether to use direct streams. Default: true unless `dial` is set. */
   readonly direct?: boolean
 }
 
-const THIS_MACHINE = /^(localhost|127(\.\d+){3}|\[::1\]):/i
+const LOCAL_ADDRESS = /^(localhost|127(\.\d+){3}|\[::1\]):/i
 
 export function createGrpcTransport(
   clock: Clock,
-  { clientId, proxy = false, bootstrap, tls, dial: given, direct = given === undefined }: GrpcTransportOptions = {},
+  { clientId, proxy = false, bootstrap, tls, dial: customDial, direct = customDial === undefined }: GrpcTransportOptions = {},
 ): Transport {
   const tlsClient = tls ? tlsClientOf(tls) : undefined
-  const dial = given ?? (tlsClient === undefined ? dialGrpc : dialSecurely(securityOf(tlsClient)))
+  const dial = customDial ?? (tlsClient === undefined ? dialGrpc : dialSecurely(securityOf(tlsClient)))
   const options = clientId === undefined ? OPTIONS : { ...OPTIONS, 'grpc.primary_user_agent': clientId }
-  const isProxied = (address: string): boolean => proxy && !THIS_MACHINE.test(address)
+  const isProxied = (address: string): boolean => proxy && !LOCAL_ADDRESS.test(address)
   const optionsFor = (address: string): grpc.ChannelOptions => (isProxied(address) ? { ...options, 'grpc.enable_http_proxy': 1 } : options)
   const connections = new Map<string, GrpcConnection>()
-  const trust = new Trust(bootstrap ?? [])
+  const tlsFailures = new TlsFailureTracker(bootstrap ?? [])
   let isClosed = false
   return {
     connection(address) {
@@ -103,10 +103,10 @@ export function createGrpcTransport(
           address,
           clock,
           clientId: clientId ?? '',
-          isTold: bootstrap?.includes(address) === false,
+          isAdvertised: bootstrap?.includes(address) === false,
           isDirect: direct && !isProxied(address),
           tls: tlsClient,
-          trust,
+          tlsFailures,
           dial: () => dial(address, optionsFor(address), clock),
         })
         connections.set(address, connection)
@@ -122,25 +122,25 @@ export function createGrpcTransport(
 }
 
 /**
- * Knows when trying again is in vain: no node has ever answered, and TLS has failed with all that the user named. Once one has answered,
- * a certificate that is wrong may be put right.
+ * Detects TLS misconfiguration, so that `connect` can fail fast: no node has ever responded, and TLS has failed for every bootstrap
+ * address. After the first response, TLS errors stay retriable, because a bad certificate may be replaced.
  */
-class Trust {
-  isFounded = false
+class TlsFailureTracker {
+  hasConnected = false
   readonly #untried: Set<string>
 
   constructor(bootstrap: readonly string[]) {
     this.#untried = new Set(bootstrap)
   }
 
-  /** TLS has failed at this address. */
-  isHopeless(address: string): boolean {
+  /** Records a TLS failure at this address, and returns whether retrying is pointless. */
+  recordFailure(address: string): boolean {
     this.#untried.delete(address)
-    return !this.isFounded && this.#untried.size === 0
+    return !this.hasConnected && this.#untried.size === 0
   }
 }
 
-/** Drops connections that were not used for a while: nodes come and go. They are dialled again when they are needed. */
+/** Evicts idle connections, for example to removed nodes. They are reopened on demand. */
 function dropIdle(connections: Map<string, GrpcConnection>, nowMs: number): void {
   for (const [address, connection] of connections) {
     if (!connection.isIdle(nowMs)) continue
@@ -150,14 +150,14 @@ function dropIdle(connections: Map<string, GrpcConnection>, nowMs: number): void
 }
 
 /**
- * Each use has connections of its own. Otherwise a heartbeat could be late behind a large record on a slow link, and Node does not read
- * from a socket while it has much to write.
+ * Each kind of traffic has its own connections. Otherwise a heartbeat could be delayed behind a large record on a slow link, and Node does
+ * not read from a socket while it has a large write backlog.
  */
-type Use = 'calls' | 'produce' | 'fetch' | 'work'
+type TrafficKind = 'calls' | 'produce' | 'fetch' | 'work'
 
 interface Channel {
   readonly client: GrpcClient
-  readonly use: Use
+  readonly use: TrafficKind
   readonly streams: Set<{ cancel(): void }>
 }
 
@@ -165,10 +165,10 @@ interface ConnectionParts {
   readonly address: string
   readonly clock: Clock
   readonly clientId: string
-  readonly isTold: boolean
+  readonly isAdvertised: boolean
   readonly isDirect: boolean
   readonly tls: TlsClient | undefined
-  readonly trust: Trust
+  readonly tlsFailures: TlsFailureTracker
   readonly dial: () => GrpcClient
 }
 
@@ -177,23 +177,23 @@ class GrpcConnection implements Connection {
   readonly #clock: Clock
   readonly #clientId: string
   readonly #tls: TlsClient | undefined
-  readonly #trust: Trust
+  readonly #tlsFailures: TlsFailureTracker
   readonly #dial: () => GrpcClient
   readonly #direct = new Set<MessageStream<never>>()
-  /** From when on streams may be direct. */
+  /** The monotonic time from which direct streams may be used. */
   #directFromMs: number
-  /** The first is for calls, and always stays. */
+  /** The first channel carries unary calls and stays open until `close`. */
   readonly #channels: [Channel, ...Channel[]]
   #openCalls = 0
   #usedMs: number
-  /** The address came from a node, and nothing has answered there yet. */
-  #isOnlyTold: boolean
+  /** The address was advertised by a node and has never responded, which suggests a wrong `advertise` setting. */
+  #isUnverifiedAdvertised: boolean
 
-  constructor({ address, clock, clientId, isTold, isDirect, tls, trust, dial }: ConnectionParts) {
+  constructor({ address, clock, clientId, isAdvertised, isDirect, tls, tlsFailures, dial }: ConnectionParts) {
     this.#tls = tls
-    this.#trust = trust
+    this.#tlsFailures = tlsFailures
     this.#address = address
-    this.#isOnlyTold = isTold
+    this.#isUnverifiedAdvertised = isAdvertised
     this.#clock = clock
     this.#clientId = clientId
     this.#directFromMs = isDirect ? 0 : Number.POSITIVE_INFINITY
@@ -202,7 +202,7 @@ class GrpcConnection implements Connection {
     this.#channels = [{ client: dial(), use: 'calls', streams: new Set() }]
   }
 
-  /** True when nothing is under way and was not for a while. */
+  /** Whether the connection has no open calls and has been unused for `IDLE_MS`. */
   isIdle(nowMs: number): boolean {
     const isUsed = this.#openCalls > 0 || this.#direct.size > 0 || this.#channels.some(({ streams }) => streams.size > 0)
     return !isUsed && nowMs - this.#usedMs > IDLE_MS
@@ -222,9 +222,9 @@ class GrpcConnection implements Connection {
   ): Promise<UnaryCalls[Name][1]> {
     this.#openCalls++
     return new Promise((resolve, reject) => {
-      // Heartbeats wait on the node for news. Hundreds of them on one channel would leave no room for other calls.
-      const isLong = name === 'heartbeat'
-      const channel = isLong ? this.#channelWithRoom('calls') : this.#channels[0]
+      // Heartbeats are long polls. Count them as streams, so that they cannot exhaust a channel and block other calls.
+      const isLongPoll = name === 'heartbeat'
+      const channel = isLongPoll ? this.#channelWithCapacity('calls') : this.#channels[0]
       const call = channel.client.makeUnaryRequest(
         definition.path,
         definition.requestSerialize,
@@ -237,13 +237,13 @@ class GrpcConnection implements Connection {
           this.#openCalls--
           this.#ended(channel, call)
           if (error === null) {
-            this.#isOnlyTold = false
-            this.#trust.isFounded = true
+            this.#isUnverifiedAdvertised = false
+            this.#tlsFailures.hasConnected = true
             resolve(response as UnaryCalls[Name][1])
           } else reject(this.#errorOf(error, options.timeoutMs))
         },
       )
-      if (isLong) channel.streams.add(call)
+      if (isLongPoll) channel.streams.add(call)
       const abort = (): void => call.cancel()
       if (options.signal?.aborted) abort()
       options.signal?.addEventListener('abort', abort, { once: true })
@@ -253,7 +253,7 @@ class GrpcConnection implements Connection {
   openProduce(events: StreamEvents<ProduceResponseMessage>, authorization?: string): MessageStream<ProduceRequestMessage> {
     const { path, requestSerialize, responseDeserialize } = logService.produceStream
     return this.#openDirect('ProduceStream', logService.produceStream, events, authorization, () => {
-      const channel = this.#channelWithRoom('produce')
+      const channel = this.#channelWithCapacity('produce')
       const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadataOf(authorization))
       return this.#open(channel, call, events, zeroCopyWriter(call, requestSerialize))
     })
@@ -262,7 +262,7 @@ class GrpcConnection implements Connection {
   openFetch(events: StreamEvents<FetchResponseMessage>, authorization?: string): MessageStream<FetchRequestMessage> {
     const { path, requestSerialize, responseDeserialize } = logService.fetchStream
     return this.#openDirect('FetchStream', logService.fetchStream, events, authorization, () => {
-      const channel = this.#channelWithRoom('fetch')
+      const channel = this.#channelWithCapacity('fetch')
       const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadataOf(authorization))
       return this.#open(channel, call, events)
     })
@@ -270,12 +270,12 @@ class GrpcConnection implements Connection {
 
   openWork(events: StreamEvents<WorkResponse>, authorization?: string): MessageStream<WorkRequest> {
     const { path, requestSerialize, responseDeserialize } = QueuesService.workStream
-    const channel = this.#channelWithRoom('work')
+    const channel = this.#channelWithCapacity('work')
     const call = channel.client.makeBidiStreamRequest(path, requestSerialize, responseDeserialize, metadataOf(authorization))
     return this.#open(channel, call, events)
   }
 
-  /** Closing a channel would let its calls continue, so they are cancelled first. */
+  /** Cancels the streams first, because closing a channel does not end its calls. */
   close(): void {
     for (const stream of this.#direct) stream.close()
     for (const { client, streams } of this.#channels) {
@@ -284,7 +284,7 @@ class GrpcConnection implements Connection {
     }
   }
 
-  /** A direct stream, or what `viaGrpc` opens. */
+  /** Opens a direct stream if possible, and otherwise falls back to `viaGrpc`. */
   #openDirect<Out, In>(
     method: DirectMethod,
     codec: DirectCodec<Out, In>,
@@ -297,7 +297,7 @@ class GrpcConnection implements Connection {
       this.#direct.delete(stream)
       this.#usedMs = this.#clock.monotonic()
     }
-    let carrier: MessageStream<Out> = new DirectStream({
+    let underlying: MessageStream<Out> = new DirectStream({
       method,
       address: this.#address,
       clientId: this.#clientId,
@@ -308,7 +308,7 @@ class GrpcConnection implements Connection {
       maxBytes: OPTIONS['grpc.max_receive_message_length'] as number,
       events: {
         message: (message) => {
-          this.#isOnlyTold = false
+          this.#isUnverifiedAdvertised = false
           events.message(message)
         },
         closed: (error) => {
@@ -316,27 +316,27 @@ class GrpcConnection implements Connection {
           events.closed(error)
         },
       },
-      notSpoken: (unsent) => {
+      onUnsupported: (unsent) => {
         ended()
-        this.#directFromMs = this.#clock.monotonic() + NOT_DIRECT_MS
-        carrier = viaGrpc()
-        for (const message of unsent) carrier.send(message)
+        this.#directFromMs = this.#clock.monotonic() + DIRECT_RETRY_AFTER_MS
+        underlying = viaGrpc()
+        for (const message of unsent) underlying.send(message)
       },
-      unreachable: (details) => new TidemarkError('UNAVAILABLE', unreachableText(this.#address, details, this.#isOnlyTold)),
+      unreachable: (details) => new TidemarkError('UNAVAILABLE', unreachableText(this.#address, details, this.#isUnverifiedAdvertised)),
     })
     const stream: MessageStream<Out> = {
-      send: (message) => carrier.send(message),
+      send: (message) => underlying.send(message),
       close: () => {
         ended()
-        carrier.close()
+        underlying.close()
       },
     }
     this.#direct.add(stream)
     return stream
   }
 
-  #channelWithRoom(use: Use): Channel {
-    const known = this.#channels.find((one) => one.use === use && one.streams.size < STREAMS_PER_CHANNEL_MAX)
+  #channelWithCapacity(use: TrafficKind): Channel {
+    const known = this.#channels.find((candidate) => candidate.use === use && candidate.streams.size < STREAMS_PER_CHANNEL_MAX)
     if (known !== undefined) return known
     const channel = { client: this.#dial(), use, streams: new Set<{ cancel(): void }>() }
     this.#channels.push(channel)
@@ -347,7 +347,7 @@ class GrpcConnection implements Connection {
     channel.streams.delete(call)
     this.#usedMs = this.#clock.monotonic()
     const at = this.#channels.indexOf(channel)
-    // The first channel of each use stays: there will be another consumer.
+    // Keep the first channel of each kind open for reuse.
     if (channel.streams.size > 0 || at === this.#channels.findIndex(({ use }) => use === channel.use)) return
     this.#channels.splice(at, 1)
     channel.client.close()
@@ -359,28 +359,28 @@ class GrpcConnection implements Connection {
     events: StreamEvents<In>,
     write: (message: Out) => void = (message) => call.write(message),
   ): MessageStream<Out> {
-    let isOver = false
+    let isClosed = false
     channel.streams.add(call)
     // A cancelled stream does not always emit `close`, but always a status.
     call.on('status', () => this.#ended(channel, call))
-    const over = (error: TidemarkError): void => {
-      if (isOver) return
-      isOver = true
+    const closeWith = (error: TidemarkError): void => {
+      if (isClosed) return
+      isClosed = true
       call.cancel()
       events.closed(error)
     }
     call.on('data', (message: In) => {
-      this.#isOnlyTold = false
-      if (!isOver) events.message(message)
+      this.#isUnverifiedAdvertised = false
+      if (!isClosed) events.message(message)
     })
-    call.on('error', (error: grpc.ServiceError) => over(this.#errorOf(error)))
-    call.on('end', () => over(new TidemarkError('UNAVAILABLE', `${this.#address} ended the stream`)))
+    call.on('error', (error: grpc.ServiceError) => closeWith(this.#errorOf(error)))
+    call.on('end', () => closeWith(new TidemarkError('UNAVAILABLE', `${this.#address} ended the stream`)))
     return {
       send: (message) => {
-        if (!isOver) write(message)
+        if (!isClosed) write(message)
       },
       close: () => {
-        isOver = true
+        isClosed = true
         call.cancel()
       },
     }
@@ -391,16 +391,16 @@ class GrpcConnection implements Connection {
     const known = Buffer.isBuffer(detail) ? decodeErrorDetail(detail) : undefined
     if (known !== undefined) return known
     const details = this.#detailsOf(error, timeoutMs)
-    if (error.code === grpc.status.UNAVAILABLE && isTlsTrouble(details) && this.#trust.isHopeless(this.#address))
+    if (error.code === grpc.status.UNAVAILABLE && isTlsError(details) && this.#tlsFailures.recordFailure(this.#address))
       return new TidemarkError('UNAVAILABLE', details, { cause: error, retriable: false })
     return errorOfStatus(error.code, details, error)
   }
 
-  /** Replaces the details of grpc-js by what helps a user. */
+  /** Replaces grpc-js error details with a more helpful message. */
   #detailsOf({ code, details }: grpc.ServiceError, timeoutMs: number | undefined): string {
-    if (code === grpc.status.UNAVAILABLE) return unreachableText(this.#address, details, this.#isOnlyTold)
+    if (code === grpc.status.UNAVAILABLE) return unreachableText(this.#address, details, this.#isUnverifiedAdvertised)
     if (code === grpc.status.DEADLINE_EXCEEDED && timeoutMs !== undefined)
-      return `${this.#address} has not answered within ${(timeoutMs / 1000).toFixed(1)} s`
+      return `${this.#address} did not respond within ${(timeoutMs / 1000).toFixed(1)} s`
     return details
   }
 }

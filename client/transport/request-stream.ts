@@ -1,35 +1,35 @@
 /**
- * A stream of numbered requests to one node: requests out, answers matched to them by correlation id.
+ * Multiplexes requests to one node over a stream, and matches responses by correlation id.
  *
- * It opens with the first request. When it breaks or is abandoned, all unanswered requests are lost together, and the next request opens it
- * anew. It does not judge how long an answer may take: it only wakes its owner to look.
+ * The stream opens on the first request. If it breaks or is abandoned, all pending requests fail together and the next request reopens it.
+ * The owner implements the timeout policy; this class only runs the timer.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import type { Connection, MessageStream, StreamEvents } from './transport.ts'
 
-/** A stream that carried nothing for so long may be closed when others are opened. */
+/** A stream that is idle for this long can be closed when another one is opened. */
 const IDLE_MS = 5 * 60_000
 
 interface Numbered {
   readonly correlationId: number
 }
 
-/** What the owner remembers of a request until it is answered. */
+/** The state that the owner keeps for a pending request. */
 export interface SentRequest extends Numbered {
   /** Monotonic. */
   readonly sentMs: number
 }
 
 export interface RequestStreamOwner<Request, Response> {
-  answered(request: Request, response: Response): void
-  /** These will not be answered any more. The node may have carried them out. */
-  lost(requests: readonly Request[], error: TidemarkError): void
-  /** In how many milliseconds to look at the unanswered requests, of which there are some. */
-  nextLookMs(): number
-  /** Looks at the unanswered requests, and calls `timeOut` if the node takes too long. */
-  look(): void
+  onResponse(request: Request, response: Response): void
+  /** No response will arrive for these requests. The node may have executed them. */
+  onLost(requests: readonly Request[], error: TidemarkError): void
+  /** The delay until the next call to `checkTimeouts`. Called only while requests are pending. */
+  nextCheckMs(): number
+  /** Checks the pending requests, and calls `timeOut` if one is overdue. */
+  checkTimeouts(): void
 }
 
 export class RequestStream<Request extends SentRequest, Out extends Numbered, Response extends Numbered> {
@@ -37,8 +37,8 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
   readonly #address: string
   readonly #open: (connection: Connection, events: StreamEvents<Response>) => MessageStream<Out>
   readonly #owner: RequestStreamOwner<Request, Response>
-  /** In the order in which they were sent. */
-  readonly #unanswered = new Map<number, Request>()
+  /** In send order. */
+  readonly #pendingRequests = new Map<number, Request>()
   #stream: MessageStream<Out> | undefined
   #nextId = 1
   #usedMs = 0
@@ -56,8 +56,8 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
     this.#owner = owner
   }
 
-  get unanswered(): ReadonlyMap<number, Request> {
-    return this.#unanswered
+  get pendingRequests(): ReadonlyMap<number, Request> {
+    return this.#pendingRequests
   }
 
   /** The correlation id for the next request. */
@@ -68,60 +68,60 @@ export class RequestStream<Request extends SentRequest, Out extends Numbered, Re
   /** `request` and `message` have the same correlation id. */
   send(request: Request, message: Out): void {
     this.#usedMs = request.sentMs
-    this.#unanswered.set(request.correlationId, request)
+    this.#pendingRequests.set(request.correlationId, request)
     this.#stream ??= this.#open(this.#client.connection(this.#address), {
       message: (response) => this.#receive(response),
-      closed: (error) => this.#lose(error),
+      closed: (error) => this.#failPending(error),
     })
     this.#stream.send(message)
     this.#watch()
   }
 
-  /** True when no answer is awaited and nothing was sent for a while. */
+  /** Whether no request is pending and none was sent for `IDLE_MS`. */
   isIdle(nowMs: number): boolean {
-    return this.#unanswered.size === 0 && nowMs - this.#usedMs > IDLE_MS
+    return this.#pendingRequests.size === 0 && nowMs - this.#usedMs > IDLE_MS
   }
 
-  /** Gives up all unanswered requests. */
+  /** Closes the stream and fails all pending requests. */
   abandon(error: TidemarkError): void {
     this.#stream?.close()
-    this.#lose(error)
+    this.#failPending(error)
   }
 
-  /** Gives up all unanswered requests, because the node takes too long. */
+  /** Abandons the stream with a timeout error. */
   timeOut(): void {
-    this.abandon(new TidemarkError('REQUEST_TIMED_OUT', `${this.#address} did not answer in time`))
+    this.abandon(new TidemarkError('REQUEST_TIMED_OUT', `${this.#address} did not respond in time`))
   }
 
-  /** Ends the stream. Nothing is told of unanswered requests. */
+  /** Closes the stream without reporting pending requests to the owner. */
   close(): void {
     this.#stream?.close()
     this.#timer?.cancel()
   }
 
   #receive(response: Response): void {
-    const request = this.#unanswered.get(response.correlationId)
+    const request = this.#pendingRequests.get(response.correlationId)
     if (request === undefined) return
-    this.#unanswered.delete(response.correlationId)
-    this.#owner.answered(request, response)
+    this.#pendingRequests.delete(response.correlationId)
+    this.#owner.onResponse(request, response)
   }
 
-  #lose(error: TidemarkError): void {
+  #failPending(error: TidemarkError): void {
     this.#stream = undefined
-    const lost = [...this.#unanswered.values()]
-    this.#unanswered.clear()
-    // Another attempt opens another stream, whatever ended this one. Who is not let in is not let in by that one either.
-    const isFinal = error.retriable || error.code === 'UNAUTHENTICATED'
-    const retriable = isFinal ? error : new TidemarkError(error.code, error.message, { cause: error, retriable: true })
-    this.#owner.lost(lost, retriable)
+    const lost = [...this.#pendingRequests.values()]
+    this.#pendingRequests.clear()
+    // A retry opens a new stream, so treat every stream error as retriable, except for authentication failures.
+    const keepsRetriability = error.retriable || error.code === 'UNAUTHENTICATED'
+    const retriable = keepsRetriability ? error : new TidemarkError(error.code, error.message, { cause: error, retriable: true })
+    this.#owner.onLost(lost, retriable)
   }
 
-  /** One timer for all requests, running while some are unanswered. */
+  /** Runs a single timer while requests are pending. */
   #watch(): void {
-    if (this.#timer !== undefined || this.#unanswered.size === 0) return
-    this.#timer = this.#client.runtime.timers.after(Math.max(1, this.#owner.nextLookMs()), () => {
+    if (this.#timer !== undefined || this.#pendingRequests.size === 0) return
+    this.#timer = this.#client.runtime.timers.after(Math.max(1, this.#owner.nextCheckMs()), () => {
       this.#timer = undefined
-      if (this.#unanswered.size > 0) this.#owner.look()
+      if (this.#pendingRequests.size > 0) this.#owner.checkTimeouts()
       this.#watch()
     })
   }

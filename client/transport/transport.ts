@@ -1,5 +1,6 @@
 /**
- * The line between the logic of the client and the wire. `grpc-transport.ts` is the real transport; simulations and tests bring their own.
+ * The interface between client logic and the network. `grpc-transport.ts` is the production implementation; simulations and tests provide
+ * their own.
  */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type * as access from '../../protocol/gen/tidemark/v1/access.ts'
@@ -13,7 +14,7 @@ import type * as queues from '../../protocol/gen/tidemark/v1/queues.ts'
 import type * as schedules from '../../protocol/gen/tidemark/v1/schedules.ts'
 import type { FetchRequestMessage, FetchResponseMessage, ProduceRequestMessage, ProduceResponseMessage } from '../../protocol/log-codec.ts'
 
-/** All unary calls: request and response. */
+/** The request and response types of all unary calls. */
 export interface UnaryCalls {
   describeCluster: [cluster.DescribeClusterRequest, cluster.DescribeClusterResponse]
   describeTopics: [cluster.DescribeTopicsRequest, cluster.DescribeTopicsResponse]
@@ -78,7 +79,7 @@ export interface UnaryCalls {
   cancelDelayedRecords: [schedules.CancelDelayedRecordsRequest, schedules.CancelDelayedRecordsResponse]
 }
 
-/** The most partitions that a node takes in one request. */
+/** The maximum number of partitions that a node accepts in one request. */
 export const PARTITIONS_PER_REQUEST_MAX = 10_000
 
 /** Splits a list into parts that fit into one request each. */
@@ -89,15 +90,15 @@ export function inRequests<T>(items: readonly T[], max: number = PARTITIONS_PER_
 export interface CallOptions {
   readonly timeoutMs: number
   readonly signal?: AbortSignal | undefined
-  /** What the call shows of its caller, as HTTP has it: `Bearer` and a token. */
+  /** The value of the `authorization` header: `Bearer` and a token. */
   readonly authorization?: string | undefined
 }
 
-/** One direction of a stream. The other comes through `StreamEvents`. */
+/** The sending side of a stream. Responses are delivered to `StreamEvents`. */
 export interface MessageStream<Out> {
   /** Sends a message. Does nothing after `closed` was called. */
   send(message: Out): void
-  /** Ends the stream. `closed` is not called for that. */
+  /** Closes the stream without calling `closed`. */
   close(): void
 }
 
@@ -107,7 +108,7 @@ export interface StreamEvents<In> {
   closed(error: TidemarkError): void
 }
 
-/** The connection to one node. It is dialled when it is first used, and again whenever that is necessary. */
+/** The connection to one node. Connects on first use and reconnects as needed. */
 export interface Connection {
   call<Name extends keyof UnaryCalls>(name: Name, request: UnaryCalls[Name][0], options: CallOptions): Promise<UnaryCalls[Name][1]>
   openProduce(events: StreamEvents<ProduceResponseMessage>, authorization?: string): MessageStream<ProduceRequestMessage>
@@ -116,7 +117,7 @@ export interface Connection {
 }
 
 export interface Transport {
-  /** The connection to `host:port`, always the same for one address. Throws `CLOSED` after `close`. */
+  /** Returns the cached connection to `host:port`, or creates it. Throws `CLOSED` after `close`. */
   connection(address: string): Connection
   close(): void
 }

@@ -1,43 +1,48 @@
-/** Says why a node cannot be reached, from the messages of the system. What to do about it is in the help of `UNAVAILABLE`. */
+/**
+ * Derives a readable reason for a connection failure from system and TLS error messages. General advice is in the help text of
+ * `UNAVAILABLE`.
+ */
 
-/** The name that the system has for the reason, such as ECONNREFUSED in `connect ECONNREFUSED 127.0.0.1:9092`. */
+/** Matches a system error code, such as ECONNREFUSED in `connect ECONNREFUSED 127.0.0.1:9092`. */
 const SYSTEM_CODE = /\bE[A-Z_]{4,}\b/
 
-const NO_SUCH_NAME = 'its name is not known'
-const NAME_TROUBLE = new RegExp(`name resolution failed|${NO_SUCH_NAME}`, 'i')
+const DNS_FAILURE = 'the host name cannot be resolved'
+const DNS_FAILURE_PATTERN = new RegExp(`name resolution failed|${DNS_FAILURE}`, 'i')
 
-const UNKNOWN_CA = 'its certificate is of an unknown CA: name the one that made it, with `--tls-ca` or `tls.ca` of the library'
+const UNKNOWN_CA = 'its certificate is signed by an unknown CA: pass the CA certificate with `--tls-ca`, or `tls.ca` in the library'
 
-const OTHER_NAMES = /(?:is not in the cert's (?:altnames|list): |its certificate is only for )([\w*:-]+(?:(?: Address:|, |\.)[\w*:-]+)*)/
-
-/** What goes wrong with TLS, by the words of OpenSSL and Node. Each pattern also finds what is said instead. */
-const TLS_TROUBLE: readonly (readonly [RegExp, string])[] = [
-  [/self.signed certificate|unable to (get|verify)|its certificate is of an unknown CA/i, UNKNOWN_CA],
-  [OTHER_NAMES, 'its certificate is only for $1'],
-  [/does not match certificate's altnames|its certificate is for another name/i, 'its certificate is for another name'],
-  [/certificate has expired/i, 'its certificate has expired'],
-  [/certificate is not yet valid/i, 'its certificate is not yet valid, or the clock here is wrong'],
-  [/wrong version number|packet length too long|that port speaks no TLS/i, 'that port speaks no TLS'],
-]
-
-export function isTlsTrouble(text: string): boolean {
-  return TLS_TROUBLE.some(([pattern]) => pattern.test(text))
-}
-
-/** The reason in the word of the system, such as `ECONNREFUSED`, if the text has one. */
-export function unreachableReason(text: string): string | undefined {
-  for (const [pattern, said] of TLS_TROUBLE) {
-    const found = pattern.exec(text)?.[0]
-    if (found !== undefined) return found.replace(pattern, said).replaceAll(/DNS:|IP Address:/g, '')
-  }
-  return SYSTEM_CODE.exec(text)?.[0] ?? (NAME_TROUBLE.test(text) ? NO_SUCH_NAME : undefined)
-}
+const HOSTNAME_MISMATCH =
+  /(?:is not in the cert's (?:altnames|list): |its certificate is only valid for )([\w*:-]+(?:(?: Address:|, |\.)[\w*:-]+)*)/
 
 /**
- * `isTold`: the address came from a node, not from the user, and nothing has ever answered there.
+ * Maps TLS errors from OpenSSL and Node to readable reasons. Each pattern also matches its own replacement, because messages can be
+ * processed twice.
  */
-export function unreachableText(address: string, details: string, isTold = false): string {
+const TLS_ERRORS: readonly (readonly [RegExp, string])[] = [
+  [/self.signed certificate|unable to (get|verify)|its certificate is signed by an unknown CA/i, UNKNOWN_CA],
+  [HOSTNAME_MISMATCH, 'its certificate is only valid for $1'],
+  [/does not match certificate's altnames|its certificate is for another name/i, 'its certificate is for another name'],
+  [/certificate has expired/i, 'its certificate has expired'],
+  [/certificate is not yet valid/i, 'its certificate is not yet valid, or the local clock is wrong'],
+  [/wrong version number|packet length too long|the port does not use TLS/i, 'the port does not use TLS'],
+]
+
+export function isTlsError(text: string): boolean {
+  return TLS_ERRORS.some(([pattern]) => pattern.test(text))
+}
+
+/** Extracts the reason from an error message: a TLS problem, a system error code such as `ECONNREFUSED`, or a DNS failure. */
+export function unreachableReason(text: string): string | undefined {
+  for (const [pattern, replacement] of TLS_ERRORS) {
+    const found = pattern.exec(text)?.[0]
+    if (found !== undefined) return found.replace(pattern, replacement).replaceAll(/DNS:|IP Address:/g, '')
+  }
+  return SYSTEM_CODE.exec(text)?.[0] ?? (DNS_FAILURE_PATTERN.test(text) ? DNS_FAILURE : undefined)
+}
+
+/** Set `isAdvertised` if a node advertised the address and it has never responded. The message then points to the `advertise` setting. */
+export function unreachableText(address: string, details: string, isAdvertised = false): string {
   const reason = unreachableReason(details)
-  const hint = `; a node says that clients reach it there: if it is up, set its \`advertise\` to an address that works from here`
-  return `${address} cannot be reached${reason === undefined ? '' : ` (${reason})`}${isTold ? hint : ''}`
+  const hint = `; this is the advertised address of a node: if the node is up, set its \`advertise\` to an address that this client can reach`
+  return `${address} cannot be reached${reason === undefined ? '' : ` (${reason})`}${isAdvertised ? hint : ''}`
 }

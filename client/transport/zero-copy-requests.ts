@@ -1,11 +1,11 @@
 /**
- * Writes requests with record batches to the socket as the buffers they lie in.
+ * Writes produce requests to the socket without copying their record batches.
  *
- * grpc-js copies every message behind its frame header into a new buffer, which would be most of a producer's garbage. This writes to the
- * HTTP/2 stream underneath instead, once two things hold: the stream has brought an answer (before that, grpc-js may start it again on
- * another connection), and nothing that grpc-js was given is still on its way. Everything else, from connecting to the end of the call,
- * stays with grpc-js. If a new version of grpc-js hides the stream, requests are copied again, and test/integration/zero-copy.test.ts
- * fails.
+ * grpc-js copies each message into a new buffer to add the frame header, which would be most of a producer's garbage. This module writes
+ * directly to the underlying HTTP/2 stream once the stream has received a response (before that, grpc-js may restart it on another
+ * connection) and grpc-js has no pending writes. grpc-js still handles everything else.
+ *
+ * If a new grpc-js version hides the stream, requests are copied again and test/integration/zero-copy.test.ts fails.
  */
 import type { Writable } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
@@ -13,23 +13,23 @@ import { frameOf, writeFrame } from '../../protocol/grpc-frame.ts'
 import { http2StreamOf } from '../../protocol/grpc-inside.ts'
 import { inPieces } from '../../protocol/scatter-message.ts'
 
-/** Writes messages to the call, in order. A message must not change until it is answered. */
+/** Returns a function that writes messages to the call in order. A message must not be modified until its response arrives. */
 export function zeroCopyWriter<Message>(
   call: grpc.ClientDuplexStream<Message, unknown>,
   serialize: (message: Message) => Buffer,
 ): (message: Message) => void {
   let unwrittenCount = 0
-  let isAnswered = false
+  let hasResponse = false
   let stream: Writable | undefined
   call.once('data', () => {
-    isAnswered = true
+    hasResponse = true
   })
   return (message) => {
-    if (isAnswered && unwrittenCount === 0) stream ??= http2StreamOf(call)
-    const inside = stream === undefined ? undefined : inPieces(serialize, message)
-    if (stream !== undefined && inside !== undefined) {
-      // grpc-js learns by itself how the call ends.
-      if (!stream.destroyed) writeFrame(stream, frameOf(inside), () => {})
+    if (hasResponse && unwrittenCount === 0) stream ??= http2StreamOf(call)
+    const pieces = stream === undefined ? undefined : inPieces(serialize, message)
+    if (stream !== undefined && pieces !== undefined) {
+      // Write errors are ignored, because grpc-js reports the end of the call.
+      if (!stream.destroyed) writeFrame(stream, frameOf(pieces), () => {})
       return
     }
     unwrittenCount++

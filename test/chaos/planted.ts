@@ -128,7 +128,7 @@ function endedClean(writing: Writing): void {
 
 const NO_START = 'error: the quorum state cannot be opened [DATA_DIR_INVALID]. See the message.\n'
 const NO_ROOM =
-  'error: /data has no space left [DISK_FULL]. Free space or shorten retention; a running node then accepts writes again by itself.\n'
+  'error: /data has no space left [DISK_FULL]. Free disk space or reduce retention. A running node then accepts writes again automatically.\n'
 const LOST_ITS_LOG = '{"level":"error","error":"STORAGE_FAILED: the metadata log failed: ENOSPC","msg":"cluster.lost"}\n'
 
 /** All that may happen to topics of which only a part stays. */

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { readProducerId } from '../../protocol/batch-header.ts'
-import { BatchBuffers, PartitionQueue, type ProducerBatch } from '../../client/producer/accumulator.ts'
+import { BatchBuffers, PartitionQueue, type ProducerBatch } from '../../client/producer/partition-queue.ts'
 
 const BATCH_BYTES = 10_000
 

@@ -250,7 +250,7 @@ describe('a client', () => {
     await broker[Symbol.asyncDispose]()
     const error = await failureOf(connect(address, { connectTimeout: '5s' }))
     expect(error.code).toBe('UNAVAILABLE')
-    expect(error.message).toBe(`no node answered at ${address}: ECONNREFUSED`)
+    expect(error.message).toBe(`cannot connect to ${address}: ECONNREFUSED`)
     const refused = await failureOf(tm.admin.describeCluster({ timeoutMs: 20_000 }))
     // What to do about it stands in the help of the code, once.
     expect(refused.message).toMatch(/^127\.0\.0\.1:\d+ cannot be reached \(ECONNREFUSED\)$/)
@@ -258,6 +258,6 @@ describe('a client', () => {
 
   it('says that a name is not known, and not that nothing came', async () => {
     const error = await failureOf(connect('nowhere.invalid:9092', { connectTimeout: '5s' }))
-    expect(error.message).toBe('no node answered at nowhere.invalid:9092: its name is not known')
+    expect(error.message).toBe('cannot connect to nowhere.invalid:9092: the host name cannot be resolved')
   })
 })

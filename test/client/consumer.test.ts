@@ -447,7 +447,7 @@ describe('an error', () => {
     expect(await failureOf(valuesOf(tm.consumer('t', { start: { offset: () => 3n } })))).toMatchObject({
       code: 'CORRUPT_BATCH',
       message:
-        't-0 cannot be read from offset 3 to 9: the checksum of the batch at offset 0 is wrong; start at offset 10 to continue behind it',
+        't-0 cannot be read from offset 3 to 9: the checksum of the batch at offset 0 is wrong; start at offset 10 to skip this batch',
       topic: 't',
       partition: 0,
       offset: 3n,

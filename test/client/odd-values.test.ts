@@ -57,7 +57,7 @@ it('a partition that is named twice is read once', async () => {
 it('a record without a value is refused: only null deletes', async () => {
   const table = new Map<string, string>()
   const missing = { key: 'k', value: table.get('k') }
-  await expect(tm.producer().send('t', missing as { value: string })).rejects.toThrow('a record for t has no value; null is one')
+  await expect(tm.producer().send('t', missing as { value: string })).rejects.toThrow('a record for t has no value; use null')
   await tm.producer().send('t', { key: 'k', value: null })
 })
 

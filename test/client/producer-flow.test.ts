@@ -91,7 +91,7 @@ describe('enqueue', () => {
     const Slow = topic('t', { value: { encode: async (value: string) => Buffer.from(value), decode: (bytes: Buffer) => bytes.toString() } })
     const producer = tm.producer()
     await producer.ready({ topic: Slow })
-    expect(() => producer.enqueue(Slow, { value: 'x' })).toThrow(/synchronously/)
+    expect(() => producer.enqueue(Slow, { value: 'x' })).toThrow(/synchronous codecs/)
   })
 })
 

@@ -350,7 +350,7 @@ describe('what cannot be sent', () => {
       expect(await failureOf(producer.send('t', { value: 'x', timestamp }))).toMatchObject({
         code: 'INVALID_TIMESTAMP',
         message: expect.stringContaining(
-          `is in ${unit} since 1970 (2026-12-15T00:00:01.000Z), and records have milliseconds: 1797292801000`,
+          `is in ${unit} since 1970 (2026-12-15T00:00:01.000Z), but record timestamps are in milliseconds: use 1797292801000`,
         ),
       })
     expect(await codeOf(producer.send('nowhere', { value: 'x' }))).toBe('UNKNOWN_TOPIC')

@@ -1,7 +1,6 @@
 import { beforeEach, expect, it, vi } from 'vitest'
-import { BatchBuffers } from '../../client/producer/accumulator.ts'
 import { Linger } from '../../client/producer/sender.ts'
-import { PartitionQueue } from '../../client/producer/accumulator.ts'
+import { BatchBuffers, PartitionQueue } from '../../client/producer/partition-queue.ts'
 import { VirtualTime } from '../sim/virtual-time.ts'
 
 const LINGER_MS = 10

@@ -65,7 +65,7 @@ function fastTransport({ timers }: RetryRuntime): Transport {
             return await connection.call(name, request, { timeoutMs: FOR_EVER_MS, signal: AbortSignal.any(signals) })
           } catch (error) {
             if (!late.signal.aborted) throw error
-            throw new TidemarkError('REQUEST_TIMED_OUT', `${address} has not answered within ${(timeoutMs / 1000).toFixed(1)} s`)
+            throw new TidemarkError('REQUEST_TIMED_OUT', `${address} did not respond within ${(timeoutMs / 1000).toFixed(1)} s`)
           } finally {
             deadline.cancel()
           }

@@ -63,7 +63,7 @@ it('what is sent is checked and stored as it was given, and read once through th
   const wrong = tm.producer().send(Orders, { key: 'k', value: { at: new Date(), cents: 900 } })
   expect(await failureOf(wrong)).toMatchObject({
     code: 'SERIALIZATION_FAILED',
-    message: 'a value for t: a value does not fit the schema at at: expected a text',
+    message: 'a value for t: a value does not match the schema at at: expected a text',
   })
   expect(await storedValues()).toEqual([JSON.stringify(value)])
   const [message] = await Array.fromAsync(tm.consumer(Orders, { start: 'earliest', end: 'now' }))

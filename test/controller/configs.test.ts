@@ -115,7 +115,7 @@ describe('alterConfigs', () => {
   it.each([
     [{ 'share.auto.ofset.reset': 'latest' }, 'did you mean share.auto.offset.reset?'],
     [{ 'retention.ms': '1h' }, 'unknown group setting'],
-    [{ 'share.record.lock.duration.ms': '1ms' }, 'allowed is 1s to 12h'],
+    [{ 'share.record.lock.duration.ms': '1ms' }, 'expected 1s to 12h'],
   ])('refuses %j for a group', (set, message) => {
     const { records, results } = alter([change('', set, [], { scope: 'group', name: 'g' })])
     expect(results[0]?.error?.message).toContain(message)

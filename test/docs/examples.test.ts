@@ -14,7 +14,15 @@ import { startTidemark } from '../../testing/index.ts'
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 
 /** Pages whose TypeScript examples have to compile as they stand. */
-const PAGES = ['README.md', 'docs/client.md', 'docs/queues.md', 'docs/delays.md', 'docs/dead-letters.md', 'docs/webhooks.md']
+const PAGES = [
+  'README.md',
+  'docs/client.md',
+  'docs/client-reference.md',
+  'docs/queues.md',
+  'docs/delays.md',
+  'docs/dead-letters.md',
+  'docs/webhooks.md',
+]
 
 it('the examples of the documentation compile', () => {
   const directory = mkdtempSync(join(root, '.examples-'))

@@ -63,7 +63,7 @@ describe('a reader of messages', () => {
     const { reader, read, failures } = readerOf({ maxBytes: 1000 })
     reader.push(Buffer.from([0, 0, 0, 3, 233, 1]))
     expect(read).toEqual([])
-    expect(failures).toMatchObject([{ code: 'INVALID_REQUEST', message: 'a message claims 1001 bytes, and may have 1000' }])
+    expect(failures).toMatchObject([{ code: 'INVALID_REQUEST', message: 'a message claims 1001 bytes, at most 1000 are allowed' }])
   })
 
   it('asks for room before a large message, and goes on once there is some', () => {

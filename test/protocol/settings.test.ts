@@ -65,12 +65,12 @@ describe('topic settings', () => {
 
   it.each([
     [{ 'retention.ms': 'never' }, /retention.ms/],
-    [{ 'segment.bytes': '1' }, /allowed is 14B/],
+    [{ 'segment.bytes': '1' }, /expected 14B/],
     [{ durability: 'FSYNC' }, /fsync, replicated, none/],
     [{ 'retention.mss': '1' }, /did you mean retention.ms/],
-    [{ 'min.insync.replicas': '0' }, /allowed is 1/],
+    [{ 'min.insync.replicas': '0' }, /expected 1/],
     [{ 'cleanup.policy': 'shred' }, /delete, compact/],
-    [{ 'min.cleanable.dirty.ratio': '1.5' }, /allowed is 0 to 1/],
+    [{ 'min.cleanable.dirty.ratio': '1.5' }, /expected 0 to 1/],
     [{ 'min.cleanable.dirty.ratio': 'half' }, /such as 0.5/],
   ])('%j is refused', (texts, message) => {
     expect(() => parseTopicConfig(texts)).toThrow(message)

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, describe, expect, it } from 'vitest'
 import { readSecretFile } from '../../../broker/access/secret-file.ts'
-import { readLogin } from '../../../cli/connection/auth-options.ts'
+import { readCredentials } from '../../../cli/connection/auth-options.ts'
 import { nodeRuntime } from '../../../runtime/node.ts'
 
 const SECRET = 'Grüße aus Köln, пароль'
@@ -18,8 +18,8 @@ const utf32le = (text: string): Buffer => Buffer.from(Uint32Array.from(text, (le
 
 describe.each<[string, () => Promise<unknown>]>([
   ['auth.cluster_secret_file', () => readSecretFile('auth.cluster_secret_file', path, nodeRuntime().files)],
-  ['--password-file', async () => Object.values((await readLogin({ user: 'app', passwordFile: path }, false)) ?? {}).at(-1)],
-  ['--token-file', async () => Object.values((await readLogin({ tokenFile: path }, false)) ?? {}).at(-1)],
+  ['--password-file', async () => Object.values((await readCredentials({ user: 'app', passwordFile: path }, false)) ?? {}).at(-1)],
+  ['--token-file', async () => Object.values((await readCredentials({ tokenFile: path }, false)) ?? {}).at(-1)],
 ])('%s', (source, read) => {
   it.each<[string, string | Buffer]>([
     ['no line break', SECRET],
@@ -38,7 +38,7 @@ describe.each<[string, () => Promise<unknown>]>([
     ['UTF-16LE without a byte order mark', utf16le('plain password\r\n'), 'looks like utf-16le'],
     ['UTF-16BE without a byte order mark', utf16be('plain password'), 'looks like utf-16be'],
     ['Cyrillic UTF-16 without a byte order mark', utf16le('пароль'), 'contains control characters'],
-    ['truncated UTF-16', utf16le('\uFEFFplain password').subarray(0, -1), 'begins with the mark of utf-16le'],
+    ['truncated UTF-16', utf16le('\uFEFFplain password').subarray(0, -1), 'has a utf-16le byte order mark'],
     ['UTF-32', utf32le('\uFEFFplain password\n'), 'contains control characters'],
     ['Latin-1', Buffer.from('Grüße password', 'latin1'), 'is not UTF-8'],
     ['binary data', Buffer.from([0x9c, 0x41, 0xf7, 0x80, 0xc3]), 'is not UTF-8'],

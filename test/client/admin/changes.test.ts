@@ -1,6 +1,6 @@
 /** Many changes that one client asks for at once. */
 import { expect, it } from 'vitest'
-import { ChangeQueue, UNDER_WAY_MAX } from '../../../client/admin/changes.ts'
+import { ChangeQueue, CONCURRENT_CHANGES_MAX } from '../../../client/admin/change-queue.ts'
 import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
 import { settle } from '../../controller/fixtures.ts'
 
@@ -11,7 +11,7 @@ function setUp() {
   const line = new ChangeQueue(clock, TIMEOUT_MS)
   const begun: Deferred<void>[] = []
   const change = (signal?: AbortSignal): Promise<void> =>
-    line.pass(() => {
+    line.run(() => {
       const answer = createDeferred<void>()
       begun.push(answer)
       return answer.promise
@@ -23,7 +23,7 @@ it('go a few at a time, all of them, however long that takes together', async ()
   const { clock, begun, change } = setUp()
   const changes = Array.from({ length: 500 }, () => change())
   await settle()
-  expect(begun).toHaveLength(UNDER_WAY_MAX)
+  expect(begun).toHaveLength(CONCURRENT_CHANGES_MAX)
   for (let at = 0; at < 500; at++) {
     clock.nowMs += TIMEOUT_MS / 2
     begun[at]?.resolve()
@@ -49,7 +49,7 @@ it('fail together when none is answered any more, those that were not sent as su
 
 it('leave the line when they are cancelled, and let the next one go', async () => {
   const { begun, change } = setUp()
-  const first = Array.from({ length: UNDER_WAY_MAX }, () => change())
+  const first = Array.from({ length: CONCURRENT_CHANGES_MAX }, () => change())
   const cancelled = new AbortController()
   const second = change(cancelled.signal)
   const third = change()
@@ -58,7 +58,7 @@ it('leave the line when they are cancelled, and let the next one go', async () =
   await expect(second).rejects.toMatchObject({ code: 'CANCELLED', outcome: 'failed' })
   for (const { resolve } of begun) resolve()
   await settle()
-  expect(begun).toHaveLength(UNDER_WAY_MAX + 1)
+  expect(begun).toHaveLength(CONCURRENT_CHANGES_MAX + 1)
   begun.at(-1)?.resolve()
   await Promise.all([...first, third])
 })

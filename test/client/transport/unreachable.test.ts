@@ -6,7 +6,7 @@ it.each([
   ['connect ECONNREFUSED 127.0.0.1:9092', 'ECONNREFUSED'],
   [
     "Hostname/IP does not match certificate's altnames: Host: db4. is not in the cert's altnames: DNS:db1, DNS:db2.example, IP Address:10.0.0.1. Resolution note: ",
-    'its certificate is only for db1, db2.example, 10.0.0.1',
+    'its certificate is only valid for db1, db2.example, 10.0.0.1',
   ],
   [
     "Hostname/IP does not match certificate's altnames: IP: 10.0.0.9 is not in the cert's list: . Resolution note: ",

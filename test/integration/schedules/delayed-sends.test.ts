@@ -63,13 +63,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 
   it.each([
-    [{ delay: '-5m' }, 'USAGE', /delay is "-5m": a record cannot be written in the past/],
+    [{ delay: '-5m' }, 'USAGE', /delay is "-5m": it must not be negative/],
     [{ delay: -1 }, 'USAGE', /delay is -1: /],
     [{ delay: 'soon' }, 'USAGE', /delay is "soon", expected a duration such as/],
     [{ delay: '4000d' }, 'INVALID_TIMESTAMP', /at most ten years/],
-    [{ deliverAt: 900_000 }, 'INVALID_TIMESTAMP', /deliverAt is in 1970: for a time from now on use delay/],
+    [{ deliverAt: 900_000 }, 'INVALID_TIMESTAMP', /deliverAt is in 1970: use delay for a time relative to now/],
     [{ deliverAt: new Date('never') }, 'INVALID_TIMESTAMP', /is not a time/],
-    [{ delay: '1s', deliverAt: '2030-01-01' }, 'USAGE', /has delay and deliverAt/],
+    [{ delay: '1s', deliverAt: '2030-01-01' }, 'USAGE', /has both delay and deliverAt/],
   ])('a record with %j is refused', async (when, code, message) => {
     const { tm } = cluster
     await expect(tm.producer().send('mail', { value: 'x', ...when })).rejects.toMatchObject({

@@ -1,0 +1,328 @@
+/** The batches of one partition, with their sequence numbers and in-flight limit. See `accumulator.ts` for the life cycle of a batch. */
+import { codecOf, patchProducer, readAttributes, sequenceAfter } from '../../protocol/batch-header.ts'
+import { BATCH_BYTES_INITIAL, BatchBuilder, NO_PRODUCER, type ProducerStamp } from '../../protocol/batch-builder.ts'
+import { readPlainRecords } from '../../protocol/batch-reader.ts'
+import type { CompressionName } from '../../protocol/compression.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import type { SendGroup } from './send-group.ts'
+import { type EncodedRecord } from './record-encoding.ts'
+
+/** A record, the `send` that awaits it (if any), and its index within that send. */
+export interface PlacedRecord {
+  readonly record: EncodedRecord
+  readonly group: SendGroup | undefined
+  readonly index: number
+}
+
+/** The idempotence state of one partition: producer id, epoch and next sequence number. */
+export interface SequenceState {
+  readonly id: number
+  readonly epoch: number
+  nextSequence: number
+  /**
+   * Whether the leader has appended a batch with this producer id. Until then it accepts any first sequence, so only one batch may be in
+   * flight: if the first were rejected and the second accepted, they would be reordered.
+   */
+  isKnown: boolean
+}
+
+/**
+ * This many batches per partition may be in flight regardless of size. More are allowed only below `IN_FLIGHT_BYTES_MAX`, because large
+ * batches would just queue up on the node.
+ */
+const IN_FLIGHT_UNSIZED_MAX = 5
+const IN_FLIGHT_BYTES_MAX = 2 * 1024 * 1024
+
+/** The window increase per acknowledgement. It is small because a rejection costs more than an undersized window. */
+const WINDOW_GROWTH = 1 / 8
+
+/** The batches of one partition, in the order of their records. */
+export class PartitionQueue {
+  readonly topic: string
+  readonly partition: number
+  open: ProducerBatch | undefined
+  readonly waiting: ProducerBatch[] = []
+  readonly inFlight: ProducerBatch[] = []
+  /** An idempotent producer must obtain this before it sends to the partition. */
+  identity: SequenceState | undefined
+  /** Set after a batch fails. Nothing is sent until all in-flight batches have completed. */
+  isRecovering = false
+  /** The number of pending waits (backoff, leader lookup, producer id request). Nothing is sent while it is positive. */
+  pauseCount = 0
+  /** Failures since the last acknowledgement. */
+  failureCount = 0
+  /** The longest retry-after time received since the failure. */
+  retryAfterMs = 0
+  /** Failed batches that were definitely not written. Later batches reuse their sequence numbers. */
+  readonly gaps: ProducerBatch[] = []
+  /** The partition needs a new producer id, because a batch failed with an unknown outcome or the leader's producer state has diverged. */
+  needsRenewal = false
+  readonly #inFlightMax: number
+  /** The current in-flight limit. It halves after a failure and grows with acknowledgements (AIMD), to avoid overloading a node. */
+  #window: number
+  readonly #buffers: BatchBuffers
+  #nextOrder = 0
+  /** The estimated size of the next batch, based on the previous one. */
+  #expectedBytes = 0
+
+  constructor(topic: string, partition: number, inFlightMax: number, buffers: BatchBuffers) {
+    this.topic = topic
+    this.partition = partition
+    this.#inFlightMax = inFlightMax
+    this.#window = inFlightMax
+    this.#buffers = buffers
+  }
+
+  /** The order the next batch will have. */
+  get nextOrder(): number {
+    return this.#nextOrder
+  }
+
+  get isIdle(): boolean {
+    return this.open === undefined && this.waiting.length === 0 && this.inFlight.length === 0
+  }
+
+  /** The oldest unsettled batch. A requeued batch can be older than those in flight. */
+  get oldest(): ProducerBatch | undefined {
+    const inFlight = this.inFlight.find((batch) => !batch.isSettled)
+    const waiting = this.waiting.find((batch) => !batch.isSettled)
+    if (inFlight === undefined || waiting === undefined) return inFlight ?? waiting ?? this.open
+    return inFlight.order < waiting.order ? inFlight : waiting
+  }
+
+  /** Adds a record to the open batch, closing it first when it would grow beyond `batchBytes`. */
+  append(record: EncodedRecord, group: SendGroup | undefined, index: number, batchBytes: number, nowMs: number): void {
+    if (this.open !== undefined && this.open.builder.sizeBytes + record.sizeBytes > batchBytes) this.closeOpen()
+    if (this.open === undefined) {
+      const buffer = this.#buffers.take(Math.max(BATCH_BYTES_INITIAL, Math.min(batchBytes, this.#expectedBytes)))
+      this.open = new ProducerBatch(this.topic, this.partition, this.#nextOrder++, nowMs, buffer)
+    }
+    this.open.append(record, group, index)
+  }
+
+  closeOpen(): void {
+    if (this.open === undefined) return
+    this.waiting.push(this.open)
+    // Add 25% headroom, so that a slightly larger batch does not need a reallocation.
+    this.#expectedBytes = Math.ceil(this.open.builder.sizeBytes * 1.25)
+    this.open = undefined
+  }
+
+  /** Removes and returns all batches that are not in flight. */
+  takeWaiting(): ProducerBatch[] {
+    this.closeOpen()
+    return this.waiting.splice(0)
+  }
+
+  /** Whether a batch may be sent now. An open batch may be sent once it has lingered and nothing is in flight. */
+  isSendable(nowMs: number, lingerMs: number): boolean {
+    if (this.pauseCount > 0 || !this.#hasInFlightCapacity || (this.isRecovering && this.inFlight.length > 0)) return false
+    if (this.waiting.length > 0) return true
+    return this.open !== undefined && this.inFlight.length === 0 && nowMs - this.open.createdMs >= lingerMs
+  }
+
+  /** Marks the next batch as in flight and assigns its producer id and sequence. Requires `isSendable`. */
+  take(compression: CompressionName): ProducerBatch {
+    if (this.waiting.length === 0) this.closeOpen()
+    const batch = this.waiting.shift() as ProducerBatch
+    const stamp = this.#stamp(batch)
+    if (batch.bytes === undefined) batch.bytes = build(batch.builder, compression, stamp)
+    else if (batch.identity !== this.identity) {
+      // Patch a copy, because an earlier attempt may still be queued for the socket.
+      batch.bytes = Buffer.from(batch.bytes)
+      patchProducer(batch.bytes, 0, stamp)
+    }
+    batch.identity = this.identity
+    batch.attemptCount++
+    this.inFlight.push(batch)
+    return batch
+  }
+
+  /**
+   * Removes an acknowledged batch. Its buffer is reused only if it was sent once, because an earlier attempt may still be queued for the
+   * socket.
+   */
+  acknowledged(batch: ProducerBatch): void {
+    this.finish(batch)
+    this.failureCount = 0
+    this.#window = Math.min(this.#inFlightMax, this.#window + WINDOW_GROWTH)
+    if (batch.attemptCount === 1) this.#buffers.giveBack(batch.builder.buffer)
+  }
+
+  /** Ends recovery, once all in-flight batches have completed after a failure. */
+  recovered(): void {
+    this.isRecovering = false
+    this.#window = Math.max(1, this.#window / 2)
+  }
+
+  /** Removes a batch from `inFlight`. */
+  finish(batch: ProducerBatch): void {
+    const at = this.inFlight.indexOf(batch)
+    if (at >= 0) this.inFlight.splice(at, 1)
+  }
+
+  /** Requeues a batch for a retry, ahead of all newer batches. */
+  putBack(batch: ProducerBatch): void {
+    this.finish(batch)
+    const at = this.waiting.findIndex((other) => other.order > batch.order)
+    this.waiting.splice(at < 0 ? this.waiting.length : at, 0, batch)
+  }
+
+  /** Whether an earlier batch is still to be acknowledged. */
+  hasEarlierUnsettled(batch: ProducerBatch): boolean {
+    return [...this.waiting, ...this.inFlight].some((other) => other.order < batch.order)
+  }
+
+  /** Reassigns the sequence numbers of a failed, unwritten batch to the batches after it. Requires that nothing is in flight. */
+  closeGap(failed: ProducerBatch): void {
+    if (this.identity === undefined || failed.identity !== this.identity) return
+    // An earlier gap has already freed these sequence numbers.
+    if (((this.identity.nextSequence - failed.baseSequence) & 0x7fffffff) >= 0x40000000) return
+    this.identity.nextSequence = failed.baseSequence
+    for (const batch of this.waiting) {
+      // A batch ahead of the failed one may already be on disk; it keeps its sequences.
+      if (batch.order < failed.order) continue
+      batch.baseSequence = -1
+      batch.identity = undefined
+    }
+  }
+
+  /** Whether one more batch may be in flight. */
+  get #hasInFlightCapacity(): boolean {
+    const { identity, inFlight } = this
+    const isUnknown = identity !== undefined && identity.id >= 0 && !identity.isKnown
+    if (inFlight.length >= (isUnknown ? 1 : Math.floor(this.#window))) return false
+    return (
+      inFlight.length < IN_FLIGHT_UNSIZED_MAX || inFlight.reduce((sum, { bytes }) => sum + (bytes?.length ?? 0), 0) < IN_FLIGHT_BYTES_MAX
+    )
+  }
+
+  #stamp(batch: ProducerBatch): ProducerStamp {
+    const { identity } = this
+    if (identity === undefined || identity.id < 0) return NO_PRODUCER
+    if (batch.baseSequence < 0 || batch.identity !== identity) {
+      batch.baseSequence = identity.nextSequence
+      identity.nextSequence = sequenceAfter(identity.nextSequence, batch.recordCount)
+    }
+    return { id: identity.id, epoch: identity.epoch, baseSequence: batch.baseSequence }
+  }
+}
+
+/** A batch of records for one partition, and the sends that await them. */
+export class ProducerBatch {
+  readonly topic: string
+  readonly partition: number
+  /** The position of the batch within its partition's queue. */
+  readonly order: number
+  /** Monotonic time at which the first record was added. */
+  readonly createdMs: number
+  readonly builder: BatchBuilder
+  /** Parallel arrays with an entry per record: the awaiting `send` (if any), the index within that send, and the timestamp. */
+  readonly #groups: (SendGroup | undefined)[] = []
+  readonly #indexes: number[] = []
+  readonly #timestamps: number[] = []
+  /** The indexes of records with an explicit partition. Allocated lazily, because they are rare. */
+  #explicitlyPartitioned: Set<number> | undefined
+  /** The space reserved in the producer's buffer. */
+  bufferedBytes = 0
+  /** The encoded batch. Undefined before the first attempt. */
+  bytes: Buffer | undefined
+  identity: SequenceState | undefined
+  /** -1 until a sequence number is assigned. */
+  baseSequence = -1
+  attemptCount = 0
+  /** An attempt ended with an unknown outcome. */
+  mayBeWritten = false
+  /** Its records have been completed or failed. */
+  isSettled = false
+  /** Why the last attempt failed. */
+  lastError: TidemarkError | undefined
+
+  constructor(topic: string, partition: number, order: number, createdMs: number, buffer: Buffer) {
+    this.topic = topic
+    this.partition = partition
+    this.order = order
+    this.createdMs = createdMs
+    this.builder = new BatchBuilder(buffer)
+  }
+
+  get recordCount(): number {
+    return this.builder.recordCount
+  }
+
+  append(record: EncodedRecord, group: SendGroup | undefined, index: number): void {
+    this.builder.append(record.key, record.value, record.timestampMs, record.headers)
+    if (record.partition !== undefined) (this.#explicitlyPartitioned ??= new Set()).add(this.#groups.length)
+    this.#groups.push(group)
+    this.#indexes.push(index)
+    this.#timestamps.push(record.timestampMs)
+    this.bufferedBytes += record.sizeBytes
+  }
+
+  succeed(baseOffset: number, appendTimeMs: number): void {
+    const { topic, partition } = this
+    for (const [at, group] of this.#groups.entries()) {
+      const timestamp = appendTimeMs > 0 ? appendTimeMs : (this.#timestamps[at] as number)
+      const offset = BigInt(baseOffset < 0 ? -1 : baseOffset + at)
+      group?.succeed(this.#indexes[at] as number, { topic, partition, offset, timestamp })
+    }
+  }
+
+  /** Extracts the records for redistribution and marks this batch as settled. The batch must not be in a queue. */
+  takeRecords(): PlacedRecord[] {
+    this.isSettled = true
+    // An earlier attempt may still be queued for the socket, so read the sent bytes instead of rebuilding in the same buffer.
+    const isPlain = this.bytes !== undefined && codecOf(readAttributes(this.bytes)) === 0
+    const records = readPlainRecords(isPlain ? (this.bytes as Buffer) : this.builder.buildSync())
+    return records.map(({ key, value, headers, timestampMs }, at) => {
+      const partition = this.#explicitlyPartitioned?.has(at) ? this.partition : undefined
+      const record = { key, value, headers, timestampMs, partition, sizeBytes: BatchBuilder.sizeBoundBytes(key, value, headers) }
+      return { record, group: this.#groups[at], index: this.#indexes[at] as number }
+    })
+  }
+
+  /** Fails the awaiting sends. Returns the number of enqueued records, which have no send to fail. */
+  fail(error: TidemarkError): number {
+    let enqueuedCount = 0
+    for (const group of this.#groups) {
+      if (group === undefined) enqueuedCount++
+      else group.fail(error)
+    }
+    return enqueuedCount
+  }
+}
+
+/** Falls back to no compression if it does not shrink the batch, which could otherwise exceed the topic's size limit. */
+function build(builder: BatchBuilder, compression: CompressionName, stamp: ProducerStamp): Buffer {
+  const bytes = builder.buildSync(compression, stamp)
+  return compression !== 'none' && bytes.length >= builder.sizeBytes ? builder.buildSync('none', stamp) : bytes
+}
+
+/** The limits of the buffer pool, sized for the in-flight batches of one busy partition. */
+const POOLED_MAX = 64
+const POOLED_BYTES_MAX = 4 * 1024 * 1024
+
+/**
+ * A pool for the buffers of acknowledged batches. Buffers are off-heap memory, and V8 runs a full garbage collection for every few dozen
+ * megabytes allocated.
+ */
+export class BatchBuffers {
+  readonly #pool: Buffer[] = []
+  #pooledBytes = 0
+
+  /** Returns an uninitialized buffer of at least `bytes`. */
+  take(bytes: number): Buffer {
+    const last = this.#pool.pop()
+    if (last === undefined) return Buffer.allocUnsafe(bytes)
+    this.#pooledBytes -= last.length
+    // Drop a pooled buffer that no longer matches the batch size.
+    return last.length >= bytes && last.length <= 2 * bytes ? last : Buffer.allocUnsafe(bytes)
+  }
+
+  /** Returns a buffer to the pool. The caller must not use it afterwards. */
+  giveBack(buffer: Buffer): void {
+    if (this.#pool.length >= POOLED_MAX || this.#pooledBytes + buffer.length > POOLED_BYTES_MAX) return
+    this.#pool.push(buffer)
+    this.#pooledBytes += buffer.length
+  }
+}

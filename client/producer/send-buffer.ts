@@ -1,0 +1,102 @@
+/** Backpressure for a producer: limits the total size of its unacknowledged records. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
+import type { Timers } from '../../runtime/runtime.ts'
+import { cancelled } from '../../protocol/retry.ts'
+
+/** A caller that is waiting for buffer space. */
+interface Waiter {
+  readonly bytes: number
+  /** Whether to reserve the space, or only wait until it is available. */
+  readonly isTaking: boolean
+  readonly granted: Deferred<void>
+}
+
+/** The producer's memory budget. Waiters are served in FIFO order, to preserve the order of sends. */
+export class SendBuffer {
+  readonly #limitBytes: number
+  readonly #maxBlockMs: number
+  readonly #timers: Timers
+  #usedBytes = 0
+  readonly #waiters: Waiter[] = []
+
+  constructor(limitBytes: number, maxBlockMs: number, timers: Timers) {
+    this.#limitBytes = limitBytes
+    this.#maxBlockMs = maxBlockMs
+    this.#timers = timers
+  }
+
+  get usedBytes(): number {
+    return this.#usedBytes
+  }
+
+  /** Reserves space if it is available and there are no waiters. */
+  tryTake(bytes: number): boolean {
+    if (this.#waiters.length > 0 || !this.#fits(bytes)) return false
+    this.#usedBytes += bytes
+    return true
+  }
+
+  /**
+   * Reserves space, waiting if necessary. Rejects with `BUFFER_FULL` after `waitMs` (the remainder of `maxBlock`), or with `CANCELLED` if
+   * `signal` aborts.
+   */
+  async take(bytes: number, waitMs: number, signal: AbortSignal | undefined): Promise<void> {
+    if (this.tryTake(bytes)) return
+    // Skip the timer, because thousands of sends can time out together.
+    if (waitMs <= 0) throw this.#full(bytes)
+    await this.#wait(bytes, true, waitMs, signal)
+  }
+
+  /** Waits until `bytes` are available, without reserving them. */
+  async waitForSpace(bytes: number, signal: AbortSignal | undefined): Promise<void> {
+    if (this.#waiters.length > 0 || !this.#fits(bytes)) await this.#wait(bytes, false, this.#maxBlockMs, signal)
+  }
+
+  release(bytes: number): void {
+    this.#usedBytes -= bytes
+    for (let first = this.#waiters[0]; first !== undefined && this.#fits(first.bytes); first = this.#waiters[0]) {
+      this.#waiters.shift()
+      if (first.isTaking) this.#usedBytes += first.bytes
+      first.granted.resolve()
+    }
+  }
+
+  /** Rejects all waiters. */
+  close(error: TidemarkError): void {
+    for (const waiter of this.#waiters.splice(0)) waiter.granted.reject(error)
+  }
+
+  /** An empty buffer accepts a record of any size. */
+  #fits(bytes: number): boolean {
+    return this.#usedBytes === 0 || this.#usedBytes + bytes <= this.#limitBytes
+  }
+
+  async #wait(bytes: number, isTaking: boolean, waitMs: number, signal: AbortSignal | undefined): Promise<void> {
+    if (signal?.aborted) throw cancelled(signal, 'failed')
+    const waiter: Waiter = { bytes, isTaking, granted: createDeferred<void>() }
+    const leave = (error: TidemarkError): void => {
+      const at = this.#waiters.indexOf(waiter)
+      if (at < 0) return
+      this.#waiters.splice(at, 1)
+      waiter.granted.reject(error)
+      // A smaller waiter behind this one may fit now.
+      this.release(0)
+    }
+    const abort = (): void => leave(cancelled(signal, 'failed'))
+    const timer = this.#timers.after(waitMs, () => leave(this.#full(bytes)))
+    signal?.addEventListener('abort', abort, { once: true })
+    this.#waiters.push(waiter)
+    try {
+      await waiter.granted.promise
+    } finally {
+      timer.cancel()
+      signal?.removeEventListener('abort', abort)
+    }
+  }
+
+  #full(bytes: number): TidemarkError {
+    const detail = `timed out after ${this.#maxBlockMs} ms waiting for ${bytes} bytes in the producer buffer of ${this.#limitBytes} bytes`
+    return new TidemarkError('BUFFER_FULL', detail, { outcome: 'failed' })
+  }
+}
