@@ -1,4 +1,4 @@
-/** Decompresses HTTP request bodies and gRPC messages, with back pressure and a bound on the output. */
+/** Decompresses HTTP request bodies and gRPC messages, with backpressure and a limit on the output size. */
 import { createGunzip, createInflate, type Gunzip, type Inflate } from 'node:zlib'
 import { TidemarkError } from '../../protocol/errors.ts'
 
@@ -48,7 +48,7 @@ export async function* decompress(
     for await (const chunk of input) {
       inputBytes += chunk.length
       yield* outputOf((done) => stream.write(chunk, done))
-      // zlib would ignore it.
+      // zlib would silently ignore trailing data.
       if (stream.bytesWritten < inputBytes) throw invalid('data follows the end of the compressed stream')
     }
     yield* outputOf((done) => finish(stream, done))

@@ -8,9 +8,9 @@ import type { TidemarkError } from '../../protocol/errors.ts'
 import { type ReceiveBudget, ReceiveShare } from './receive-budget.ts'
 
 export interface ReservationEvents {
-  /** The frame that `tryReserve` declined has its memory now. */
+  /** The memory that `tryReserve` could not reserve is now reserved. */
   admitted(): void
-  /** The sender has stalled. The connection has to end. */
+  /** The sender has stalled. The connection must be closed. */
   evicted(error: TidemarkError): void
 }
 
@@ -39,7 +39,7 @@ export class FrameReservations {
     if (this.#budget.tryGrow(share, bytes, bytes)) return true
     this.#stopWaiting = this.#budget.whenGrown(share, bytes, bytes, () => {
       this.#stopWaiting = undefined
-      // The connection that released the memory is in the middle of a request.
+      // Deferred, because the connection that released the memory is in the middle of handling a request.
       queueMicrotask(() => this.#events.admitted())
     })
     return false

@@ -1,6 +1,6 @@
 /**
- * How a node is connected to the network: how it listens, and how it dials others. `transport/tcp-network.ts` is the real network. A
- * simulation brings its own, and runs the same node on it.
+ * The interface between a node and the network: listening and dialling other nodes. `tcp-network.ts` is the real implementation.
+ * Simulations provide their own, and run the same node on it.
  */
 import type { Dial } from '../../protocol/grpc-dial.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
@@ -13,43 +13,45 @@ import type { Traffic } from '../monitoring/traffic.ts'
 import type { NodeTls } from './tls/node-tls.ts'
 import type { PortStats } from '../monitoring/node-status.ts'
 
-/** The files of the console, by their paths, as in `assets/index.js`. */
+/** The console's files by path, such as `assets/index.js`. */
 export type ConsoleFiles = ReadonlyMap<string, { readonly brotli: Buffer; readonly gzip: Buffer }>
 
 export interface ServedConsole {
   open(): Promise<ConsoleFiles>
-  /** Undefined until the node serves. */
+  /** Undefined until the broker has started. */
   traffic(): Traffic | undefined
-  /** Undefined: the node keeps no group and no queue. */
+  /** Undefined if the node coordinates no groups or queues. */
   lags(): LagHistory | undefined
 }
 
-/** What is served. Each part is undefined until the node has got far enough to have it. Calls that need it are refused until then. */
+/**
+ * The parts of a node that the transports serve. Each is undefined until it has started, and calls that need it are rejected until then.
+ */
 export interface ServedNode {
   readonly broker: () => Broker | undefined
   readonly controllerNode: () => ControllerNode | undefined
-  /** There from the start, where rights are kept. */
+  /** Available from the start. Undefined if authentication is disabled. */
   readonly guard: Guard | undefined
-  /** Undefined: the node has none. */
+  /** Undefined if the node serves no console. */
   readonly console: ServedConsole | undefined
 }
 
-/** A node's open ports. */
+/** A node's open listeners. */
 export interface Listening {
-  /** The numbers of the ports, in the order of `listen`. */
+  /** The port numbers, in the order of the `listen` setting. */
   readonly ports: readonly number[]
   readonly stats: PortStats
-  /** Takes no new connections. Open ones stay. */
+  /** Stops accepting connections. Existing ones stay open. */
   stop(): void
-  /** Lets calls under way finish for `graceMs`, then cuts them. Resolves when every call is over. */
+  /** Gives calls in flight `graceMs` to finish, then cancels them. Resolves when all have ended. */
   drain(graceMs: number): Promise<void>
-  /** Ends every connection. */
+  /** Closes all connections. */
   destroy(): void
 }
 
 export interface NodeNetwork {
-  /** Default: dials as gRPC does. */
+  /** Defaults to the standard gRPC dialling. */
   readonly dial?: Dial
-  /** Opens all ports, or none: rejects with `ADDRESS_IN_USE` and the like. */
+  /** Opens all listeners or none. Rejects with an error such as `ADDRESS_IN_USE`. */
   listen(node: ServedNode, config: NodeConfig, runtime: Runtime, tls: NodeTls | undefined): Promise<Listening>
 }

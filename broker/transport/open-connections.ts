@@ -1,4 +1,4 @@
-/** Connections that a node lets finish when it stops. */
+/** Tracks open connections, so that a stopping node can wait for them to close. */
 import type net from 'node:net'
 import type { Timers } from '../../runtime/runtime.ts'
 
@@ -19,7 +19,7 @@ export class OpenConnections {
     })
   }
 
-  /** Resolves when all have ended, which they do once they have their answers, or after `graceMs`. */
+  /** Resolves when all connections have closed, which they do after their last response, or after `graceMs`. */
   async drain(graceMs: number): Promise<void> {
     if (this.#sockets.size === 0) return
     const drained = Promise.withResolvers<void>()

@@ -1,11 +1,11 @@
 /**
- * TCP ports, each for every protocol. Most nodes have one.
+ * The TCP listeners of a node. Each one serves every protocol, so most nodes need only one.
  *
- * The first bytes of a connection say what it speaks: `PRI ` opens HTTP/2 (gRPC), the name of a method HTTP/1 (health, metrics), the
- * length of a request Kafka's protocol, `TDMK` a direct stream of our own client. Anything else is closed, with a line of plain text in case
- * a person is watching. A connection that says nothing is closed after `handshakeTimeoutMs`. The number of connections is bounded.
+ * The first bytes of a connection identify its protocol: `PRI ` is HTTP/2 (gRPC), a method name is HTTP/1, a plausible request length is
+ * Kafka, and `TDMK` is a direct stream of tidemark's client. Any other connection gets a line of plain text, for a person who is debugging,
+ * and is closed. A connection that sends nothing is closed after `handshakeTimeoutMs`. The number of connections is limited.
  *
- * Where the node has a certificate, the first byte may also begin TLS. The connection inside is then told apart in the same way.
+ * If the node has a certificate, the first byte may also start a TLS handshake. The protocol is then detected on the decrypted stream.
  */
 import net from 'node:net'
 import type { TLSSocket } from 'node:tls'
@@ -14,40 +14,50 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timers } from '../../runtime/runtime.ts'
 import type { AddressLimits } from '../limits/address-limits.ts'
 import type { ListenAddress } from '../config/setting-values.ts'
-import type { TlsDoor } from './tls/tls-door.ts'
 import type { Protocol } from '../monitoring/node-status.ts'
 
 export interface PortOptions {
   readonly listen: readonly ListenAddress[]
-  /** Of all ports together. */
+  /** The limit for all listeners together. */
   readonly connectionsMax: number
   readonly handshakeTimeoutMs: number
 }
 
-/** What to do with a connection once its protocol is known. The bytes read so far have been put back. `place`: which port it came to. */
+/**
+ * Receives connections once their protocol is known. The bytes read for detection have been pushed back. `listenerIndex` identifies the
+ * listener that accepted the socket.
+ */
 export interface PortHandlers {
-  http2(socket: net.Socket, place: number): void
-  http1(socket: net.Socket, place: number): void
-  kafka(socket: net.Socket, place: number): void
-  direct(socket: net.Socket, place: number): void
-  /** The connection of `peer` has TLS now. */
-  secured(peer: string, inside: TLSSocket): void
-  /** Tells a client in its own protocol why it may not speak, and hangs up. */
-  refuse(socket: net.Socket, speaks: Spoken, error: TidemarkError): void
-  /** The connection of `peer` is gone, and what is kept for it can go. */
+  http2(socket: net.Socket, listenerIndex: number): void
+  http1(socket: net.Socket, listenerIndex: number): void
+  kafka(socket: net.Socket, listenerIndex: number): void
+  direct(socket: net.Socket, listenerIndex: number): void
+  /** The TLS handshake with `peer` has completed. */
+  secured(peer: string, tlsSocket: TLSSocket): void
+  /** Sends `error` to the client in its own protocol, and closes the connection. */
+  refuse(socket: net.Socket, protocol: DetectedProtocol, error: TidemarkError): void
+  /** The connection of `peer` has closed, so its state can be released. */
   closed(peer: string): void
 }
 
-/** What a connection can speak. */
-export type Spoken = Protocol | 'direct'
+/** The part of `TlsAcceptor` that the listeners use. */
+export interface PortTls {
+  /** Whether plaintext connections are rejected. */
+  readonly isRequired: boolean
+  /** Performs the handshake. If `refusal` is set, the client must be sent that error instead of being served. */
+  accept(socket: net.Socket, secured: (tlsSocket: TLSSocket, refusal: TidemarkError | undefined) => void): void
+}
 
-/** Enough to tell the protocols apart. */
+/** The protocols that can be detected on a connection. */
+export type DetectedProtocol = Protocol | 'direct'
+
+/** The number of bytes needed to detect the protocol. */
 const SNIFF_BYTES = 4
 
-/** A request of Kafka's protocol begins with its length in four bytes, of which there are at most 100 MiB. */
+/** A Kafka request starts with its 4-byte length, which is at most 100 MiB. */
 const KAFKA_FIRST_BYTE_MAX = 0x06
 
-/** The first byte of TLS: a record of a handshake. */
+/** The content type of a TLS handshake record. */
 const TLS_FIRST_BYTE = 0x16
 
 const HTTP1_STARTS = new Set(['GET ', 'HEAD', 'POST', 'PUT ', 'DELE', 'OPTI', 'PATC', 'TRAC', 'CONN'])
@@ -59,7 +69,7 @@ export class Ports {
   readonly #timers: Timers
   readonly #log: Log
   readonly #addresses: AddressLimits
-  readonly #tls: TlsDoor | undefined
+  readonly #tls: PortTls | undefined
   readonly #sockets = new Set<net.Socket>()
   readonly #protocols: Record<Protocol, number> = { grpc: 0, http: 0, kafka: 0 }
   #refusedCount = 0
@@ -67,14 +77,16 @@ export class Ports {
   #unknownCount = 0
   #tlsCount = 0
 
-  constructor(options: PortOptions, handlers: PortHandlers, timers: Timers, log: Log, addresses: AddressLimits, tls?: TlsDoor) {
+  constructor(options: PortOptions, handlers: PortHandlers, timers: Timers, log: Log, addresses: AddressLimits, tls?: PortTls) {
     this.#options = options
     this.#addresses = addresses
     this.#tls = tls
     this.#handlers = handlers
     this.#timers = timers
     this.#log = log
-    this.#servers = options.listen.map((_, place) => net.createServer({ noDelay: true }, (socket) => this.#accept(socket, place)))
+    this.#servers = options.listen.map((_, listenerIndex) =>
+      net.createServer({ noDelay: true }, (socket) => this.#accept(socket, listenerIndex)),
+    )
   }
 
   get connectionCount(): number {
@@ -91,7 +103,7 @@ export class Ports {
     return this.#refusedByAddressCount
   }
 
-  /** Connections closed because their first bytes were of no protocol we speak. */
+  /** Connections closed because their protocol was not recognized. */
   get unknownCount(): number {
     return this.#unknownCount
   }
@@ -101,14 +113,17 @@ export class Ports {
     return this.#tlsCount
   }
 
-  /** Open connections by what they speak. */
+  /** Open connections per protocol. */
   get protocols(): Readonly<Record<Protocol, number>> {
     return this.#protocols
   }
 
-  /** Starts to listen; resolves with the numbers of the ports. Rejects with `ADDRESS_IN_USE` and the like, and then none is open. */
+  /**
+   * Opens all listeners and resolves with their port numbers. If one fails, closes the others and rejects with an error such as
+   * `ADDRESS_IN_USE`.
+   */
   async listen(): Promise<readonly number[]> {
-    const opened = await Promise.allSettled(this.#servers.map((server, place) => this.#open(server, place)))
+    const opened = await Promise.allSettled(this.#servers.map((server, listenerIndex) => this.#open(server, listenerIndex)))
     return opened.map((result) => {
       if (result.status === 'fulfilled') return result.value
       this.destroy()
@@ -116,32 +131,32 @@ export class Ports {
     })
   }
 
-  #open(server: net.Server, place: number): Promise<number> {
-    const { host, port } = this.#options.listen[place] as ListenAddress
+  #open(server: net.Server, listenerIndex: number): Promise<number> {
+    const { host, port } = this.#options.listen[listenerIndex] as ListenAddress
     return new Promise((resolve, reject) => {
       const failed = (error: NodeJS.ErrnoException): void => reject(listenError(error, host, port))
       server.once('error', failed)
       server.listen({ host, port, backlog: 1024 }, () => {
         server.removeListener('error', failed)
-        // Without free file descriptors, for example: the new connection is lost, those that stand live on.
+        // For example, no file descriptors are left. The new connection is lost, but existing ones are not affected.
         server.on('error', (error) => this.#log.warn('connection.accept-failed', { error }))
         resolve((server.address() as net.AddressInfo).port)
       })
     })
   }
 
-  /** Takes no new connections; those that stand live on. */
+  /** Stops accepting connections. Existing ones stay open. */
   stopListening(): void {
     for (const server of this.#servers) server.close()
   }
 
-  /** Ends every connection. */
+  /** Closes all connections. */
   destroy(): void {
     this.stopListening()
     for (const socket of this.#sockets) socket.destroy()
   }
 
-  #accept(socket: net.Socket, place: number): void {
+  #accept(socket: net.Socket, listenerIndex: number): void {
     socket.on('error', (error) => this.#log.debug('connection.failed', { peer: peerOf(socket), error }))
     if (this.#sockets.size >= this.#options.connectionsMax) {
       this.#refusedCount++
@@ -164,10 +179,10 @@ export class Ports {
       this.#sockets.delete(socket)
       this.#handlers.closed(peer)
     })
-    this.#sniff(socket, peer, (start) => this.#routeOuter(socket, peer, place, start))
+    this.#sniff(socket, peer, (start) => this.#routeOuter(socket, peer, listenerIndex, start))
   }
 
-  /** Calls `route` with the first bytes, which have been put back. */
+  /** Peeks at the first bytes of the connection, and calls `route` with them. */
   #sniff(socket: net.Socket, peer: string, route: (start: string) => void): void {
     const deadline = this.#timers.after(this.#options.handshakeTimeoutMs, () => {
       this.#log.info('connection.silent', { peer })
@@ -185,39 +200,39 @@ export class Ports {
     socket.once('close', () => deadline.cancel())
   }
 
-  #routeOuter(socket: net.Socket, peer: string, place: number, start: string): void {
+  #routeOuter(socket: net.Socket, peer: string, listenerIndex: number, start: string): void {
     const tls = this.#tls
     if (tls === undefined || start.charCodeAt(0) !== TLS_FIRST_BYTE) {
-      this.#route(socket, peer, place, start, tls?.isRequired ? new TidemarkError('TLS_REQUIRED') : undefined)
+      this.#route(socket, peer, listenerIndex, start, tls?.isRequired ? new TidemarkError('TLS_REQUIRED') : undefined)
       return
     }
-    tls.accept(socket, (inside, refusal) => {
+    tls.accept(socket, (tlsSocket, refusal) => {
       this.#tlsCount++
       socket.once('close', () => this.#tlsCount--)
-      inside.on('error', (error) => this.#log.debug('connection.failed', { peer, error }))
-      this.#handlers.secured(peer, inside)
-      this.#sniff(inside, peer, (first) => this.#route(inside, peer, place, first, refusal))
+      tlsSocket.on('error', (error) => this.#log.debug('connection.failed', { peer, error }))
+      this.#handlers.secured(peer, tlsSocket)
+      this.#sniff(tlsSocket, peer, (first) => this.#route(tlsSocket, peer, listenerIndex, first, refusal))
     })
   }
 
-  #route(socket: net.Socket, peer: string, place: number, start: string, refusal: TidemarkError | undefined): void {
-    const speaks = protocolOf(start)
-    if (speaks === undefined) {
+  #route(socket: net.Socket, peer: string, listenerIndex: number, start: string, refusal: TidemarkError | undefined): void {
+    const protocol = protocolOf(start)
+    if (protocol === undefined) {
       this.#unknownCount++
       this.#log.info('connection.unknown-protocol', { peer, firstBytes: Buffer.from(start, 'latin1').toString('hex') })
-      socket.end('tidemark: this port speaks gRPC (HTTP/2), HTTP/1.1 and Kafka\n')
+      socket.end('tidemark: this port serves gRPC (HTTP/2), HTTP/1.1 and the Kafka protocol\n')
       socket.destroySoon()
       return
     }
     if (refusal !== undefined) {
-      this.#log.info('connection.not-let-in', { peer, reason: `${speaks}: ${refusal.message}` })
-      this.#handlers.refuse(socket, speaks, refusal)
+      this.#log.info('connection.not-let-in', { peer, reason: `${protocol}: ${refusal.message}` })
+      this.#handlers.refuse(socket, protocol, refusal)
       return
     }
-    if (speaks !== 'direct') this.#count(socket, speaks)
-    if (speaks === 'grpc') this.#handlers.http2(socket, place)
-    else if (speaks === 'http') this.#handlers.http1(socket, place)
-    else this.#handlers[speaks](socket, place)
+    if (protocol !== 'direct') this.#count(socket, protocol)
+    if (protocol === 'grpc') this.#handlers.http2(socket, listenerIndex)
+    else if (protocol === 'http') this.#handlers.http1(socket, listenerIndex)
+    else this.#handlers[protocol](socket, listenerIndex)
   }
 
   #count(socket: net.Socket, protocol: Protocol): void {
@@ -226,7 +241,7 @@ export class Ports {
   }
 }
 
-function protocolOf(start: string): Spoken | undefined {
+function protocolOf(start: string): DetectedProtocol | undefined {
   if (start === 'PRI ') return 'grpc'
   if (HTTP1_STARTS.has(start)) return 'http'
   if (start === DIRECT_PREFACE) return 'direct'

@@ -10,7 +10,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { SMALL_FRAME_BYTES } from '../../protocol/frame-reader.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
-import { BYTES_PER_SECOND_MIN } from './frame-pace.ts'
+import { BYTES_PER_SECOND_MIN } from './receive-timeouts.ts'
 
 /** How far a sender may fall behind `BYTES_PER_SECOND_MIN` while other requests need its memory. */
 export const LAG_MAX_MS = 5000
@@ -30,9 +30,12 @@ export type BudgetRuntime = Pick<Runtime, 'clock' | 'timers' | 'log'>
 export class ReceiveShare {
   /** Bytes that the request has buffered. */
   size = 0
-  /** When the sender counts as stalled, unless more arrives (monotonic). Infinite while the node is not waiting for the sender. */
+  /**
+   * The monotonic time at which the sender counts as stalled unless more bytes arrive. Infinity while the node is not waiting for the
+   * sender.
+   */
   stalledAtMs: number = Number.POSITIVE_INFINITY
-  /** Called after the budget has released the share. Has to fail the request and drop its bytes. */
+  /** Called after the budget has released the share. It must fail the request and drop its bytes. */
   readonly evicted: (error: TidemarkError) => void
 
   constructor(evicted: (error: TidemarkError) => void) {
@@ -63,14 +66,16 @@ export class ReceiveBudget {
     return this.#bytes.usedBytes
   }
 
-  /** Grows `share` to `size` bytes, of at most `finalSize`. Returns false if there is no room. */
+  /** Grows `share` to `size` bytes, for a request of at most `finalSize`. Returns false if the budget is exhausted. */
   tryGrow(share: ReceiveShare, size: number, finalSize: number): boolean {
     if (this.#grow(share, size, finalSize)) return true
     this.#evictStalled(share)
     return this.#grow(share, size, finalSize)
   }
 
-  /** For a share that `tryGrow` has not admitted: grows it when there is room, and calls `admitted`. Returns a function that ends the wait. */
+  /**
+   * After `tryGrow` has failed, grows the share once memory is available and calls `admitted`. Returns a function that cancels the wait.
+   */
   whenGrown(share: ReceiveShare, size: number, finalSize: number, admitted: () => void): () => void {
     share.stalledAtMs = Number.POSITIVE_INFINITY
     this.#waiters.set(share, { size, finalSize, admitted })
@@ -103,16 +108,16 @@ export class ReceiveBudget {
     }
   }
 
-  /** The `BUSY` error for a request that gets no room. */
+  /** The `BUSY` error for a request that does not fit in the budget. */
   refuse(share: ReceiveShare, finalSize: number): TidemarkError {
-    return this.#bytes.refuse(Math.ceil(this.#roomFor(finalSize)) - chargeOf(share.size))
+    return this.#bytes.refuse(Math.ceil(this.#requiredBytes(finalSize)) - chargeOf(share.size))
   }
 
   #grow(share: ReceiveShare, size: number, finalSize: number): boolean {
     if (chargeOf(size) > 0) {
       const charged = chargeOf(share.size)
       const isAlone = this.#bytes.usedBytes === charged
-      if (!isAlone && !this.#bytes.fits(this.#roomFor(Math.max(size, finalSize)) - charged)) return false
+      if (!isAlone && !this.#bytes.fits(this.#requiredBytes(Math.max(size, finalSize)) - charged)) return false
       this.#bytes.take(size - charged)
       this.#holders.add(share)
       this.credit(share, size - share.size)
@@ -121,7 +126,7 @@ export class ReceiveBudget {
     return true
   }
 
-  #roomFor(finalSize: number): number {
+  #requiredBytes(finalSize: number): number {
     const { maxBytes } = this.#bytes
     return finalSize > maxBytes * ORDINARY_FRACTION ? finalSize + maxBytes * HEADROOM_FRACTION : finalSize
   }
@@ -144,7 +149,7 @@ export class ReceiveBudget {
   }
 }
 
-/** Small requests are free, so that large ones never delay them. Any connection may cost that much. */
+/** Small requests are not charged, so that large ones never delay them. Each connection may use that much memory outside the budget. */
 function chargeOf(size: number): number {
   return size > SMALL_FRAME_BYTES ? size : 0
 }

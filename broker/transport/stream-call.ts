@@ -1,27 +1,27 @@
-/** A stream of requests and their answers, whatever carries it: HTTP/2 under gRPC, or a connection of its own. */
+/** A bidirectional stream of requests and responses, independent of its transport: gRPC over HTTP/2, or a direct connection. */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { RequestContext } from '../access/request-context.ts'
 
 export interface StreamCallEvents<Request> {
   request(request: Request): void
-  /** No more requests will come. Who sent them still waits for answers. */
+  /** The client has half-closed the stream. It sends no more requests, but still expects responses. */
   ended(): void
-  /** Nobody waits for answers any more. */
+  /** The stream is closed. Responses can no longer be delivered. */
   closed(): void
 }
 
 export interface StreamCall<Request, Response> {
   readonly context: RequestContext
-  /** Begins to read. */
+  /** Starts reading requests. */
   listen(events: StreamCallEvents<Request>): void
-  /** Reads no more requests until `resume`; some that have been read may still come. */
+  /** Stops reading until `resume`. Requests that were already read may still be delivered. */
   pause(): void
   resume(): void
-  /** `sent` is called when the connection has taken the response, and not if it is lost before. */
+  /** `sent` is called once the response has been written, and not at all if the connection is lost before that. */
   send(response: Response, sent?: () => void): void
   /** Ends the stream once everything is sent. */
   end(): void
   fail(error: TidemarkError): void
-  /** Ends the stream at once, and drops what is not sent yet. */
+  /** Ends the stream immediately, and drops unsent responses. */
   abort(): void
 }

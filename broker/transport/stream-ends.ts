@@ -1,19 +1,20 @@
-/** What ends a stream of records besides its client. */
+/** Watches for the server-side events that end a record stream. */
 import type { Broker } from '../broker.ts'
 import type { StreamCall } from './stream-call.ts'
 
 /**
- * Calls `stopped` when the node stops. Fails the stream when its caller is not logged in any more. Returns how to watch no longer.
+ * Calls `stopped` when the node stops, and fails the stream when the caller's credential expires or is revoked. Returns a function that
+ * stops watching.
  */
 export function watchEnds(
   broker: Broker,
   { context, fail }: Pick<StreamCall<never, never>, 'context' | 'fail'>,
   stopped: () => void,
 ): () => void {
-  const forgetStop = broker.onStop(stopped)
-  const forgetLogin = broker.guard?.whenEnded(context.access, fail)
+  const unwatchStop = broker.onStop(stopped)
+  const unwatchLogin = broker.guard?.whenEnded(context.access, fail)
   return () => {
-    forgetStop()
-    forgetLogin?.()
+    unwatchStop()
+    unwatchLogin?.()
   }
 }

@@ -1,4 +1,4 @@
-/** The real network of a node: TCP ports for gRPC, HTTP and Kafka's protocol alike. */
+/** The real network of a node: TCP listeners that each serve gRPC, HTTP and the Kafka protocol. */
 import type net from 'node:net'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Lazy } from '../../runtime/lazy.ts'
@@ -9,32 +9,32 @@ import type { NodeNetwork, ServedNode } from './node-network.ts'
 import { quietLog } from '../limits/quiet-log.ts'
 import { AddressLimits, type AddressLimitsOptions } from '../limits/address-limits.ts'
 import { DirectServer } from './direct/direct-server.ts'
-import type { HttpNode } from './http/http-server.ts'
+import type { HttpNode } from './http/http-node.ts'
 import { Ports } from './port.ts'
 import type { BudgetRuntime } from './receive-budget.ts'
 
 /**
- * A node that has been up for this long loads gRPC even if nobody has spoken it: somebody will, and then the files of the program may have
- * been replaced by another version.
+ * gRPC is loaded this long after startup even if no client has used it. By the time one does, an upgrade may have replaced the program's
+ * files.
  */
 const GRPC_AFTER_MS = 1000
 
-/** What serves the connections of one protocol. */
+/** Serves the connections of one protocol. */
 interface ProtocolServer {
-  /** `place`: which port of the node the connection came to. */
-  inject(socket: net.Socket, place: number): void
-  /** Gives what is under way `graceMs` to finish. */
+  /** `listenerIndex` identifies the listener that accepted the socket. */
+  inject(socket: net.Socket, listenerIndex: number): void
+  /** Gives requests in flight `graceMs` to finish. */
   drain(graceMs: number): Promise<void>
 }
 
-/** A protocol that is loaded by the first of its connections: a start does not wait for it, and a node that never needs it pays nothing. */
+/** Loads a protocol's server on its first connection, so that startup does not wait for it and an unused protocol costs nothing. */
 class LazyServer {
   readonly #server: Lazy<ProtocolServer>
   readonly #protocol: string
   readonly #log: Log
   #isDraining = false
 
-  /** `log`: for what clients cause. */
+  /** `log` is for events that clients cause. */
   constructor(protocol: string, log: Log, open: () => Promise<ProtocolServer>) {
     this.#protocol = protocol
     this.#log = log
@@ -44,11 +44,11 @@ class LazyServer {
     })
   }
 
-  /** What has come is kept meanwhile. A client that is cut off because the node is starting comes again. */
-  async inject(socket: net.Socket, place: number): Promise<void> {
+  /** The socket buffers its input while the server loads. A client that is disconnected because the node is starting will reconnect. */
+  async inject(socket: net.Socket, listenerIndex: number): Promise<void> {
     try {
       const server = await this.#server.load()
-      server.inject(socket, place)
+      server.inject(socket, listenerIndex)
     } catch (error) {
       this.#log.info('connection.not-served', { protocol: this.#protocol, error })
       socket.destroy()
@@ -56,7 +56,7 @@ class LazyServer {
   }
 
   load(): void {
-    // Whoever needs it tries again, and says why it fails.
+    // The next connection retries the load, and logs the error.
     this.#server.load().catch(() => {})
   }
 
@@ -67,12 +67,12 @@ class LazyServer {
   }
 }
 
-/** What one address may have, where nothing is set, leaves room for others. */
+/** By default, one IP address may use 90% of the connections, which leaves some for others. */
 function perAddress({ connectionsMax, connectionsPerAddressMax, newConnectionsPerAddressMax }: Limits): AddressLimitsOptions {
   return { openMax: connectionsPerAddressMax || Math.ceil(connectionsMax * 0.9), perSecondMax: newConnectionsPerAddressMax }
 }
 
-/** The names at which other nodes connect to this one: its voter address and its registered address. Undefined: it is the only node. */
+/** The host names at which other nodes connect to this one: its voter address and its registered address. Undefined for a single node. */
 function interNodeHosts({ nodeId, voters, join }: NodeConfig, broker: Broker | undefined): string[] | undefined {
   const nodes = [...voters, ...(broker?.view.image.nodes.values() ?? [])]
   if (join.length === 0 && nodes.every((node) => node.nodeId === nodeId)) return undefined
@@ -116,21 +116,21 @@ export const tcpNetwork: NodeNetwork = {
     const ports = new Ports(
       { listen, connectionsMax: limits.connectionsMax, handshakeTimeoutMs: limits.handshakeTimeoutMs },
       {
-        http1: (socket, place) => void http.inject(socket, place),
-        http2: (socket, place) => void grpc.inject(socket, place),
-        kafka: (socket, place) => void kafka.inject(socket, place),
-        direct: (socket, place) => direct.inject(socket, place),
-        refuse: (socket, speaks, error) => {
+        http1: (socket, listenerIndex) => void http.inject(socket, listenerIndex),
+        http2: (socket, listenerIndex) => void grpc.inject(socket, listenerIndex),
+        kafka: (socket, listenerIndex) => void kafka.inject(socket, listenerIndex),
+        direct: (socket, listenerIndex) => direct.inject(socket, listenerIndex),
+        refuse: (socket, protocol, error) => {
           import('./tls/refuse.ts')
-            .then(({ refuse }) => refuse(socket, speaks, error, timers))
+            .then(({ refuse }) => refuse(socket, protocol, error, timers))
             .catch((failure: unknown) => {
-              quiet.info('connection.not-served', { protocol: speaks, error: failure })
+              quiet.info('connection.not-served', { protocol, error: failure })
               socket.destroy()
             })
         },
-        secured: (peer, inside) => {
+        secured: (peer, tlsSocket) => {
           guard?.secured(peer)
-          if (inside.authorized) guard?.certified(peer, inside.getPeerCertificate())
+          if (tlsSocket.authorized) guard?.certified(peer, tlsSocket.getPeerCertificate())
         },
         closed: (peer) => {
           guard?.connectionClosed(peer)
@@ -140,7 +140,7 @@ export const tcpNetwork: NodeNetwork = {
       timers,
       quiet,
       new AddressLimits(perAddress(limits), clock),
-      tls?.door(limits.handshakeTimeoutMs),
+      tls?.acceptor(limits.handshakeTimeoutMs),
     )
     tls?.checkForCluster(() => interNodeHosts(config, broker()))
     const opened = await ports.listen()

@@ -136,7 +136,7 @@ describe('E07 E08 bytes on the port that are no protocol', () => {
   ])('%s: the connection is closed with a word of explanation', async (_what, bytes) => {
     const socket = await rawConnection()
     socket.write(bytes)
-    expect(String(await readToEnd(socket))).toContain('this port speaks gRPC')
+    expect(String(await readToEnd(socket))).toContain('this port serves gRPC')
     await expectNodeWorks()
   })
 

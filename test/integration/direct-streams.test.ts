@@ -72,7 +72,7 @@ describe('a node', () => {
   }
 
   it.each([
-    ['a stream that there is not', opening('Delete'), 'UNSUPPORTED', 'there is no direct stream "Delete"'],
+    ['a stream that there is not', opening('Delete'), 'UNSUPPORTED', 'unknown direct stream method "Delete"'],
     ['what is no request', Buffer.concat([opening('FetchStream'), claims(1), Buffer.from([0xff])]), 'INVALID_REQUEST', 'cannot be decoded'],
     [
       'a request larger than any may be',

@@ -272,7 +272,7 @@ describe('questions', () => {
   it('about the coordinator of a group lead to its node, those about transactions nowhere yet', async () => {
     const ask = (keyType: number) => client.ask(FIND_COORDINATOR, 5, { keyType, coordinatorKeys: ['g'] })
     expect((await ask(0)).coordinators).toMatchObject([{ key: 'g', errorCode: 0, nodeId: 1, port: node.port }])
-    expect((await ask(1)).coordinators).toMatchObject([{ errorCode: 53, errorMessage: 'tidemark has no transactions yet' }])
+    expect((await ask(1)).coordinators).toMatchObject([{ errorCode: 53, errorMessage: 'tidemark does not support transactions yet' }])
     for (const more of [{ transactionalId: 'x' }, { producerId: 5 }])
       expect(await client.ask(INIT_PRODUCER_ID, 4, { transactionTimeoutMs: 0, ...more })).toMatchObject({ errorCode: 42 })
   })

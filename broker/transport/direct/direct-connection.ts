@@ -1,8 +1,9 @@
 /**
- * A direct stream: the messages of ProduceStream or FetchStream on a connection of their own, without HTTP/2. The contract has its rules
- * (`OpenStream`), and `protocol/direct-stream.ts` what both ends share.
+ * A direct stream: ProduceStream or FetchStream messages on a dedicated TCP connection, without HTTP/2. `OpenStream` in the gRPC API
+ * specifies the protocol, and `protocol/direct-stream.ts` has the code that both ends share.
  *
- * Memory is bounded by not reading: while the stream has enough requests in hand, and while there is no room for the next large one.
+ * Memory is bounded by backpressure: the socket is paused while the stream has too many requests in flight, and while a large request waits
+ * for memory.
  */
 import type net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
@@ -19,14 +20,14 @@ import type { RequestContext } from '../../access/request-context.ts'
 import { FetchStream } from '../grpc/fetch-calls.ts'
 import { ProduceStream } from '../grpc/produce-calls.ts'
 import { decodeRequest } from '../grpc/requests.ts'
-import { longestMs, STALL_MS } from '../frame-pace.ts'
+import { receiveTimeoutMs, STALL_MS } from '../receive-timeouts.ts'
 import { FrameReservations } from '../frame-reservations.ts'
 import { peerOf } from '../port.ts'
 import type { ReceiveBudget } from '../receive-budget.ts'
 import { readReused } from '../reused-reads.ts'
 import type { StreamCall, StreamCallEvents } from '../stream-call.ts'
 
-/** Of the first message: anybody may send one. */
+/** Size limit of the first message, which arrives before authentication. */
 const OPENING_BYTES_MAX = 16 * 1024
 
 type Method<Request, Response> = Pick<grpc.MethodDefinition<Request, Response>, 'path' | 'requestDeserialize' | 'responseSerialize'>
@@ -46,25 +47,25 @@ export class DirectConnection {
   #request: ((bytes: Buffer) => void) | undefined
   #context: RequestContext | undefined
   #closed: (() => void) | undefined
-  /** Runs while a message is awaited that must not take for ever. */
-  #slowTimer: Timer | undefined
+  /** The deadline for receiving the opening message or a large request. */
+  #receiveTimer: Timer | undefined
   #isPaused = false
   readonly #arrivedAt: number
 
-  /** `socket` has brought the preface, and nothing was read. `place`: which port of the node it came to. */
-  constructor(broker: Broker, socket: net.Socket, place: number, readBudget: ReceiveBudget) {
+  /** `socket` starts with the preface, which is still unread. `listenerIndex` identifies the listener that accepted it. */
+  constructor(broker: Broker, socket: net.Socket, listenerIndex: number, readBudget: ReceiveBudget) {
     const { limits } = broker.config
     this.#broker = broker
     this.#reservations = new FrameReservations(readBudget, {
       admitted: () => this.#updateReading(),
       evicted: (error) => {
-        this.#read(false)
+        this.#setReading(false)
         // Earlier requests of the stream may have taken effect.
         this.#fail(withOutcome(error, 'indeterminate'))
       },
     })
     this.#peer = peerOf(socket)
-    this.#arrivedAt = place
+    this.#arrivedAt = listenerIndex
     const bytesMax = (): number => (this.#request === undefined ? OPENING_BYTES_MAX : limits.requestBytesMax)
     this.#reader = new MessageReader({
       get maxBytes() {
@@ -72,23 +73,23 @@ export class DirectConnection {
       },
       message: (bytes) => this.#message(bytes),
       isPaused: () => this.#isPaused || this.#socket.destroyed,
-      hasRoom: (bytes) => this.#takeRoom(bytes),
+      hasRoom: (bytes) => this.#reserveMemory(bytes),
       failed: (error) => this.#fail(TidemarkError.from(error)),
     })
-    // The port has put the preface back.
+    // Skip the preface, which protocol detection has pushed back.
     socket.read(DIRECT_PREFACE.length)
     this.#socket = socket
     this.#socket.setKeepAlive(true, limits.keepaliveIntervalMs)
     this.#socket.on('error', () => {}) // `close` follows
     this.#socket.on('close', () => this.#close())
-    this.#limitTime(STALL_MS)
+    this.#startReceiveTimer(STALL_MS)
     readReused(socket, (chunk) => {
       this.#reservations.received(chunk.length)
       this.#reader.push(chunk)
     })
   }
 
-  /** The stream as its service sees it. */
+  /** Adapts the connection to the `StreamCall` that the stream handlers use. */
   callOf<Request, Response>(method: Method<Request, Response>): StreamCall<Request, Response> {
     return {
       context: this.#context as RequestContext,
@@ -96,8 +97,8 @@ export class DirectConnection {
         this.#request = (bytes) => events.request(decodeRequest(method, bytes))
         this.#closed = events.closed
       },
-      pause: () => this.#read(false),
-      resume: () => this.#read(true),
+      pause: () => this.#setReading(false),
+      resume: () => this.#setReading(true),
       send: (response, sent) => this.#write(messageFrame(method.responseSerialize, response), sent),
       end: () => void this.#socket.end(),
       fail: (error) => this.#fail(error),
@@ -106,7 +107,7 @@ export class DirectConnection {
   }
 
   #message(bytes: Buffer): void {
-    this.#slowTimer?.cancel()
+    this.#receiveTimer?.cancel()
     this.#reservations.release(this.#reservations.arrived())
     if (this.#request === undefined) this.#open(bytes)
     else if (bytes.length > 0) this.#request(bytes)
@@ -114,22 +115,22 @@ export class DirectConnection {
   }
 
   #open(bytes: Buffer): void {
-    const opening = decodeRequest({ path: 'OpenStream', requestDeserialize: (given) => OpenStream.decode(given) }, bytes)
+    const opening = decodeRequest({ path: 'OpenStream', requestDeserialize: (encoded) => OpenStream.decode(encoded) }, bytes)
     if (!Object.hasOwn(OPEN, opening.method))
-      throw new TidemarkError('UNSUPPORTED', `there is no direct stream ${JSON.stringify(opening.method)}`)
+      throw new TidemarkError('UNSUPPORTED', `unknown direct stream method ${JSON.stringify(opening.method)}`)
     const { guard } = this.#broker
     if (guard === undefined) {
       this.#begin(opening, FULL_ACCESS)
       return
     }
-    // Who does not wait for the answer has to: nothing is read before it is known who calls.
-    this.#read(false)
+    // The client may have pipelined requests. Do not read them until it is authenticated.
+    this.#setReading(false)
     guard
       .admit(this.#peer, opening.authorization || undefined)
       .then((access) => {
         if (this.#socket.destroyed) return
         this.#begin(opening, access)
-        this.#read(true)
+        this.#setReading(true)
       })
       .catch((error: unknown) => this.#fail(TidemarkError.from(error)))
   }
@@ -152,13 +153,13 @@ export class DirectConnection {
     OPEN[method as DirectMethod](this.#broker, this)
   }
 
-  #read(isWanted: boolean): void {
-    if (this.#isPaused !== isWanted) return
-    this.#isPaused = !isWanted
+  #setReading(isReading: boolean): void {
+    if (this.#isPaused !== isReading) return
+    this.#isPaused = !isReading
     this.#updateReading()
   }
 
-  /** Reads on, unless the stream is paused or waits for memory. */
+  /** Resumes reading, unless the stream is paused or is waiting for memory. */
   #updateReading(): void {
     const isReading = !this.#isPaused && !this.#reservations.isWaiting
     this.#reservations.setReading(isReading)
@@ -182,23 +183,23 @@ export class DirectConnection {
     this.#socket.destroySoon()
   }
 
-  #limitTime(ms: number): void {
-    this.#slowTimer = this.#broker.runtime.timers.after(ms, () => {
-      // While the node reads nothing, it is not the client who is slow.
-      if (this.#isPaused) this.#limitTime(ms)
-      else this.#fail(new TidemarkError('INVALID_REQUEST', `a request was not here after ${Math.round(ms / 1000)} s`))
+  #startReceiveTimer(ms: number): void {
+    this.#receiveTimer = this.#broker.runtime.timers.after(ms, () => {
+      // The client is not at fault while the node has paused reading.
+      if (this.#isPaused) this.#startReceiveTimer(ms)
+      else this.#fail(new TidemarkError('INVALID_REQUEST', `the request was not received completely within ${Math.round(ms / 1000)} s`))
     })
   }
 
-  #takeRoom(bytes: number): boolean {
+  #reserveMemory(bytes: number): boolean {
     const isReserved = this.#reservations.tryReserve(bytes)
-    if (isReserved) this.#limitTime(longestMs(bytes))
+    if (isReserved) this.#startReceiveTimer(receiveTimeoutMs(bytes))
     else this.#socket.pause()
     return isReserved
   }
 
   #close(): void {
-    this.#slowTimer?.cancel()
+    this.#receiveTimer?.cancel()
     this.#reservations.close()
     this.#abort.abort()
     this.#closed?.()

@@ -1,4 +1,4 @@
-/** All direct streams of a node. */
+/** Serves all direct stream connections of a node. */
 import type net from 'node:net'
 import { errorFrame } from '../../../protocol/direct-stream.ts'
 import { writeFrame } from '../../../protocol/grpc-frame.ts'
@@ -19,8 +19,8 @@ export class DirectServer {
     this.#connections = new OpenConnections(timers)
   }
 
-  /** `place`: which port of the node it came to. */
-  inject(socket: net.Socket, place: number): void {
+  /** `listenerIndex` identifies the listener that accepted the socket. */
+  inject(socket: net.Socket, listenerIndex: number): void {
     const broker = this.#broker()
     if (broker === undefined) {
       writeFrame(socket, errorFrame(stillStarting()), () => socket.destroySoon())
@@ -29,7 +29,7 @@ export class DirectServer {
     const { config, runtime } = broker
     this.#readBudget ??= new ReceiveBudget('bytes of requests being read', config.limits.produceInflightBytesMax, runtime)
     this.#connections.add(socket)
-    new DirectConnection(broker, socket, place, this.#readBudget)
+    new DirectConnection(broker, socket, listenerIndex, this.#readBudget)
   }
 
   drain(graceMs: number): Promise<void> {

@@ -1,4 +1,4 @@
-/** The `Access` service between the wire and the operations. Loaded with it, by the first call. */
+/** Converts between the messages of the `Access` service and the types of its operations. Loaded lazily with the service. */
 import { toErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
@@ -16,12 +16,12 @@ import {
 } from '../../../protocol/gen/tidemark/v1/access.ts'
 import { ACL_OPERATIONS, type AclOperation, RESOURCE_TYPES, type ResourceType } from '../../access/access.ts'
 import type { Verdict } from '../../access/acl-index.ts'
-import type { AccessQuestion, AclFilter, AclResult, RemovedAcls } from '../../access/operations/acls.ts'
-import type { LogInAnswer, LogInStep } from '../../access/operations/authenticate.ts'
+import type { AccessCheck, AclFilter, AclResult, RemovedAcls } from '../../access/operations/acls.ts'
+import type { AuthenticationResult, AuthenticationStep } from '../../access/operations/authenticate.ts'
 import type { UserDescription, UserResult } from '../../access/operations/users.ts'
 
-/** Throws `INVALID_REQUEST` for a step that this version does not know. */
-export function decodeStep({ step }: AuthenticateRequest): LogInStep {
+/** Throws `INVALID_REQUEST` if the step is missing or unknown to this version. */
+export function decodeStep({ step }: AuthenticateRequest): AuthenticationStep {
   switch (step?.$case) {
     case 'scramStart':
       return { kind: 'scram-start', ...step.value }
@@ -30,11 +30,11 @@ export function decodeStep({ step }: AuthenticateRequest): LogInStep {
     case 'password':
       return { kind: 'password', ...step.value }
     case undefined:
-      throw new TidemarkError('INVALID_REQUEST', 'a log-in has a step: scram_start, scram_proof or password')
+      throw new TidemarkError('INVALID_REQUEST', 'an authentication request must set scram_start, scram_proof or password')
   }
 }
 
-export function encodeLogInAnswer({ exchangeId, message, session }: LogInAnswer): AuthenticateResponse {
+export function encodeAuthenticateResponse({ exchangeId, message, session }: AuthenticationResult): AuthenticateResponse {
   return {
     exchangeId: exchangeId ?? Buffer.alloc(0),
     message: message ?? '',
@@ -44,7 +44,7 @@ export function encodeLogInAnswer({ exchangeId, message, session }: LogInAnswer)
   }
 }
 
-/** Undefined: everybody. */
+/** Returns undefined for all users. */
 export function decodeUsers({ users }: DescribeUsersRequest): readonly string[] | undefined {
   return users.length === 0 ? undefined : users
 }
@@ -84,16 +84,21 @@ export function encodeRemovedRules(results: readonly RemovedAcls[]): RemoveRules
 }
 
 /** Throws `INVALID_REQUEST` for an operation or a type that does not exist. */
-export function decodeQuestion({ operation, resourceType, ...rest }: CheckAccessRequest): AccessQuestion {
+export function decodeCheckAccessRequest({ operation, resourceType, ...rest }: CheckAccessRequest): AccessCheck {
   if (!(ACL_OPERATIONS as readonly string[]).includes(operation)) throw unknown('operation', operation)
-  if (!(RESOURCE_TYPES as readonly string[]).includes(resourceType)) throw unknown('resource of the type', resourceType)
+  if (!(RESOURCE_TYPES as readonly string[]).includes(resourceType)) throw unknown('resource type', resourceType)
   return { ...rest, operation: operation as AclOperation, resourceType: resourceType as ResourceType }
 }
 
-export function encodeVerdict({ isAllowed, rule, isAdmin, explanation }: Verdict & { readonly isAdmin: boolean }): CheckAccessResponse {
+export function encodeCheckAccessResponse({
+  isAllowed,
+  rule,
+  isAdmin,
+  explanation,
+}: Verdict & { readonly isAdmin: boolean }): CheckAccessResponse {
   return { allowed: isAllowed, rule, admin: isAdmin, explanation }
 }
 
 function unknown(what: string, name: string): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', `there is no ${what} ${JSON.stringify(name.slice(0, 80))}`)
+  return new TidemarkError('INVALID_REQUEST', `unknown ${what} ${JSON.stringify(name.slice(0, 80))}`)
 }

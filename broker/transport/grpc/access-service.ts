@@ -1,29 +1,29 @@
-/** The `Access` service: which operation answers each call. */
+/** The `Access` service: maps each RPC to its operation. */
 import type { AccessServer } from '../../../protocol/gen/tidemark/v1/access.ts'
-import { BegunLogIns } from '../../access/begun-log-ins.ts'
+import { PendingExchanges } from '../../access/pending-exchanges.ts'
 import type { Broker } from '../../broker.ts'
 import { checkAccess, createAcls, describeAcls, removeAcls } from '../../access/operations/acls.ts'
 import { authenticate } from '../../access/operations/authenticate.ts'
 import { alterPasswords, createToken, describeUsers, removeToken, removeUsers } from '../../access/operations/users.ts'
 import {
   decodeFilter,
-  decodeQuestion,
+  decodeCheckAccessRequest,
   decodeStep,
   decodeUsers,
   encodeAddedRules,
-  encodeLogInAnswer,
+  encodeAuthenticateResponse,
   encodeRemovedRules,
   encodeUserResults,
   encodeUsers,
-  encodeVerdict,
+  encodeCheckAccessResponse,
 } from './access-codec.ts'
 import { handlersFor, same } from './calls.ts'
 
 export function createAccessService(broker: Broker): AccessServer {
   const handle = handlersFor(broker)
-  const begun = new BegunLogIns(broker.runtime)
+  const exchanges = new PendingExchanges(broker.runtime)
   return {
-    authenticate: handle(decodeStep, (context, _, step) => authenticate(context, broker, begun, step), encodeLogInAnswer),
+    authenticate: handle(decodeStep, (context, _, step) => authenticate(context, broker, exchanges, step), encodeAuthenticateResponse),
     describeUsers: handle(decodeUsers, describeUsers, encodeUsers),
     alterPasswords: handle(same, alterPasswords, encodeUserResults),
     removeUsers: handle(({ users }) => users, removeUsers, encodeUserResults),
@@ -36,6 +36,6 @@ export function createAccessService(broker: Broker): AccessServer {
     ),
     addRules: handle(({ rules }) => rules, createAcls, encodeAddedRules),
     removeRules: handle(({ filters }) => filters.map(decodeFilter), removeAcls, encodeRemovedRules),
-    checkAccess: handle(decodeQuestion, checkAccess, encodeVerdict),
+    checkAccess: handle(decodeCheckAccessRequest, checkAccess, encodeCheckAccessResponse),
   }
 }

@@ -1,13 +1,13 @@
-/** The rights of calls, kept with the metadata of each: the one thing that an interceptor and a handler have in common. */
+/** Stores the permissions of each call, keyed by its metadata, which is the only object that an interceptor and a handler share. */
 import type * as grpc from '@grpc/grpc-js'
 import type { Access } from '../../access/access.ts'
 
-const known = new WeakMap<grpc.Metadata, Access>()
+const accessByMetadata = new WeakMap<grpc.Metadata, Access>()
 
 export function setAccessOfCall(metadata: grpc.Metadata, access: Access): void {
-  known.set(metadata, access)
+  accessByMetadata.set(metadata, access)
 }
 
 export function accessOfCall(metadata: grpc.Metadata): Access | undefined {
-  return known.get(metadata)
+  return accessByMetadata.get(metadata)
 }

@@ -1,4 +1,4 @@
-/** Connects calls of grpc-js with operations: it finds out who calls, and makes handlers of unary calls from async functions. */
+/** Adapts grpc-js calls to operations: builds the request context, and turns async functions into unary handlers. */
 import type * as grpc from '@grpc/grpc-js'
 import { CALLER_HEADER, FORWARDED_HEADER, VERSION_TRAILER } from '../../../protocol/forwarding.ts'
 import { serverStreamOf } from '../../../protocol/grpc-inside.ts'
@@ -11,26 +11,27 @@ import { grpcJs } from './grpc-js.ts'
 import { accessOfCall } from './call-access.ts'
 import { statusOf } from './status.ts'
 
-/** What the server adds to a call where the node has several ports: which of them the caller came to. */
+/** The index of the listener that received the call. The server adds this header if the node has several listeners. */
 export const ARRIVED_AT_HEADER = 'tidemark-arrived-at'
 
-/** What all kinds of calls have in common. */
-interface Call extends Pick<grpc.ServerUnaryCall<unknown, unknown>, 'getPeer' | 'getHost' | 'getDeadline' | 'metadata' | 'cancelled'> {
+/** The members that unary and streaming calls have in common. */
+interface AnyServerCall
+  extends Pick<grpc.ServerUnaryCall<unknown, unknown>, 'getPeer' | 'getHost' | 'getDeadline' | 'metadata' | 'cancelled'> {
   once(event: 'cancelled', listener: () => void): unknown
 }
 
-/** The caller of a unary call or a stream. */
+/** The request context of a unary call or a stream. */
 export class GrpcContext implements RequestContext {
-  /** Read at once, because a call that is over does not know its connection any more. */
+  /** Read eagerly, because a finished call no longer has its connection. */
   readonly peer: string
-  readonly #call: Call
+  readonly #call: AnyServerCall
   readonly #broker: Broker
-  /** Undefined: the client has called this node itself. */
+  /** The original caller of a forwarded request. Undefined if the client called this node directly. */
   readonly #forwarded: ForwardedCaller | undefined
   #signal: AbortSignal | undefined
   #budget: ByteBudget | undefined
 
-  constructor(call: Call, broker: Broker) {
+  constructor(call: AnyServerCall, broker: Broker) {
     this.peer = call.getPeer()
     this.#call = call
     this.#broker = broker
@@ -78,19 +79,19 @@ export class GrpcContext implements RequestContext {
   }
 }
 
-/** The name of an application stands in its user agent before that of its gRPC library: `billing grpc-node-js/1.14.0`. */
+/** Extracts the application name, which precedes the gRPC library in the user agent: `billing grpc-node-js/1.14.0`. */
 function clientIdOf(userAgent: grpc.MetadataValue | undefined): string | undefined {
   return /^(?!grpc-)(.+?)(?: grpc-|$)/.exec(userAgent?.toString() ?? '')?.[1]
 }
 
-/** Where nodes authenticate each other, `identifyCallers` has removed the header from the calls of clients. */
-function forwardedCallerOf({ metadata }: Pick<Call, 'metadata'>): ForwardedCaller | undefined {
+/** If nodes authenticate each other, `identifyCallers` has already removed this header from client calls. */
+function forwardedCallerOf({ metadata }: Pick<AnyServerCall, 'metadata'>): ForwardedCaller | undefined {
   const [header] = metadata.get(CALLER_HEADER)
   return header === undefined ? undefined : decodeCaller(header.toString())
 }
 
-/** Aborts when the caller gives up, or its connection is lost. */
-export function signalOf(call: Pick<Call, 'cancelled' | 'once'>): AbortSignal {
+/** Returns a signal that aborts when the call is cancelled or its connection is lost. */
+export function signalOf(call: Pick<AnyServerCall, 'cancelled' | 'once'>): AbortSignal {
   const abort = new AbortController()
   if (call.cancelled) abort.abort()
   else call.once('cancelled', () => abort.abort())
@@ -102,14 +103,14 @@ export function abortCall(call: object): void {
   serverStreamOf(call)?.destroy(new Error('the client does not read its responses'))
 }
 
-function isForwarded({ metadata }: Pick<Call, 'metadata'>): boolean {
+function isForwarded({ metadata }: Pick<AnyServerCall, 'metadata'>): boolean {
   return metadata.get(FORWARDED_HEADER).length > 0
 }
 
-/** Makes the handler of a unary call. A rejection becomes a status. */
+/** Creates the handler of a unary call. A rejection becomes a gRPC status. */
 export function unary<Request, Response>(
   handle: (request: Request, call: grpc.ServerUnaryCall<Request, Response>) => Promise<Response>,
-  /** The version of the metadata that has what the call changed. A node that has passed the call on needs it. */
+  /** Returns the metadata version that includes the call's change. It is sent in a trailer to a node that forwarded the call. */
   version?: () => number,
 ): grpc.handleUnaryCall<Request, Response> {
   return (call, callback) => {
@@ -128,7 +129,7 @@ function versionTrailer(version: number): grpc.Metadata {
 
 export type Operation<Request, Result> = (context: RequestContext, broker: Broker, request: Request) => Promise<Result>
 
-/** Makes operations of `broker` handlers of unary calls, each with the functions that decode its requests and encode its results. */
+/** Returns a function that creates a unary handler from a request decoder, an operation and a result encoder. */
 export function handlersFor(broker: Broker) {
   return <Message, Request, Result, Response>(
     decode: (message: Message) => Request,
@@ -139,7 +140,7 @@ export function handlersFor(broker: Broker) {
     unary(async (message, call) => encode(await operation(new GrpcContext(call, broker), broker, decode(message)), message), version)
 }
 
-/** For messages that an operation takes or returns unchanged. */
+/** The identity function, for messages that an operation takes or returns unchanged. */
 export function same<Value>(value: Value): Value {
   return value
 }

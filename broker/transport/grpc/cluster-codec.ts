@@ -1,5 +1,6 @@
 /**
- * Encodes what a broker itself answers about the cluster. `controller/request-codec.ts` has the calls that the active controller answers.
+ * Encodes the `Cluster` responses that a broker produces itself. `controller/request-codec.ts` covers the calls that the active controller
+ * handles.
  */
 import { featureLevelOf, releaseOf } from '../../../controller/metadata/feature-levels.ts'
 import type { NodeMetadata, PartitionMetadata } from '../../../controller/metadata/image.ts'
@@ -77,7 +78,7 @@ export function decodeDescribeConfigsRequest({ resources }: DescribeConfigsReque
   return resources.map(decodeResource)
 }
 
-/** Each description names its resource as the request did, even when its scope is unknown here. */
+/** Each description echoes the resource from the request, even if this version does not recognize its scope. */
 export function encodeConfigs(configs: readonly ConfigDescription[], { resources }: DescribeConfigsRequest): DescribeConfigsResponse {
   return {
     resources: configs.map(({ error, entries }, index) => ({

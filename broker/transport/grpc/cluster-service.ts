@@ -1,4 +1,4 @@
-/** The `Cluster` service: which operation answers each call. */
+/** The `Cluster` service: maps each RPC to its operation. */
 import { CODECS } from '../../../controller/request-codec.ts'
 import type { ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
 import type { ClusterServer } from '../../../protocol/gen/tidemark/v1/cluster.ts'
@@ -19,24 +19,27 @@ import { decodeDescribeConfigsRequest, encodeCluster, encodeConfigs, encodeTopic
 
 export function createClusterService(broker: Broker): ClusterServer {
   const handle = handlersFor(broker)
-  /** For operations that pass their request on to the active controller. The codecs of its calls exist already. */
-  const pass = <Call extends ControllerCall>(call: Call, operation: Operation<RequestOf<Call>, ResponseOf<Call>>, version?: () => number) =>
-    handle(CODECS[call].decodeRequest, operation, CODECS[call].encodeResponse, version)
+  /** For operations that forward their request to the active controller. They reuse the controller's codecs. */
+  const forwarded = <Call extends ControllerCall>(
+    call: Call,
+    operation: Operation<RequestOf<Call>, ResponseOf<Call>>,
+    version?: () => number,
+  ) => handle(CODECS[call].decodeRequest, operation, CODECS[call].encodeResponse, version)
   const version = (): number => broker.view.image.version
   return {
     describeCluster: handle(same, describeCluster, encodeCluster),
     describeTopics: handle(same, describeTopics, encodeTopics),
-    createTopics: pass('createTopics', createTopics, version),
-    deleteTopics: pass('deleteTopics', deleteTopics, version),
-    growTopics: pass('growTopics', growTopics, version),
+    createTopics: forwarded('createTopics', createTopics, version),
+    deleteTopics: forwarded('deleteTopics', deleteTopics, version),
+    growTopics: forwarded('growTopics', growTopics, version),
     describeConfigs: handle(decodeDescribeConfigsRequest, describeConfigs, encodeConfigs),
-    alterConfigs: pass('alterConfigs', alterConfigs, version),
+    alterConfigs: forwarded('alterConfigs', alterConfigs, version),
     initProducer: handle(same, initProducer, same),
-    electLeaders: pass('electLeaders', electLeaders, version),
-    reassign: pass('reassign', reassign, version),
-    listReassignments: pass('listReassignments', listReassignments, version),
-    alterNodes: pass('alterNodes', alterNodes, version),
-    describeQuorum: pass('describeQuorum', describeQuorum),
-    alterQuorum: pass('alterQuorum', alterQuorum),
+    electLeaders: forwarded('electLeaders', electLeaders, version),
+    reassign: forwarded('reassign', reassign, version),
+    listReassignments: forwarded('listReassignments', listReassignments, version),
+    alterNodes: forwarded('alterNodes', alterNodes, version),
+    describeQuorum: forwarded('describeQuorum', describeQuorum),
+    alterQuorum: forwarded('alterQuorum', alterQuorum),
   }
 }

@@ -1,4 +1,4 @@
-/** The `Controller` service. It answers other nodes if this one is a controller. */
+/** The `Controller` service, which other nodes call on a controller. */
 import { fetchMetadata } from '../../../controller/metadata-feed.ts'
 import { served } from '../../../controller/request-codec.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -6,11 +6,12 @@ import type { ControllerServer } from '../../../protocol/gen/tidemark/v1/control
 import type { ControllerNode } from '../../membership/controller-node.ts'
 import { signalOf, unary } from './calls.ts'
 
-/** `node` returns undefined when the node is no controller, or not yet. */
+/** `node` returns undefined if this node is not a controller, or its controller has not started yet. */
 export function createControllerService(node: () => ControllerNode | undefined): ControllerServer {
   const existing = (): ControllerNode => {
     const found = node()
-    if (found === undefined) throw new TidemarkError('UNAVAILABLE', 'the node is not a controller, or not yet', { retryAfterMs: 100 })
+    if (found === undefined)
+      throw new TidemarkError('UNAVAILABLE', 'the node is not a controller, or its controller has not started yet', { retryAfterMs: 100 })
     return found
   }
   return {

@@ -33,7 +33,7 @@ export function decodeChangeRequest(action: 'redrive' | 'drop', message: ChangeR
   return { ...page, action, filter, isDryRun: dryRun, detail: includeLetters ? 'full' : 'none' }
 }
 
-/** Each of the three calls takes the fields that it knows. */
+/** Builds one message for all three RPCs. Each encodes only the fields that it defines. */
 export function encodePageRequest(request: PageRequest): ListDeadLettersRequest & ChangeRequest {
   const { isDryRun, detail } = request
   return { ...request, dryRun: isDryRun, countOnly: detail === 'none', keysOnly: detail === 'keys', includeLetters: detail === 'full' }

@@ -1,4 +1,4 @@
-/** Fetching with the messages of gRPC. One handler stands behind the unary call and the streams. */
+/** The gRPC fetch handler, shared by the unary call and the streams. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { FetchRequestMessage, FetchResponseMessage } from '../../../protocol/log-codec.ts'
 import type { Broker } from '../../broker.ts'
@@ -6,10 +6,10 @@ import { fetch, type PendingFetch } from '../../records/operations/fetch.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'
-import { type Answering, AnswerStream } from './answer-stream.ts'
+import { type Responder, LongPollStream } from './long-poll-stream.ts'
 import { decodeFetchRequest, encodeFetchResults } from './log-codec.ts'
 
-export class FetchStream extends AnswerStream<FetchRequestMessage, FetchResponseMessage> {
+export class FetchStream extends LongPollStream<FetchRequestMessage, FetchResponseMessage> {
   constructor(broker: Broker, call: StreamCall<FetchRequestMessage, FetchResponseMessage>) {
     super(broker, call, handleFetch)
   }
@@ -20,12 +20,12 @@ export function handleFetch(
   broker: Broker,
   memory: ResponseShare,
   message: FetchRequestMessage,
-  { answer, fail }: Answering<FetchResponseMessage>,
+  { respond, fail }: Responder<FetchResponseMessage>,
 ): PendingFetch | undefined {
-  const { correlationId } = message // all that a parked fetch keeps of its message
+  const { correlationId } = message // so that a parked fetch does not retain the whole message
   try {
     return fetch(context, broker, memory, decodeFetchRequest(message), ({ results, bytes }) =>
-      answer(encodeFetchResults(correlationId, results), bytes),
+      respond(encodeFetchResults(correlationId, results), bytes),
     )
   } catch (error) {
     fail(TidemarkError.from(error))

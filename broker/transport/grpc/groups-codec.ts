@@ -1,4 +1,4 @@
-/** The `Groups` service between the wire and the operations. Loaded with it, by the first call. */
+/** Converts between the messages of the `Groups` service and the types of its operations. Loaded lazily with the service. */
 import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
@@ -49,7 +49,7 @@ export function encodeCoordinators(coordinators: readonly GroupCoordinator[]): F
   }
 }
 
-/** Throws `INVALID_REQUEST` when something in it has no meaning. */
+/** Throws `INVALID_REQUEST` for an unknown intent or a malformed topic id. */
 export function decodeHeartbeatRequest(message: HeartbeatRequestMessage): HeartbeatRequest {
   return {
     group: message.group,
@@ -82,8 +82,8 @@ function decodeIntent(intent: HeartbeatIntent): HeartbeatRequest['intent'] {
   }
 }
 
-export function encodeHeartbeatResult(heard: HeartbeatResult): HeartbeatResponse {
-  const { isIdle, isPaused, pendingCount, assignment, unknownTopics, ...result } = heard
+export function encodeHeartbeatResult(heartbeat: HeartbeatResult): HeartbeatResponse {
+  const { isIdle, isPaused, pendingCount, assignment, unknownTopics, ...result } = heartbeat
   return {
     ...result,
     assignment: assignment.map(encodeAssignedPartitions),
@@ -120,12 +120,12 @@ export function decodeFetchOffsetsRequest({ group, memberId, partitions }: Fetch
   return {
     group,
     memberId: memberId || undefined,
-    partitions: partitions.map((wanted) => ({ ...wanted, topicId: decodeOptionalTopicId(wanted.topicId) })),
+    partitions: partitions.map((requested) => ({ ...requested, topicId: decodeOptionalTopicId(requested.topicId) })),
   }
 }
 
 export function encodeFetchOffsetsRequest({ group, memberId = '', partitions }: FetchOffsetsRequest): FetchOffsetsRequestMessage {
-  return { group, memberId, partitions: partitions.map((wanted) => ({ ...wanted, topicId: encodeTopicId(wanted.topicId) })) }
+  return { group, memberId, partitions: partitions.map((requested) => ({ ...requested, topicId: encodeTopicId(requested.topicId) })) }
 }
 
 export function encodeCommittedOffsets({ partitions, version }: CommittedOffsets): FetchOffsetsResponse {
@@ -165,11 +165,11 @@ const STATES: Readonly<Record<GroupStateName, GroupState>> = {
   syncing: GroupState.RECONCILING,
 }
 
-/** States by name. The number of a state that only newer versions know stays a number, which is the name of none. */
+/** Converts the requested states to names. A state from a newer version stays numeric, so it matches no group. */
 export function decodeListGroupsRequest({ states }: ListGroupsRequest): string[] {
-  return states.flatMap((wanted) => {
-    const names = Object.entries(STATES).flatMap(([name, state]) => (state === wanted ? [name] : []))
-    return names.length === 0 ? [String(wanted)] : names
+  return states.flatMap((requested) => {
+    const names = Object.entries(STATES).flatMap(([name, state]) => (state === requested ? [name] : []))
+    return names.length === 0 ? [String(requested)] : names
   })
 }
 
@@ -244,7 +244,7 @@ function encodeGroupPartition({ topic = '', topicId, partition, memberId = '', c
   }
 }
 
-/** Throws `INVALID_REQUEST` when it does not say where to. */
+/** Throws `INVALID_REQUEST` if the target is missing or invalid. */
 export function decodeResetOffsetsRequest({ group, topics, dryRun, target, asOfVersion }: ResetOffsetsRequestMessage): ResetOffsetsRequest {
   return { group, topics, target: decodeResetTarget(target), isDryRun: dryRun, asOfVersion }
 }
@@ -256,7 +256,7 @@ function decodeResetTarget(target: ResetOffsetsRequestMessage['target']): ResetT
     case 'position':
       if (target.value === OffsetPosition.EARLIEST) return { kind: 'earliest' }
       if (target.value === OffsetPosition.LATEST) return { kind: 'latest' }
-      throw new TidemarkError('INVALID_REQUEST', 'a reset goes to the earliest or the latest offset, or to a time')
+      throw new TidemarkError('INVALID_REQUEST', 'the position of a reset must be earliest or latest')
     case 'timestampMs':
       return { kind: 'timestamp', timestampMs: target.value }
     case 'shift':
@@ -270,8 +270,8 @@ function decodeResetTarget(target: ResetOffsetsRequestMessage['target']): ResetT
 
 export function encodeResetResults(results: readonly ResetOffsetsResult[]): ResetOffsetsResponse {
   return {
-    partitions: results.map(({ topicId, error, offset = 0, isClamped, memberId = '', ...place }) => ({
-      ...place,
+    partitions: results.map(({ topicId, error, offset = 0, isClamped, memberId = '', ...rest }) => ({
+      ...rest,
       topicId: encodeTopicId(topicId),
       error: toErrorDetail(error),
       offset,
@@ -297,11 +297,11 @@ export function encodeDeletedOffsets(offsets: readonly DeletedOffset[]): DeleteO
 
 /** Throws `INVALID_REQUEST` unless it has the length of a topic id. */
 function decodeTopicId(topicId: Buffer): string {
-  if (topicId.length !== 16) throw new TidemarkError('INVALID_REQUEST', `a topic id has 16 bytes, not ${topicId.length}`)
+  if (topicId.length !== 16) throw new TidemarkError('INVALID_REQUEST', `a topic id must have 16 bytes, not ${topicId.length}`)
   return topicId.toString('base64url')
 }
 
-/** Undefined: whichever topic has the name. */
+/** An empty id becomes undefined, which matches any topic with the given name. */
 function decodeOptionalTopicId(topicId: Buffer): string | undefined {
   return topicId.length === 0 ? undefined : decodeTopicId(topicId)
 }

@@ -1,4 +1,4 @@
-/** The `Groups` service: which operation answers each call. */
+/** The `Groups` service: maps each RPC to its operation. */
 import type { GroupsServer } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { Broker } from '../../broker.ts'

@@ -1,9 +1,8 @@
 /**
- * grpc-js, loaded by whatever first needs it. It is a fifth of what a start would load, and streams of records and Kafka's clients do
- * without it.
+ * Loads grpc-js on first use. It would be a fifth of the code loaded at startup, and direct streams and Kafka clients do not need it.
  *
- * It comes by `require`: an `import` first searches the source of each of its files for exported names, which takes two thirds of the time
- * to load them. Types come by `import type`.
+ * It is loaded with `require`, because `import` first scans each of its source files for named exports, which takes two thirds of the load
+ * time. Use `import type` for its types.
  */
 import { createRequire } from 'node:module'
 

@@ -1,4 +1,4 @@
-/** The gRPC server behind the port. `port.ts` gives it its connections. All limits are set here. */
+/** Creates the gRPC server and sets all its limits. It does not listen itself: `port.ts` passes connections to it. */
 import type http2 from 'node:http2'
 import type net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
@@ -9,45 +9,45 @@ import type { BudgetRuntime } from '../receive-budget.ts'
 import { ARRIVED_AT_HEADER } from './calls.ts'
 import { boundRequestMemory } from './request-memory.ts'
 import { refuseUndecodable } from './requests.ts'
-import { sendWithoutCopy } from './zero-copy-answers.ts'
+import { sendWithoutCopy } from './zero-copy-responses.ts'
 import { grpcJs } from './grpc-js.ts'
 
 export interface GrpcServer {
   readonly server: grpc.Server
-  /** Takes over a connection that opened with the HTTP/2 preface. `place`: which port of the node it came to. */
-  inject(socket: net.Socket, place: number): void
-  /** Gives the calls under way `graceMs` to finish, and then ends them. Resolves when all are over. */
+  /** Takes over a connection that opened with the HTTP/2 preface. `listenerIndex` identifies the listener that accepted it. */
+  inject(socket: net.Socket, listenerIndex: number): void
+  /** Gives calls in flight `graceMs` to finish, then cancels them. Resolves when all have ended. */
   shutdown(graceMs: number): Promise<void>
 }
 
-/** `identify`: finds out who calls. Undefined where everybody may do everything. */
+/** `identify` is the interceptor that authenticates callers. It is undefined if authentication is disabled. */
 export function createGrpcServer(limits: Limits, runtime: BudgetRuntime, portCount: number, identify?: grpc.ServerInterceptor): GrpcServer {
   const server = new (grpcJs().Server)({
     'grpc.max_receive_message_length': limits.requestBytesMax,
-    // `limits.fetch_bytes` bounds the answers, except for a single batch that is larger.
+    // `limits.fetch_bytes` bounds the responses, except for a single batch that is larger.
     'grpc.max_send_message_length': -1,
     'grpc.max_concurrent_streams': limits.streamsPerConnectionMax,
-    // No memory limit is set for an HTTP/2 session. Node counts the answers of cancelled calls there for ever, and would refuse calls once
-    // the limit is reached.
+    // No memory limit is set for HTTP/2 sessions. Node never stops counting the responses of cancelled calls against it, and would reject
+    // calls once it is reached.
     'grpc.keepalive_time_ms': limits.keepaliveIntervalMs,
-    // `watchConnection` below decides whether a connection is alive, by the bytes that come on it.
+    // `watchConnection` below detects dead connections instead, from the bytes received.
     'grpc.keepalive_timeout_ms': NEVER_MS,
     'grpc.max_connection_idle_ms': limits.idleTimeoutMs,
-    // Channelz would keep a trace of every connection and call, which nobody reads here.
+    // Channelz would keep an unused trace of every connection and call.
     'grpc.enable_channelz': 0,
     interceptors: [sendWithoutCopy, boundRequestMemory(limits, runtime), ...(identify === undefined ? [] : [identify]), refuseUndecodable],
   })
   widenStreamWindow(server, limits.flowControlWindowBytes)
   const injectors = Array.from({ length: portCount }, () => server.createConnectionInjector(grpcJs().ServerCredentials.createInsecure()))
   widenSessionWindow(server, limits.flowControlWindowBytes)
-  passOverEndedCalls(server)
-  if (portCount > 1) noteArrival(server)
+  ignoreClosedStreams(server)
+  if (portCount > 1) addListenerHeader(server)
   const quietMs = limits.keepaliveIntervalMs + limits.keepaliveTimeoutMs
   return {
     server,
-    inject: (socket, place) => {
+    inject: (socket, listenerIndex) => {
       watchConnection(socket, { quietMs, sendingMs: quietMs, firstByteMs: quietMs, isAwaited: () => true })
-      injectors[place]?.injectConnection(socket)
+      injectors[listenerIndex]?.injectConnection(socket)
     },
     shutdown: (graceMs) => shutdown(server, injectors, graceMs),
   }
@@ -61,12 +61,7 @@ async function shutdown(server: grpc.Server, injectors: readonly grpc.Connection
   for (const injector of injectors) injector.destroy()
 }
 
-/*
- * HTTP/2 gives a sender 64 KiB of credit per stream and per connection unless the receiver says otherwise, which
- * halves the throughput of large batches. grpc-js has an option for its clients (`grpc-node.flow_control_window`) but none for its
- * servers, so these two reach into the server it builds. Should a new version hide them, the windows
- * stay at their defaults and test/integration/flow-control.test.ts says so.
- */
+/* The default HTTP/2 flow control window of 64 KiB per stream and per connection halves the throughput of large batches. grpc-js has an option for clients (`grpc-node.flow_control_window`) but none for servers, so the next two functions use its internals. If a new version changes them, the windows stay at their defaults and test/integration/flow-control.test.ts fails. */
 
 function widenStreamWindow(server: grpc.Server, windowBytes: number): void {
   const options = http2OptionsOf<http2.ServerOptions>(server)
@@ -83,16 +78,16 @@ function widenSessionWindow(server: grpc.Server, windowBytes: number): void {
 }
 
 /**
- * Gives the sender of a large request a sign of life. Over a slow link it hears nothing for long, and cannot tell how much has arrived,
- * because much of the request waits in buffers on the way. So whenever bytes have come, it gets a byte of credit.
+ * Shows the sender of a large request that the connection is alive. On a slow link the sender receives nothing for a long time, and cannot
+ * measure progress because much of the request is in network buffers. So whenever bytes have arrived, the window grows by one byte.
  */
 function confirmReceipt(session: http2.ServerHttp2Session, windowBytes: number): void {
   const { socket } = session
   let creditBytes = windowBytes
-  let heardBytes = 0
+  let receivedBytes = 0
   socket.on('timeout', () => {
-    if (session.destroyed || socket.bytesRead === heardBytes) return
-    heardBytes = socket.bytesRead
+    if (session.destroyed || socket.bytesRead === receivedBytes) return
+    receivedBytes = socket.bytesRead
     session.setLocalWindowSize(++creditBytes)
   })
 }
@@ -100,12 +95,12 @@ function confirmReceipt(session: http2.ServerHttp2Session, windowBytes: number):
 type StreamListener = (stream: http2.ServerHttp2Stream, ...rest: unknown[]) => void
 
 /**
- * Ignores calls that are over before the server hears of them, because their reset came together with them.
+ * Ignores calls that are already closed when the server receives them, because their reset arrived together with their headers.
  *
- * grpc-js would answer such a call if it does not know the call or its content type. Nobody catches the error that this throws, so any
- * client could end the process. This function uses internals of the server. If they change, test/integration/bad-input.test.ts fails.
+ * grpc-js would respond to such a call if its method or content type is unknown. That throws an uncaught error, so any client could crash
+ * the process. This function uses internals of the server. If they change, test/integration/bad-input.test.ts fails.
  */
-function passOverEndedCalls(server: grpc.Server): void {
+function ignoreClosedStreams(server: grpc.Server): void {
   for (const http2Server of http2ServersOf<http2.Http2Server>(server)) {
     const listeners = http2Server.listeners('stream') as StreamListener[]
     http2Server.removeAllListeners('stream')
@@ -114,24 +109,24 @@ function passOverEndedCalls(server: grpc.Server): void {
         stream.on('error', () => {})
         return
       }
-      dropUnspeakable(headers)
+      dropInvalidHeaders(headers)
       for (const listener of listeners) listener(stream, headers, ...rest)
     })
   }
 }
 
-/** Each port has an HTTP/2 server of its own inside that of grpc-js, in their order. */
-function noteArrival(server: grpc.Server): void {
-  for (const [place, http2Server] of http2ServersOf<http2.Http2Server>(server).entries())
+/** Adds the listener index to each call. grpc-js has one internal HTTP/2 server per listener, in the same order. */
+function addListenerHeader(server: grpc.Server): void {
+  for (const [listenerIndex, http2Server] of http2ServersOf<http2.Http2Server>(server).entries())
     http2Server.prependListener('stream', (_, headers) => {
-      headers[ARRIVED_AT_HEADER] = String(place)
+      headers[ARRIVED_AT_HEADER] = String(listenerIndex)
     })
 }
 
-/** Removes headers that gRPC does not allow. grpc-js would write each of them to the error output, in full. */
-function dropUnspeakable(headers: http2.IncomingHttpHeaders): void {
+/** Removes headers that gRPC does not allow. grpc-js would log each of them in full to stderr. */
+function dropInvalidHeaders(headers: http2.IncomingHttpHeaders): void {
   for (const [name, value] of Object.entries(headers)) {
-    const isSpeakable = /^[:0-9a-z_.-]+$/.test(name) && (name.endsWith('-bin') || /^[ -~]*$/.test(String(value)))
-    if (!isSpeakable) delete headers[name]
+    const isValid = /^[:0-9a-z_.-]+$/.test(name) && (name.endsWith('-bin') || /^[ -~]*$/.test(String(value)))
+    if (!isValid) delete headers[name]
   }
 }

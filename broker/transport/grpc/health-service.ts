@@ -8,7 +8,7 @@ import { grpcJs } from './grpc-js.ts'
 
 const SERVICES = new Set(['', 'tidemark.v1.Log', 'tidemark.v1.Cluster'])
 
-/** How often a watcher is told if the state of the node has changed. */
+/** How often a `Watch` call checks whether the serving status has changed. */
 const WATCH_EVERY_MS = 1000
 
 export function createHealthService(broker: Broker): HealthServer {
@@ -27,14 +27,14 @@ function watch(broker: Broker, call: grpc.ServerWritableStream<HealthCheckReques
     return
   }
   let last: HealthCheckResponse['status'] | undefined
-  const tell = (): void => {
+  const sendIfChanged = (): void => {
     const status = statusNow(broker)
     if (status === last || call.destroyed) return
     last = status
     call.write({ status })
   }
-  tell()
-  const timer = broker.runtime.timers.every(WATCH_EVERY_MS, tell)
+  sendIfChanged()
+  const timer = broker.runtime.timers.every(WATCH_EVERY_MS, sendIfChanged)
   const stop = (): void => timer.cancel()
   call.on('cancelled', stop)
   call.on('close', stop)

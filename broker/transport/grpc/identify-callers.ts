@@ -1,15 +1,15 @@
 /**
- * Finds out who calls, before anything of the call is read but its headers.
+ * Authenticates each gRPC call from its headers, before any message is read.
  *
- * Nodes prove that they are some. Only they reach the services that are for nodes, and only they are believed that they pass a request on. A
- * client shows a token or a password, or has shown a certificate. Who shows nothing gets no further while nobody is allowed anything
- * without a log-in.
+ * Nodes authenticate with a proof of the cluster secret. Only nodes may call the inter-node services, and only nodes are trusted to forward
+ * requests. A client presents a token, a password or a client certificate. A client without credentials is rejected unless anonymous access
+ * is allowed.
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { CALLER_HEADER, FORWARDED_HEADER, NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import { type Access, NODE_ACCESS } from '../../access/access.ts'
-import { GRPC_RIGHTS } from '../../access/call-rights.ts'
+import { GRPC_PERMISSIONS } from '../../access/required-permissions.ts'
 import type { Guard } from '../../access/guard.ts'
 import { setAccessOfCall } from './call-access.ts'
 import { grpcJs } from './grpc-js.ts'
@@ -18,14 +18,14 @@ import { statusOf, stillStarting } from './status.ts'
 
 const PREFIX = '/tidemark.v1.'
 
-/** `isStarting`: the node has not loaded the cluster metadata yet, so it does not know the users and ACLs. */
+/** `isStarting` returns true until the node has loaded the cluster metadata, which holds the users and ACLs. */
 export function identifyCallers(guard: Guard, isStarting: () => boolean): grpc.ServerInterceptor {
   return ({ path }, call) =>
     new (grpcJs().ServerInterceptingCall)(call, {
       start: (next) =>
         next({
           onReceiveMetadata: (metadata, pass) => {
-            admit(guard, path, call.getPeer(), metadata, isStarting()).then(
+            authenticate(guard, path, call.getPeer(), metadata, isStarting()).then(
               (access) => {
                 setAccessOfCall(metadata, access)
                 pass(metadata)
@@ -37,7 +37,7 @@ export function identifyCallers(guard: Guard, isStarting: () => boolean): grpc.S
     })
 }
 
-async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Metadata, isStarting: boolean): Promise<Access> {
+async function authenticate(guard: Guard, path: string, peer: string, metadata: grpc.Metadata, isStarting: boolean): Promise<Access> {
   if (guard.isNode(textOf(metadata, NODE_PROOF_HEADER))) {
     const caller = textOf(metadata, CALLER_HEADER)
     return caller === undefined ? NODE_ACCESS : guard.forwarded(caller)
@@ -47,21 +47,23 @@ async function admit(guard: Guard, path: string, peer: string, metadata: grpc.Me
     if (INTER_NODE_CALLS.test(path))
       throw new TidemarkError(
         'CLUSTER_AUTHORIZATION_FAILED',
-        `${path} is for the nodes of the cluster, which show what is in auth.cluster_secret_file`,
+        `${path} may only be called by cluster nodes, which authenticate with the secret in auth.cluster_secret_file`,
         { outcome: 'failed' },
       )
     metadata.remove(FORWARDED_HEADER)
   }
-  // `UNAUTHENTICATED` would be final for a valid client. Unless ACLs are enforced, other nodes may call without a proof.
+  // Clients do not retry `UNAUTHENTICATED`, so return a retriable error. Unless ACLs are enforced, other nodes may call without a proof.
   if (isStarting && !INTER_NODE_CALLS.test(path) && !UNAUTHENTICATED_CALLS.test(path)) throw stillStarting()
-  return admitClient(guard, path, peer, textOf(metadata, 'authorization'))
+  return authenticateClient(guard, path, peer, textOf(metadata, 'authorization'))
 }
 
-/** The rights of a client that calls `path` and shows `authorization`. */
-async function admitClient(guard: Guard, path: string, peer: string, authorization: string | undefined): Promise<Access> {
+/** Authenticates a client from its `authorization` header, and returns its permissions. */
+async function authenticateClient(guard: Guard, path: string, peer: string, authorization: string | undefined): Promise<Access> {
   if (UNAUTHENTICATED_CALLS.test(path)) return guard.accessOf(peer)
-  if (guard.control.isEnforced && GRPC_RIGHTS[path.slice(PREFIX.length)] === undefined)
-    throw new TidemarkError('CLUSTER_AUTHORIZATION_FAILED', `nothing says who may call ${path}`, { outcome: 'failed' })
+  if (guard.control.isEnforced && GRPC_PERMISSIONS[path.slice(PREFIX.length)] === undefined)
+    throw new TidemarkError('CLUSTER_AUTHORIZATION_FAILED', `no permission is defined for ${path}, so it cannot be called`, {
+      outcome: 'failed',
+    })
   return guard.admit(peer, authorization)
 }
 

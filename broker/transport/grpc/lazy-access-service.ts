@@ -1,4 +1,4 @@
-/** The `Access` service, which a node loads when somebody logs in, or looks after users and rights. */
+/** The `Access` service (authentication, users and ACLs), loaded on its first call. */
 import type { LazyService } from './lazy-service.ts'
 
 export const ACCESS: LazyService = {

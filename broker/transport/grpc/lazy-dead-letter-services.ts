@@ -1,4 +1,4 @@
-/** The services for dead letters, for clients and between nodes. A node loads them with their first call. */
+/** The dead-letter services for clients and between nodes, each loaded on its first call. */
 import type { LazyService } from './lazy-service.ts'
 
 export const DEAD_LETTERS: LazyService = {

@@ -1,4 +1,4 @@
-/** The `Groups` service, which a node without groups does not load. */
+/** The `Groups` service, loaded on its first call. */
 import type { LazyService } from './lazy-service.ts'
 
 export const GROUPS: LazyService = {

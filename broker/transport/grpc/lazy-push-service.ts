@@ -1,4 +1,4 @@
-/** The `Push` service, which a node loads when somebody looks after push subscriptions. */
+/** The `Push` service, which manages webhooks, loaded on its first call. */
 import type { LazyService } from './lazy-service.ts'
 
 export const PUSH: LazyService = {

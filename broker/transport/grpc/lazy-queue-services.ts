@@ -1,4 +1,4 @@
-/** The services of queues, for clients and between nodes. They are loaded with the queues by their first call. */
+/** The queue services for clients and between nodes, each loaded on its first call together with the queue module. */
 import type { LazyService } from './lazy-service.ts'
 
 export const QUEUES: LazyService = {

@@ -1,4 +1,4 @@
-/** The `Quotas` service, which a node loads when somebody looks after quotas. */
+/** The `Quotas` service, loaded on its first call. */
 import type { LazyService } from './lazy-service.ts'
 
 export const QUOTAS: LazyService = {

@@ -1,4 +1,4 @@
-/** The `Schedules` service, which a node loads with the first delayed record. */
+/** The `Schedules` service (delayed records and cron schedules), loaded on its first call. */
 import type { LazyService } from './lazy-service.ts'
 
 export const SCHEDULES: LazyService = {

@@ -1,6 +1,6 @@
 /**
- * Services that not every node is asked for. The code of each is loaded by its first call, so that a node starts faster without it. Until then
- * a message is bytes.
+ * Registers a gRPC service whose code is loaded on its first call, which keeps startup fast. The service is registered with raw bytes as
+ * its message type, and messages are decoded once the code has loaded.
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -18,16 +18,16 @@ type StreamHandler = (call: StreamCall<unknown, unknown>) => void
 export interface LoadedService {
   readonly definition: grpc.ServiceDefinition
   readonly implementation: grpc.UntypedServiceImplementation
-  /** What serves the calls that are streams both ways, by the name of the call, its first letter small. */
+  /** Handlers of the bidirectional streaming methods, by method name in lowerCamelCase. */
   readonly streams?: Readonly<Record<string, (call: StreamCall<never, never>) => void>>
 }
 
 export interface LazyService {
-  /** As in `tidemark.v1.Groups`. */
+  /** The full service name, such as `tidemark.v1.Groups`. */
   readonly name: string
-  /** The unary calls, as the contract has them. */
+  /** The unary methods, named as in the `.proto` file. */
   readonly calls: readonly string[]
-  /** The calls that are streams both ways. */
+  /** The bidirectional streaming methods. */
   readonly streams?: readonly string[]
   load(broker: Broker): Promise<LoadedService>
 }

@@ -1,4 +1,4 @@
-/** The `Log` service between the wire and the operations: requests and results, each with its counterpart where a node asks another. */
+/** Converts between the messages of the `Log` service and the types of its operations, in both directions for calls that nodes forward. */
 import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
@@ -208,7 +208,7 @@ export function decodeDeleteRecordsRequest({ partitions }: DeleteRecordsRequest)
 
 export function encodeDeleteRecordsResults(results: readonly DeleteRecordsResult[]): DeleteRecordsResponse {
   return {
-    partitions: results.map(({ error, logStartOffset = 0, ...place }) => ({ ...place, error: toErrorDetail(error), logStartOffset })),
+    partitions: results.map(({ error, logStartOffset = 0, ...rest }) => ({ ...rest, error: toErrorDetail(error), logStartOffset })),
   }
 }
 
@@ -216,7 +216,7 @@ export function encodeLogDescriptions(logs: readonly PartitionLogDescription[]):
   return { partitions: logs.map((log) => ({ ...log, error: toErrorDetail(log.error) })), diskUsage: undefined }
 }
 
-/** On the wire an epoch is sent plus one, because epochs begin at 0 and 0 means that the field was left out. */
+/** Epochs are sent as epoch + 1, because 0 is a valid epoch and protobuf uses 0 for an absent field. */
 function decodeEpoch(epochPlusOne: number): number | undefined {
   return epochPlusOne === 0 ? undefined : epochPlusOne - 1
 }

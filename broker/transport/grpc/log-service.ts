@@ -1,4 +1,4 @@
-/** The `Log` service: one handler stands behind the unary call and the stream of each kind. */
+/** The `Log` service. The unary and streaming variants of produce and fetch share their handlers. */
 import type { DescribeLogsRequest, DescribeLogsResponse } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type { LogHandlers } from '../../../protocol/log-codec.ts'
 import type { Broker } from '../../broker.ts'
@@ -33,7 +33,7 @@ export function createLogService(broker: Broker): LogHandlers {
     fetch: (call, callback) => {
       const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
       const pending = handleFetch(new GrpcContext(call, broker), broker, memory, call.request, {
-        answer: (response, bytes) => {
+        respond: (response, bytes) => {
           callback(null, response)
           memory.release(bytes)
         },

@@ -1,7 +1,8 @@
 /**
- * Producing with the messages of gRPC. One handler stands behind the unary call and the streams.
+ * The gRPC produce handler, shared by the unary call and the streams.
  *
- * A stream is read only while fewer than `limits.requests_per_stream` of its requests are under way. Beyond that the sender waits.
+ * A stream is read only while fewer than `limits.requests_per_stream` of its requests are in flight, which applies backpressure to the
+ * sender.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ProduceRequestMessage, ProduceResponseMessage } from '../../../protocol/log-codec.ts'
@@ -15,7 +16,7 @@ import { decodeProduceRequest, encodeProduceResults } from './log-codec.ts'
 export class ProduceStream {
   readonly #broker: Broker
   readonly #call: StreamCall<ProduceRequestMessage, ProduceResponseMessage>
-  #openCount = 0
+  #inFlightCount = 0
   #isHalfClosed = false
 
   constructor(broker: Broker, call: StreamCall<ProduceRequestMessage, ProduceResponseMessage>) {
@@ -24,32 +25,32 @@ export class ProduceStream {
   }
 
   start(): void {
-    // A node that stops does not carry out requests that it has not read yet. The client sends them again, to another node or later.
-    const forget = watchEnds(this.#broker, this.#call, () => this.#halfClose())
+    // A stopping node does not process unread requests. The client retries them later or on another node.
+    const unwatch = watchEnds(this.#broker, this.#call, () => this.#halfClose())
     this.#call.listen({
-      request: (message) => this.#begin(message),
+      request: (message) => this.#startRequest(message),
       ended: () => this.#halfClose(),
-      // Batches that were appended stay. Nobody is left to get the answer.
-      closed: forget,
+      // Appended batches are kept, although their responses can no longer be delivered.
+      closed: unwatch,
     })
   }
 
-  #begin(message: ProduceRequestMessage): void {
+  #startRequest(message: ProduceRequestMessage): void {
     if (this.#isHalfClosed) return
     const limit = this.#broker.config.limits.requestsPerStreamMax
-    this.#openCount++
-    if (this.#openCount >= limit) this.#call.pause()
+    this.#inFlightCount++
+    if (this.#inFlightCount >= limit) this.#call.pause()
     handleProduce(
       this.#call.context,
       this.#broker,
       message,
-      (response) => this.#answer(response, limit),
+      (response) => this.#respond(response, limit),
       (error) => this.#call.fail(error),
     )
   }
 
-  #answer(response: ProduceResponseMessage, limit: number): void {
-    if (this.#openCount-- === limit) this.#call.resume()
+  #respond(response: ProduceResponseMessage, limit: number): void {
+    if (this.#inFlightCount-- === limit) this.#call.resume()
     this.#call.send(response)
     this.#endWhenDone()
   }
@@ -60,7 +61,7 @@ export class ProduceStream {
   }
 
   #endWhenDone(): void {
-    if (this.#isHalfClosed && this.#openCount === 0) this.#call.end()
+    if (this.#isHalfClosed && this.#inFlightCount === 0) this.#call.end()
   }
 }
 
@@ -68,12 +69,12 @@ export function handleProduce(
   context: RequestContext,
   broker: Broker,
   message: ProduceRequestMessage,
-  answer: (response: ProduceResponseMessage) => void,
+  respond: (response: ProduceResponseMessage) => void,
   fail: (error: TidemarkError) => void,
 ): void {
   const { correlationId } = message
   try {
-    produce(context, broker, decodeProduceRequest(message), (results) => answer(encodeProduceResults(correlationId, results)))
+    produce(context, broker, decodeProduceRequest(message), (results) => respond(encodeProduceResults(correlationId, results)))
   } catch (error) {
     fail(TidemarkError.from(error))
   }

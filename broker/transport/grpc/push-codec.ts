@@ -1,4 +1,4 @@
-/** Push subscriptions on the wire and back. */
+/** Converts between webhooks and the subscription messages of the `Push` service. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type {
   CreateSubscriptionRequest,
@@ -8,10 +8,9 @@ import type {
 } from '../../../protocol/gen/tidemark/v1/push.ts'
 import type { CreateWebhookRequest, WebhookDescription, WebhookSettings, CreatedWebhook } from '../../webhooks/operations/webhooks.ts'
 
-/** Throws `INVALID_REQUEST` when there is no subscription. */
+/** Throws `INVALID_REQUEST` if the `subscription` field is missing. */
 export function decodeCreatePush({ subscription, ...options }: CreateSubscriptionRequest): CreateWebhookRequest {
-  if (subscription === undefined)
-    throw new TidemarkError('INVALID_REQUEST', 'there is no subscription in the request', { outcome: 'failed' })
+  if (subscription === undefined) throw new TidemarkError('INVALID_REQUEST', 'the request has no subscription field', { outcome: 'failed' })
   return { ...options, subscription }
 }
 
@@ -29,7 +28,7 @@ export function encodeSubscriptions(found: readonly WebhookDescription[]): ListS
   }
 }
 
-/** What another node has answered. */
+/** Decodes the response of another node. */
 export function decodeSubscriptions({ subscriptions }: ListSubscriptionsResponse): readonly WebhookDescription[] {
   return subscriptions.flatMap(({ subscription, ...rest }) => (subscription === undefined ? [] : [{ ...rest, subscription }]))
 }

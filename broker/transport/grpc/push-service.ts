@@ -1,4 +1,4 @@
-/** The `Push` service: which operation answers each call. */
+/** The `Push` service, which manages webhooks: maps each RPC to its operation. */
 import type { PushServer } from '../../../protocol/gen/tidemark/v1/push.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { Broker } from '../../broker.ts'
@@ -13,7 +13,7 @@ import {
 } from '../../webhooks/operations/webhooks.ts'
 import { handlersFor } from './calls.ts'
 import { decodeCreatePush, encodeCreated, encodeSubscription, encodeSubscriptions } from './push-codec.ts'
-import { subscriptionAction } from '../../webhooks/audit-changes.ts'
+import { webhookAction } from '../../webhooks/audit-changes.ts'
 
 export function createPushService(broker: Broker): PushServer {
   const handle = handlersFor(broker)
@@ -25,10 +25,10 @@ export function createPushService(broker: Broker): PushServer {
       (subscription) => ({ subscription: encodeSubscription(subscription) }),
     ),
     listSubscriptions: handle(nameOf, listWebhooks, encodeSubscriptions),
-    pauseSubscription: handle(nameOf, audited(pauseWebhook, subscriptionAction('pause')), nothing),
-    resumeSubscription: handle(nameOf, audited(resumeWebhook, subscriptionAction('resume')), nothing),
-    testSubscription: handle(nameOf, audited(testWebhook, subscriptionAction('test')), (attempt) => ({ attempt })),
-    deleteSubscription: handle(nameOf, deleteWebhook, nothing),
+    pauseSubscription: handle(nameOf, audited(pauseWebhook, webhookAction('pause')), emptyResponse),
+    resumeSubscription: handle(nameOf, audited(resumeWebhook, webhookAction('resume')), emptyResponse),
+    testSubscription: handle(nameOf, audited(testWebhook, webhookAction('test')), (attempt) => ({ attempt })),
+    deleteSubscription: handle(nameOf, deleteWebhook, emptyResponse),
   }
 }
 
@@ -36,6 +36,6 @@ function nameOf({ name }: { readonly name: string }): string {
   return name
 }
 
-function nothing(): Record<string, never> {
+function emptyResponse(): Record<string, never> {
   return {}
 }

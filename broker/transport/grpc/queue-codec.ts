@@ -1,4 +1,4 @@
-/** The `Queues` service between the wire and the operations. Loaded with it, by the first call. */
+/** Converts between the messages of the `Queues` service and the types of its operations. Loaded lazily with the service. */
 import { fromErrorDetail, toErrorDetail } from '../../../protocol/error-wire.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
@@ -15,13 +15,13 @@ import {
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
 import type { PeekedJob, PurgeResult, QueueDescription } from '../../queues/operations/describe-queues.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
-import type { WorkRequest } from '../../queues/operations/queues.ts'
+import type { PartitionWorkRequest } from '../../queues/operations/queues.ts'
 import type { ResetQueueRequest } from '../../queues/operations/reset-queues.ts'
-import type { JobAnswer } from '../../queues/partition-queue.ts'
-import type { Outcome, Settlement } from '../../queues/work.ts'
+import type { JobResponse } from '../../queues/partition-queue.ts'
+import type { SettlementOutcome, Settlement } from '../../queues/round.ts'
 
-/** Throws `INVALID_REQUEST` when something in it has no meaning. */
-export function decodeWorkRequest(message: WorkRequestMessage): WorkRequest {
+/** Throws `INVALID_REQUEST` for an unknown order or job outcome. */
+export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkRequest {
   const { group, topic, partition, worker, settlements, maxJobs, maxBytes, leaseMs, attemptsMax, maxWaitMs, order } = message
   if (order !== JobOrder.NONE && order !== JobOrder.KEY)
     throw new TidemarkError('INVALID_REQUEST', `order is ${String(order)}, expected 0 (none) or 1 (key)`, { outcome: 'failed' })
@@ -44,20 +44,23 @@ export function decodeWorkRequest(message: WorkRequestMessage): WorkRequest {
   }
 }
 
-/** What one node asks another. */
+/** For a request that is forwarded to another node. */
 export function encodeWorkRequest({
   settlements,
   isOrdered,
   reportsStart = false,
   isLeaving = false,
   ...request
-}: WorkRequest): WorkRequestMessage {
+}: PartitionWorkRequest): WorkRequestMessage {
   const order = isOrdered ? JobOrder.KEY : JobOrder.NONE
   return { ...request, correlationId: 0, settlements: settlements.map(encodeSettlement), order, reportsStart, leaving: isLeaving }
 }
 
-/** Throws the error that the other node answered with. */
-export function decodeWorkAnswer({ settlements }: WorkRequest, { error, jobs, lost, waitedMs, warning }: WorkResponse): JobAnswer {
+/** Throws the error in the other node's response, if there is one. */
+export function decodeWorkResponse(
+  { settlements }: PartitionWorkRequest,
+  { error, jobs, lost, waitedMs, warning }: WorkResponse,
+): JobResponse {
   if (error !== undefined) throw fromErrorDetail(error)
   const isLost = ({ offset, attempt }: Settlement): boolean => lost.some((one) => one.offset === offset && one.attempt === attempt)
   return {
@@ -74,9 +77,9 @@ export function decodeWorkAnswer({ settlements }: WorkRequest, { error, jobs, lo
   }
 }
 
-export function encodeWorkAnswer(correlationId: number, answer: JobAnswer | TidemarkError): WorkResponse {
-  if (TidemarkError.is(answer)) return { correlationId, error: toErrorDetail(answer), jobs: [], lost: [], waitedMs: 0, warning: '' }
-  const { jobs, lost, waitedMs, warning = '' } = answer
+export function encodeWorkResponse(correlationId: number, result: JobResponse | TidemarkError): WorkResponse {
+  if (TidemarkError.is(result)) return { correlationId, error: toErrorDetail(result), jobs: [], lost: [], waitedMs: 0, warning: '' }
+  const { jobs, lost, waitedMs, warning = '' } = result
   return {
     correlationId,
     error: undefined,
@@ -136,12 +139,12 @@ export function encodePurgeResults(partitions: readonly PurgeResult[]): PurgeQue
   return { partitions: partitions.map((result) => ({ ...result, error: toErrorDetail(result.error) })) }
 }
 
-/** Throws `INVALID_REQUEST` for an outcome that nobody knows. */
+/** Throws `INVALID_REQUEST` for an unknown outcome. */
 export function decodeSettlement(message: SettlementMessage): Settlement {
   return { offset: message.offset, attempt: message.attempt, outcome: decodeOutcome(message) }
 }
 
-function decodeOutcome({ outcome, afterMs, reason, start, recordGone }: SettlementMessage): Outcome {
+function decodeOutcome({ outcome, afterMs, reason, start, recordGone }: SettlementMessage): SettlementOutcome {
   switch (outcome) {
     case JobOutcome.DONE:
       return { kind: recordGone ? 'gone' : 'done' }
@@ -158,7 +161,7 @@ function decodeOutcome({ outcome, afterMs, reason, start, recordGone }: Settleme
   }
 }
 
-const OUTCOMES: Readonly<Record<Outcome['kind'], JobOutcome>> = {
+const OUTCOMES: Readonly<Record<SettlementOutcome['kind'], JobOutcome>> = {
   done: JobOutcome.DONE,
   retry: JobOutcome.RETRY,
   reject: JobOutcome.REJECT,

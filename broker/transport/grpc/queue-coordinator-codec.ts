@@ -1,23 +1,23 @@
-/** What the leader of a partition asks of the node that keeps the state of a queue, on the wire and back. */
+/** Encodes and decodes the calls from a partition leader to the queue coordinator. */
 import type {
   DecideJobsRequest,
   DecideJobsResponse,
   ListQueueStatesResponse,
   RescannedRange,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
-import type { Decided, QueueListing } from '../../queues/coordinator.ts'
+import type { RoundResponse, QueueListing } from '../../queues/coordinator.ts'
 import type { ScannedRange } from '../../queues/intake.ts'
-import { NO_TOTALS, type QueuePlace } from '../../queues/queue-state.ts'
-import type { WorkRequest } from '../../queues/work.ts'
+import { NO_TOTALS, type QueueId } from '../../queues/queue-state.ts'
+import type { RoundRequest } from '../../queues/round.ts'
 import { decodeSettlement, encodeSettlement } from './queue-codec.ts'
 
 export interface DecideRequest {
   readonly topic: string
-  readonly place: QueuePlace
-  readonly request: WorkRequest
+  readonly place: QueueId
+  readonly request: RoundRequest
 }
 
-export function encodeDecideRequest(topic: string, place: QueuePlace, request: WorkRequest): DecideJobsRequest {
+export function encodeDecideRequest(topic: string, place: QueueId, request: RoundRequest): DecideJobsRequest {
   const { leader, calls, seen, rescanned, hasMixedOrdering = false, logStartOffset, round } = request
   return {
     ...place,
@@ -88,7 +88,7 @@ export function decodeListing({ queues, loaded }: ListQueueStatesResponse): Queu
   return { queues: queues.map((queue) => ({ ...queue, totals: queue.totals ?? NO_TOTALS })), loadedShards: loaded?.partitions }
 }
 
-export function encodeDecided({ answers, readyCount, ...outlook }: Decided): DecideJobsResponse {
+export function encodeDecided({ answers, readyCount, ...outlook }: RoundResponse): DecideJobsResponse {
   return {
     ...outlook,
     answers: answers.map(({ lost, leased }) => ({ lost: [...lost], leases: [...leased] })),
@@ -96,7 +96,7 @@ export function encodeDecided({ answers, readyCount, ...outlook }: Decided): Dec
   }
 }
 
-export function decodeDecided({ answers, ready, nextChangeMs, ...outlook }: DecideJobsResponse): Decided {
+export function decodeDecided({ answers, ready, nextChangeMs, ...outlook }: DecideJobsResponse): RoundResponse {
   return {
     ...outlook,
     answers: answers.map(({ lost, leases }) => ({ lost, leased: leases })),

@@ -1,4 +1,4 @@
-/** The `QueueCoordinator` service, which other nodes ask. */
+/** The `QueueCoordinator` service, which only other nodes call. */
 import type {
   ListQueueStatesRequest,
   PeekQueueStateRequest,

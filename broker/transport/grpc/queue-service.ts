@@ -1,4 +1,4 @@
-/** The `Queues` service: one handler stands behind the unary call and the streams of workers. */
+/** The `Queues` service. The unary `Work` call and the worker streams share one handler. */
 import type * as grpc from '@grpc/grpc-js'
 import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -12,7 +12,7 @@ import { deleteQueue, resetQueue } from '../../queues/operations/reset-queues.ts
 import { ReadLease } from '../../limits/read-memory.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'
-import { AnswerStream, type Begin } from './answer-stream.ts'
+import { LongPollStream, type RequestHandler } from './long-poll-stream.ts'
 import { abortCall, GrpcContext, handlersFor, same, unary } from './calls.ts'
 import {
   decodeResetRequest,
@@ -20,21 +20,21 @@ import {
   encodePeekedJobs,
   encodePurgeResults,
   encodeQueueDescriptions,
-  encodeWorkAnswer,
+  encodeWorkResponse,
 } from './queue-codec.ts'
 import { statusOf } from './status.ts'
 
-/** What is wrong with one request is its answer, so that others of the stream go on. */
-const beginWork: Begin<WorkRequest, WorkResponse> = (context, broker, memory, message, { answer }) => {
+/** An error is returned in the response to its request, so that the other requests of the stream continue. */
+const handleWork: RequestHandler<WorkRequest, WorkResponse> = (context, broker, memory, message, { respond }) => {
   const { correlationId } = message
   try {
     return work(context, broker, memory, decodeWorkRequest(message), (result) =>
       TidemarkError.is(result)
-        ? answer(encodeWorkAnswer(correlationId, result), 0)
-        : answer(encodeWorkAnswer(correlationId, result), result.bytes, memoryOfJobs(result.jobs)),
+        ? respond(encodeWorkResponse(correlationId, result), 0)
+        : respond(encodeWorkResponse(correlationId, result), result.bytes, memoryOfJobs(result.jobs)),
     )
   } catch (error) {
-    answer(encodeWorkAnswer(correlationId, TidemarkError.from(error)), 0)
+    respond(encodeWorkResponse(correlationId, TidemarkError.from(error)), 0)
     return undefined
   }
 }
@@ -54,7 +54,7 @@ function holdUntilSent(
 
 export function createQueueStreams(broker: Broker) {
   return {
-    workStream: (call: StreamCall<WorkRequest, WorkResponse>): void => new AnswerStream(broker, call, beginWork).start(),
+    workStream: (call: StreamCall<WorkRequest, WorkResponse>): void => new LongPollStream(broker, call, handleWork).start(),
   }
 }
 
@@ -74,8 +74,8 @@ export function createQueuesService(
     deleteQueue: handle(same, audited(deleteQueue, QUEUE_DELETION), () => ({})),
     work: (call, callback) => {
       const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
-      const pending = beginWork(new GrpcContext(call, broker), broker, memory, call.request, {
-        answer: (response, bytes, decodedBytes = 0) => {
+      const pending = handleWork(new GrpcContext(call, broker), broker, memory, call.request, {
+        respond: (response, bytes, decodedBytes = 0) => {
           holdUntilSent(broker, call, decodedBytes)
           callback(null, response)
           memory.release(bytes)

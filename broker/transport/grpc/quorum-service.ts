@@ -1,4 +1,4 @@
-/** The `Quorum` service. It takes messages from other controllers for the metadata log of this one. */
+/** The `Quorum` service, which receives Raft messages from the other controllers. */
 import type * as grpc from '@grpc/grpc-js'
 import { messageFromWire } from '../../../controller/quorum-codec.ts'
 import type { QuorumReceiver } from '../../../controller/quorum-transport.ts'
@@ -7,25 +7,25 @@ import type { QuorumMessage, QuorumServer } from '../../../protocol/gen/tidemark
 import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
-/** A snapshot that says that it is larger is refused. */
+/** A snapshot that announces a larger size is rejected. */
 const SNAPSHOT_BYTES_MAX = 1024 * 1024 * 1024
 
-/** `receiver` returns undefined when the node is no controller, or not yet. */
+/** `receiver` returns undefined if this node is not a controller, or its controller has not started yet. */
 export function createQuorumService(receiver: () => QuorumReceiver | undefined): QuorumServer {
   return {
     send(call, callback) {
       // Until it has the response headers, the sender's grpc-js retains every message for a retry, each with its slab of the buffer pool.
       call.sendMetadata(new (grpcJs().Metadata)())
       const pieces = new SnapshotPieces()
-      let isOver = false
+      let isEnded = false
       const end = (error: unknown): void => {
-        if (isOver) return
-        isOver = true
+        if (isEnded) return
+        isEnded = true
         if (error === undefined) callback(null, {})
         else callback(statusOf(error))
       }
       call.on('data', (wire: QuorumMessage) => {
-        if (isOver) return
+        if (isEnded) return
         try {
           receive(wire, pieces, receiver())
         } catch (error) {
@@ -40,7 +40,8 @@ export function createQuorumService(receiver: () => QuorumReceiver | undefined):
 }
 
 function receive(wire: QuorumMessage, pieces: SnapshotPieces, receiver: QuorumReceiver | undefined): void {
-  if (receiver === undefined) throw new TidemarkError('UNAVAILABLE', 'the node is not a controller, or not yet', { retryAfterMs: 100 })
+  if (receiver === undefined)
+    throw new TidemarkError('UNAVAILABLE', 'the node is not a controller, or its controller has not started yet', { retryAfterMs: 100 })
   const isSnapshot = wire.snapshotBytes > 0
   const snapshot = isSnapshot ? pieces.add(wire) : undefined
   if (isSnapshot && snapshot === undefined) return
@@ -56,19 +57,22 @@ function receive(wire: QuorumMessage, pieces: SnapshotPieces, receiver: QuorumRe
   })
 }
 
-/** Joins the pieces of a snapshot, which come one after the other. */
+/** Reassembles a snapshot from consecutive chunks. */
 class SnapshotPieces {
   #pieces: Buffer[] = []
   #bytes = 0
 
-  /** Returns the whole snapshot with its last piece, and undefined before. Throws `LIMIT_EXCEEDED` and `INVALID_REQUEST`. */
+  /** Returns the whole snapshot after its last chunk, and undefined before that. Throws `LIMIT_EXCEEDED` or `INVALID_REQUEST`. */
   add({ snapshot, snapshotBytes, index, term }: QuorumMessage): Buffer | undefined {
     if (snapshotBytes > SNAPSHOT_BYTES_MAX)
-      throw new TidemarkError('LIMIT_EXCEEDED', `a snapshot of ${snapshotBytes} bytes, at most ${SNAPSHOT_BYTES_MAX} are allowed`)
+      throw new TidemarkError('LIMIT_EXCEEDED', `the snapshot has ${snapshotBytes} bytes, at most ${SNAPSHOT_BYTES_MAX} are allowed`)
     this.#pieces.push(snapshot)
     this.#bytes += snapshot.length
     if (this.#bytes > snapshotBytes || snapshot.length === 0)
-      throw new TidemarkError('INVALID_REQUEST', `the pieces of the snapshot of entry ${index}, term ${term}, do not fit`)
+      throw new TidemarkError(
+        'INVALID_REQUEST',
+        `the chunks of the snapshot at index ${index}, term ${term}, do not match its announced size`,
+      )
     if (this.#bytes < snapshotBytes) return undefined
     const whole = Buffer.concat(this.#pieces, this.#bytes)
     this.#pieces = []

@@ -1,4 +1,4 @@
-/** The `Quotas` service: which operation answers each call. */
+/** The `Quotas` service: maps each RPC to its operation. */
 import { toErrorDetail } from '../../../protocol/error-wire.ts'
 import type { QuotasServer } from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import type { Broker } from '../../broker.ts'

@@ -1,6 +1,6 @@
 /**
- * Server reflection: grpcurl and similar tools learn from it what can be called. Its code is loaded by the first call, so that the start of
- * a node does not pay for it. Until then a message is bytes.
+ * gRPC server reflection, by which grpcurl and similar tools discover the API. The implementation is loaded on the first call to keep
+ * startup fast, so the service is registered with raw bytes as its message type.
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -9,7 +9,7 @@ import { statusOf } from './status.ts'
 
 const METHOD = 'ServerReflectionInfo'
 
-/** Old tools know only `v1alpha`. The messages are the same. */
+/** Older tools support only `v1alpha`. Both versions use the same messages. */
 const VERSIONS = ['v1', 'v1alpha']
 
 type BytesCall = grpc.ServerDuplexStream<Buffer, Buffer>
@@ -34,7 +34,7 @@ export function addReflection(server: Pick<grpc.Server, 'addService'>): void {
 function serve(call: BytesCall, reflection: Reflection): void {
   call.on('data', (request: Buffer) => {
     try {
-      call.write(reflection.answer(request))
+      call.write(reflection.respond(request))
     } catch (error) {
       call.emit('error', statusOf(TidemarkError.from(error, 'INVALID_REQUEST')))
     }

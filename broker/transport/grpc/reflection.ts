@@ -1,4 +1,4 @@
-/** Answers the questions of server reflection. */
+/** Handles server reflection requests. */
 import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import {
   type ServerReflectionRequest as Request,
@@ -18,43 +18,43 @@ const HIDDEN: ReadonlySet<string> = new Set([
   'tidemark.v1.Replica',
 ])
 
-type Answer = NonNullable<Response['messageResponse']>
+type MessageResponse = NonNullable<Response['messageResponse']>
 
 export class Reflection {
   readonly #contract = new ApiDescriptors()
 
-  /** Answers an encoded request with an encoded response. Throws an error of protobuf when the bytes are no request. */
-  answer(bytes: Uint8Array): Buffer {
+  /** Returns the encoded response to an encoded request. Throws a protobuf error if the request cannot be decoded. */
+  respond(bytes: Uint8Array): Buffer {
     const request = ServerReflectionRequest.decode(bytes)
-    const messageResponse = this.#answerTo(request.messageRequest)
+    const messageResponse = this.#responseTo(request.messageRequest)
     return Buffer.from(ServerReflectionResponse.encode({ validHost: request.host, originalRequest: request, messageResponse }).finish())
   }
 
-  #answerTo(asked: Request['messageRequest']): Answer {
-    switch (asked?.$case) {
+  #responseTo(query: Request['messageRequest']): MessageResponse {
+    switch (query?.$case) {
       case 'listServices': {
         const service = this.#contract.services.filter((name) => !HIDDEN.has(name)).map((name) => ({ name }))
         return { $case: 'listServicesResponse', value: { service } }
       }
       case 'fileByFilename':
-        return files(this.#contract.fileNamed(asked.value), `file ${asked.value}`)
+        return files(this.#contract.fileNamed(query.value), `file ${query.value}`)
       case 'fileContainingSymbol':
-        return files(this.#contract.fileOfSymbol(asked.value), `symbol ${asked.value}`)
+        return files(this.#contract.fileOfSymbol(query.value), `symbol ${query.value}`)
       case 'fileContainingExtension':
-        return refusal(grpcJs().status.NOT_FOUND, `there is no extension of ${asked.value.containingType}`)
+        return errorResponse(grpcJs().status.NOT_FOUND, `no extension of ${query.value.containingType} exists`)
       case 'allExtensionNumbersOfType':
-        return { $case: 'allExtensionNumbersResponse', value: { baseTypeName: asked.value, extensionNumber: [] } }
+        return { $case: 'allExtensionNumbersResponse', value: { baseTypeName: query.value, extensionNumber: [] } }
       case undefined:
-        return refusal(grpcJs().status.INVALID_ARGUMENT, 'a kind of question that this node does not know')
+        return errorResponse(grpcJs().status.INVALID_ARGUMENT, 'unsupported reflection request type')
     }
   }
 }
 
-function files(found: readonly Uint8Array[] | undefined, what: string): Answer {
-  if (found === undefined) return refusal(grpcJs().status.NOT_FOUND, `there is no ${what}`)
+function files(found: readonly Uint8Array[] | undefined, what: string): MessageResponse {
+  if (found === undefined) return errorResponse(grpcJs().status.NOT_FOUND, `unknown ${what}`)
   return { $case: 'fileDescriptorResponse', value: { fileDescriptorProto: found.map((file) => Buffer.from(file)) } }
 }
 
-function refusal(errorCode: number, errorMessage: string): Answer {
+function errorResponse(errorCode: number, errorMessage: string): MessageResponse {
   return { $case: 'errorResponse', value: { errorCode, errorMessage } }
 }

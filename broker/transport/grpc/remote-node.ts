@@ -21,11 +21,11 @@ import type { FetchRequest, FetchResult } from '../../records/operations/fetch.t
 import type { ListOffsetsPartition, ListOffsetsResult } from '../../records/operations/logs.ts'
 import type { Hop } from '../../records/remote-node.ts'
 import type { ProduceRequest } from '../../records/operations/produce.ts'
-import type { WorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
-import type { Decided, KeptJob, Peeked, QueueListing, RetentionReport } from '../../queues/coordinator.ts'
-import type { JobAnswer } from '../../queues/partition-queue.ts'
-import type { QueuePlace } from '../../queues/queue-state.ts'
-import type { WorkRequest } from '../../queues/work.ts'
+import type { PartitionWorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
+import type { RoundResponse, TrackedJob, PeekResult, QueueListing, RetentionReport } from '../../queues/coordinator.ts'
+import type { JobResponse } from '../../queues/partition-queue.ts'
+import type { QueueId } from '../../queues/queue-state.ts'
+import type { RoundRequest } from '../../queues/round.ts'
 import type { WebhookDescription } from '../../webhooks/operations/webhooks.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
@@ -58,7 +58,7 @@ export class GrpcRemoteNode implements RemoteBroker {
     return decodeCommittedOffsets(await this.#call(GroupsService.fetchOffsets, encodeFetchOffsetsRequest(request)))
   }
 
-  async decideJobs(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided> {
+  async decideJobs(topic: string, place: QueueId, request: RoundRequest): Promise<RoundResponse> {
     const [{ QueueCoordinatorService }, { decodeDecided, encodeDecideRequest }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts'),
       import('./queue-coordinator-codec.ts'),
@@ -126,39 +126,39 @@ export class GrpcRemoteNode implements RemoteBroker {
     return decodeListing(await this.#call(QueueCoordinatorService.list, { group, topicId }))
   }
 
-  async resetQueue(topic: string, place: QueuePlace, offset: number | undefined): Promise<void> {
+  async resetQueue(topic: string, place: QueueId, offset: number | undefined): Promise<void> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     await this.#call(QueueCoordinatorService.reset, { ...place, topic, offset })
   }
 
-  async refreshQueue(topic: string, place: QueuePlace): Promise<number> {
+  async refreshQueue(topic: string, place: QueueId): Promise<number> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     return (await this.#call(QueueCoordinatorService.refresh, { ...place, topic })).waitingCount
   }
 
-  async reportRetention(place: QueuePlace, report: RetentionReport): Promise<void> {
+  async reportRetention(place: QueueId, report: RetentionReport): Promise<void> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     await this.#call(QueueCoordinatorService.reportRetention, { ...place, ...report })
   }
 
-  async peekQueue(place: QueuePlace, maxJobs: number): Promise<Peeked> {
+  async peekQueue(place: QueueId, maxJobs: number): Promise<PeekResult> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     const { jobs, nextOffset, initialPartitionCount } = await this.#call(QueueCoordinatorService.peek, { ...place, maxJobs })
-    return { jobs: jobs as readonly KeptJob[], nextOffset, initialPartitionCount }
+    return { jobs: jobs as readonly TrackedJob[], nextOffset, initialPartitionCount }
   }
 
-  async purgeQueue(topic: string, place: QueuePlace, { from, upTo }: PurgedRange): Promise<number> {
+  async purgeQueue(topic: string, place: QueueId, { from, upTo }: PurgedRange): Promise<number> {
     const { QueueCoordinatorService } = await import('../../../protocol/gen/tidemark/v1/queue_coordinator.ts')
     const request = { ...place, topic, upTo, logStartOffset: from }
     return (await this.#call(QueueCoordinatorService.purge, request)).purged
   }
 
-  async work(request: JobsRequest): Promise<JobAnswer> {
-    const [{ QueuesService }, { decodeWorkAnswer, encodeWorkRequest }] = await Promise.all([
+  async work(request: JobsRequest): Promise<JobResponse> {
+    const [{ QueuesService }, { decodeWorkResponse, encodeWorkRequest }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/queues.ts'),
       import('./queue-codec.ts'),
     ])
-    return decodeWorkAnswer(request, await this.#call(QueuesService.work, encodeWorkRequest(request)))
+    return decodeWorkResponse(request, await this.#call(QueuesService.work, encodeWorkRequest(request)))
   }
 
   async peekJobs(request: PeekRequest): Promise<readonly PeekedJob[]> {

@@ -1,9 +1,12 @@
-/** The answers of the `Replica` service on the wire. Requests are what the operation takes. */
+/** Encodes the responses of the `Replica` service. Its requests need no conversion. */
 import { toErrorDetail } from '../../../protocol/error-wire.ts'
 import type { ReplicaFetchResponseMessage } from '../../../protocol/replica-codec.ts'
-import type { ReplicaFetchAnswer } from '../../partitions/operations/replica-fetch.ts'
+import type { ReplicaFetchResponse } from '../../partitions/operations/replica-fetch.ts'
 
-export function encodeReplicaFetchAnswer(correlationId: number, { error, partitions }: ReplicaFetchAnswer): ReplicaFetchResponseMessage {
+export function encodeReplicaFetchResponse(
+  correlationId: number,
+  { error, partitions }: ReplicaFetchResponse,
+): ReplicaFetchResponseMessage {
   return {
     correlationId,
     error: toErrorDetail(error),

@@ -1,8 +1,8 @@
 /**
- * Bounds the memory of gRPC messages that are arriving or being decompressed. By itself grpc-js buffers a whole message for every call.
+ * Bounds the memory of gRPC messages that are being received or decompressed. By itself, grpc-js buffers a whole message for every call.
  *
- * A message that gets no room ends its call with `BUSY`. Waiting would save no memory, because HTTP/2 goes on accepting a whole flow control
- * window for each paused stream.
+ * If a message does not fit in the budget, its call fails with `BUSY`. Waiting would save no memory, because HTTP/2 still accepts a whole
+ * flow control window for each paused stream.
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
@@ -16,7 +16,7 @@ import { statusOf } from './status.ts'
 
 const FRAME_HEADER_BYTES = 5
 
-/** The interceptor needs the call of grpc-js itself, so no interceptor before it may wrap the call. */
+/** This interceptor needs the original grpc-js call, so no earlier interceptor may wrap it. */
 export function boundRequestMemory(limits: Limits, runtime: BudgetRuntime): grpc.ServerInterceptor {
   const maxBytes = Math.max(limits.produceInflightBytesMax, limits.requestBytesMax)
   const budget = new ReceiveBudget('bytes of gRPC requests being received', maxBytes, runtime)

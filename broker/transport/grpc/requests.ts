@@ -1,7 +1,7 @@
 /**
- * Requests that cannot be decoded. grpc-js answers them with a bare INTERNAL, as if the node had failed. Here they get a code and a detail
- * like every refused request: `decodable` makes the decoders of a service return the error instead of throwing it, and `refuseUndecodable`
- * answers with it before any handler is called.
+ * Size limits and decoding of gRPC requests. grpc-js fails an undecodable request with a bare INTERNAL, as if the node were at fault. To
+ * return a proper error code and detail instead, `decodable` makes a service's decoders return the error instead of throwing it, and
+ * `refuseUndecodable` sends that error before any handler runs.
  */
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -9,7 +9,10 @@ import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BY
 import { statusOf } from './status.ts'
 import { grpcJs } from './grpc-js.ts'
 
-/** Requests with batches, entries or snapshots may be as large as the server takes. The decoder of batches checks their bounds itself. */
+/**
+ * Requests that carry batches, log entries or snapshots are limited only by `limits.request_bytes`. The batch decoder checks its own
+ * bounds.
+ */
 const CARRY_DATA: ReadonlySet<string> = new Set([
   '/tidemark.v1.Log/Produce',
   '/tidemark.v1.Log/ProduceStream',
@@ -24,13 +27,13 @@ export const UNAUTHENTICATED_CALLS: RegExp = /^\/(?:grpc\.(?:health|reflection)\
 /** Calls that only other nodes make. */
 export const INTER_NODE_CALLS: RegExp = /^\/tidemark\.v1\.(?:Quorum|Controller|QueueCoordinator|Redrive|Replica)\//
 
-/** Infinite: only `limits.request_bytes` applies. */
+/** The size limit of a method's requests. Infinity if only `limits.request_bytes` applies. */
 export function requestBytesMaxOf(path: string): number {
   if (CARRY_DATA.has(path)) return Number.POSITIVE_INFINITY
   return UNAUTHENTICATED_CALLS.test(path) ? UNAUTHENTICATED_REQUEST_BYTES_MAX : PLAIN_REQUEST_BYTES_MAX
 }
 
-/** What the decoders of `decodable` return for a request that is none. */
+/** The result that the decoders of `decodable` return for an invalid request. */
 export class Undecodable {
   readonly error: TidemarkError
 

@@ -1,4 +1,4 @@
-/** Delayed records and schedules on the wire and back. */
+/** Converts between the messages of the `Schedules` service and the types of delayed records and schedules. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import {
   type ChangeScheduleRequest,
@@ -16,7 +16,7 @@ import type { ScheduleChange, ScheduleDefinition, ScheduleDescription } from '..
 import { fromScheduleMessage, NO_STATUS, toScheduleMessage } from '../../schedules/schedule-records.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
 
-/** Throws `INVALID_REQUEST` when something is missing. */
+/** Throws `INVALID_REQUEST` if an entry lacks its record or its due time. */
 export function decodeDelayRequest({ topic, topicId, producerId, baseSequence, records }: DelayRecordsRequest): WantedDelay {
   return {
     topic,
@@ -26,7 +26,7 @@ export function decodeDelayRequest({ topic, topicId, producerId, baseSequence, r
   }
 }
 
-/** What one node asks another. */
+/** For a request that is forwarded to another node. */
 export function encodeDelayRequest({ topic, topicId, producer, records }: DelayRequest): DelayRecordsRequest {
   return {
     topic,
@@ -56,7 +56,7 @@ function decodeDelayed({ record, partition, due, originalDelayMs }: DelayedRecor
 }
 
 export function decodeCreation({ schedule }: CreateScheduleRequest): ScheduleChange {
-  if (schedule === undefined) throw new TidemarkError('INVALID_REQUEST', 'there is no schedule in the request', { outcome: 'failed' })
+  if (schedule === undefined) throw new TidemarkError('INVALID_REQUEST', 'the request has no schedule field', { outcome: 'failed' })
   const { name, topic, partition, key, value, headers, cron, zone } = fromScheduleMessage(schedule)
   return { kind: 'create', name, definition: { name, topic, partition, key, value, headers, cron, zone } }
 }
@@ -79,7 +79,7 @@ const ACTIONS = {
 
 export function decodeScheduleChange({ name, action, changeId }: ChangeScheduleRequest): ScheduleChange {
   const kind = KINDS[action as keyof typeof KINDS] as (typeof KINDS)[keyof typeof KINDS] | undefined
-  if (kind === undefined) throw new TidemarkError('INVALID_REQUEST', `there is no action ${action}`, { outcome: 'failed' })
+  if (kind === undefined) throw new TidemarkError('INVALID_REQUEST', `unknown schedule action ${action}`, { outcome: 'failed' })
   return { kind, name, changeId }
 }
 
@@ -95,7 +95,7 @@ export function decodeSchedules({ schedules }: ListSchedulesResponse): readonly 
   return schedules.map(fromScheduleMessage)
 }
 
-/** Undefined: it was deleted. */
+/** Returns undefined if the schedule was deleted. */
 export function decodeChanged({ schedule }: ChangeScheduleResponse): ScheduleDescription | undefined {
   return schedule && fromScheduleMessage(schedule)
 }

@@ -1,4 +1,4 @@
-/** The `Schedules` service: which operation answers each call. */
+/** The `Schedules` service: maps each RPC to its operation. */
 import type { SchedulesServer } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { audited } from '../../access/audit/audited.ts'
 import { DELAYED_CANCELLATION } from '../../schedules/audit-changes.ts'

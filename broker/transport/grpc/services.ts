@@ -1,4 +1,4 @@
-/** All gRPC services of a node in one module, which is loaded by the first connection that speaks gRPC. */
+/** Registers all gRPC services of a node. This module is loaded lazily, for the first gRPC connection. */
 import type * as grpc from '@grpc/grpc-js'
 import { HealthService } from '../../../protocol/gen/grpc/health/v1/health.ts'
 import { ClusterService } from '../../../protocol/gen/tidemark/v1/cluster.ts'
@@ -31,7 +31,7 @@ import { createReplicaService } from './replica-service.ts'
 import { decodable } from './requests.ts'
 import { statusOf, stillStarting } from './status.ts'
 
-/** Where services are added: a server of grpc-js, or a substitute. */
+/** A grpc-js server, or any other object that services can be added to. */
 export type ServiceHost = Pick<grpc.Server, 'addService'>
 
 export function openGrpcServer(
@@ -45,7 +45,7 @@ export function openGrpcServer(
 }
 
 /**
- * Adds the services for other controllers and nodes. They are there from the start, because a node can do nothing else before there is a
+ * Adds the inter-node services of the controller. They are available before the broker has started, because it cannot start without a
  * quorum.
  */
 export function addNodeServices(server: ServiceHost, node: () => ControllerNode | undefined): void {
@@ -56,16 +56,16 @@ export function addNodeServices(server: ServiceHost, node: () => ControllerNode 
   server.addService(decodable(ControllerService), createControllerService(node))
 }
 
-/** Adds the services of the broker. Until there is one, calls are refused with a retriable `UNAVAILABLE`. */
+/** Adds the broker's services. Until the broker has started, calls fail with a retriable `UNAVAILABLE`. */
 export function addServices(server: ServiceHost, broker: () => Broker | undefined): void {
   const add = (definition: grpc.ServiceDefinition, create: (broker: Broker) => grpc.UntypedServiceImplementation): void => {
-    let made: grpc.UntypedServiceImplementation | undefined
+    let service: grpc.UntypedServiceImplementation | undefined
     server.addService(
       decodable(definition),
       whenPresent(definition, () => {
         const present = broker()
-        if (made === undefined && present !== undefined) made = create(present)
-        return made
+        if (service === undefined && present !== undefined) service = create(present)
+        return service
       }),
     )
   }
@@ -80,7 +80,7 @@ export function addServices(server: ServiceHost, broker: () => Broker | undefine
 
 type Handler = (call: grpc.ServerDuplexStream<unknown, unknown>, callback?: grpc.sendUnaryData<unknown>) => void
 
-/** Makes handlers for `definition`. Each looks for its implementation when it is called. */
+/** Creates handlers for `definition` that look up their implementation on each call. */
 function whenPresent(
   definition: grpc.ServiceDefinition,
   implementation: () => grpc.UntypedServiceImplementation | undefined,

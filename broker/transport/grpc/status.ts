@@ -1,4 +1,4 @@
-/** Turns errors of a whole call into gRPC statuses. The details for programs are in a binary trailer. */
+/** Converts call-level errors to gRPC statuses. The machine-readable details are in a binary trailer. */
 import type { Duplex } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
 import { encodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.ts'
@@ -22,7 +22,7 @@ export function failCall(call: Pick<Duplex, 'destroyed' | 'emit'>, error: Tidema
   if (!call.destroyed) call.emit('error', Object.assign(new Error(error.message), statusOf(error)))
 }
 
-/** The answer to calls that come before the node has a broker. */
+/** The error for calls that arrive before the broker has started. */
 export function stillStarting(): TidemarkError {
   return new TidemarkError('UNAVAILABLE', 'the node is starting', { retryAfterMs: 20, outcome: 'failed' })
 }

@@ -1,4 +1,4 @@
-/** A two-way stream of grpc-js as a `StreamCall`. */
+/** Adapts a bidirectional grpc-js stream to `StreamCall`. */
 import type * as grpc from '@grpc/grpc-js'
 import type { Broker } from '../../broker.ts'
 import type { StreamCall } from '../stream-call.ts'
@@ -14,7 +14,7 @@ export function streamCallOf<Request, Response>(
     listen({ request, ended, closed }) {
       call.on('data', request)
       call.on('end', ended)
-      // Follows a call that is cut off or failed. `close` comes behind it.
+      // Emitted when the call is reset or fails. `close` follows.
       call.on('error', () => {})
       call.on('cancelled', closed)
       call.on('close', closed)

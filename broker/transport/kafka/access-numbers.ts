@@ -1,7 +1,7 @@
-/** Kafka's numbers for what our rules say in words. */
+/** Maps ACL operations and resource types to their numeric codes in the Kafka protocol. */
 import type { Access, AclOperation, ResourceType } from '../../access/access.ts'
 
-/** Of a filter: whatever it is. */
+/** In a filter, matches any value. */
 export const ANY = 1
 
 export const OPERATIONS: Readonly<Record<AclOperation, number>> = {
@@ -20,21 +20,24 @@ export const OPERATIONS: Readonly<Record<AclOperation, number>> = {
 
 export const RESOURCE_TYPES: Readonly<Record<ResourceType, number>> = { topic: 2, group: 3, cluster: 4, 'transactional-id': 5 }
 
-/** A number that we have no word for becomes a text that is none of ours either. */
-export function wordOf(numbers: Readonly<Record<string, number>>, number: number): string {
+/** Returns the name for a Kafka code. An unknown code becomes a name that is not valid either, so that validation rejects it. */
+export function nameOfCode(numbers: Readonly<Record<string, number>>, number: number): string {
   return Object.entries(numbers).find(([, one]) => one === number)?.[0] ?? `number ${number}`
 }
 
 const ON_DATA: readonly AclOperation[] = ['read', 'describe', 'delete', 'describe-configs', 'alter-configs']
 
-/** What there is to do with a resource, as Kafka has it. */
-const POSSIBLE: Readonly<Record<'topic' | 'group' | 'cluster', readonly AclOperation[]>> = {
+/** The operations that Kafka defines for each resource type. */
+const OPERATIONS_BY_RESOURCE: Readonly<Record<'topic' | 'group' | 'cluster', readonly AclOperation[]>> = {
   topic: [...ON_DATA, 'write', 'create', 'alter'],
   group: ON_DATA,
   cluster: ['create', 'alter', 'describe', 'cluster-action', 'describe-configs', 'alter-configs', 'idempotent-write'],
 }
 
-/** What a client may do, a bit for each operation. */
+/** The operations that the principal may perform on a resource, as Kafka's `authorizedOperations` bit field. */
 export function authorizedOperations(access: Access, type: 'topic' | 'group' | 'cluster', name: string): number {
-  return POSSIBLE[type].reduce((bits, operation) => (access.allows(operation, type, name) ? bits | (1 << OPERATIONS[operation]) : bits), 0)
+  return OPERATIONS_BY_RESOURCE[type].reduce(
+    (bits, operation) => (access.allows(operation, type, name) ? bits | (1 << OPERATIONS[operation]) : bits),
+    0,
+  )
 }

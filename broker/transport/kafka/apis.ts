@@ -1,10 +1,10 @@
 /**
- * What is served of Kafka's protocol: the answer to ApiVersions and the table of docs/kafka.md are made from this.
+ * The supported Kafka APIs and versions. The ApiVersions response and the table in docs/kafka.md are generated from this list.
  *
- * Clients switch features on when they see an API or a version of it, so nothing is listed that is not finished. The ranges are those of
- * a release of Kafka, never a mixture of several.
+ * Clients enable features when they see an API or a version, so list only what is fully implemented. The version ranges must match a single
+ * Kafka release.
  */
-import type { Call, Pending } from './connection.ts'
+import type { KafkaCall, PendingResponse } from './call.ts'
 import { KAFKA_CODE } from './errors.ts'
 import { featuresOf } from './features.ts'
 import { handleCreateAcls, handleDeleteAcls, handleDescribeAcls } from './handlers/acls.ts'
@@ -26,7 +26,7 @@ import {
 } from './handlers/lazy-share.ts'
 import { handleDeleteRecords, handleDescribeLogDirs } from './handlers/logs.ts'
 import { handleDescribeCluster, handleMetadata } from './handlers/metadata.ts'
-import { handleAlterPartitionReassignments, handleElectLeaders, handleListPartitionReassignments } from './handlers/moves.ts'
+import { handleAlterPartitionReassignments, handleElectLeaders, handleListPartitionReassignments } from './handlers/reassignments.ts'
 import { handleListOffsets, handleOffsetForLeaderEpoch } from './handlers/offsets.ts'
 import { handleAlterUserScramCredentials, handleDescribeUserScramCredentials } from './handlers/passwords.ts'
 import { handleProduce } from './handlers/produce.ts'
@@ -88,19 +88,22 @@ import {
 export interface Api {
   readonly name: string
   readonly schema: Schema
-  /** The first and the last that are served. */
+  /** The minimum and maximum supported version. */
   readonly versions: readonly [number, number]
-  /** The first that is listed; older clients tell from it what a node can do, and then speak a later one. */
+  /**
+   * The minimum version advertised in ApiVersions. It can be lower than the supported one: older clients detect features by it, but send a
+   * later version.
+   */
   readonly listedFrom: number
-  /** Its requests begin while earlier ones of the connection wait for their answer. */
+  /** A request may start while earlier requests of the same API are still in flight on the connection. */
   readonly isPipelined: boolean
-  handle(call: Call, request: unknown): Pending<unknown>
+  handle(call: KafkaCall, request: unknown): PendingResponse<unknown>
 }
 
 type Handler<S extends Schema> = (
-  call: Call,
+  call: KafkaCall,
   request: Message<S['request']>,
-) => Pending<Draft<S['response']>> | Promise<Draft<S['response']>>
+) => PendingResponse<Draft<S['response']>> | Promise<Draft<S['response']>>
 
 function api<const S extends Schema>(
   name: string,
@@ -176,26 +179,26 @@ export const APIS: readonly Api[] = [
 
 export const APIS_BY_KEY: ReadonlyMap<number, Api> = new Map(APIS.map((one) => [one.schema.key, one]))
 
-/** The answer in version 0 to a client that asks for the versions in one that is not served. */
-export const VERSION_REFUSED: Draft<typeof API_VERSIONS.response> = {
+/** The version 0 response to an ApiVersions request with an unsupported version. */
+export const UNSUPPORTED_VERSION_RESPONSE: Draft<typeof API_VERSIONS.response> = {
   errorCode: KAFKA_CODE.unsupportedVersion,
   apiKeys: APIS.filter(({ schema }) => schema === API_VERSIONS).map(rangeOf),
 }
 
-/** From here on a client says what it is. */
-const SAYS_NAME = 3
-const SOFTWARE = /^[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?$/
+/** The first ApiVersions version in which the client sends its software name and version. */
+const SOFTWARE_NAME_SINCE = 3
+const SOFTWARE_PATTERN = /^[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?$/
 
 async function handleApiVersions(
-  { broker, version }: Call,
+  { broker, version }: KafkaCall,
   { clientSoftwareName, clientSoftwareVersion }: Message<typeof API_VERSIONS.request>,
 ): Promise<Draft<typeof API_VERSIONS.response>> {
-  const isNamed = SOFTWARE.test(clientSoftwareName) && SOFTWARE.test(clientSoftwareVersion)
-  if (version >= SAYS_NAME && !isNamed) return { errorCode: KAFKA_CODE.invalidRequest, apiKeys: [] }
+  const isValid = SOFTWARE_PATTERN.test(clientSoftwareName) && SOFTWARE_PATTERN.test(clientSoftwareVersion)
+  if (version >= SOFTWARE_NAME_SINCE && !isValid) return { errorCode: KAFKA_CODE.invalidRequest, apiKeys: [] }
   return { errorCode: KAFKA_CODE.none, apiKeys: APIS.map(rangeOf), ...featuresOf(broker.view.image) }
 }
 
-export function isServed({ versions: [first, last] }: Api, version: number): boolean {
+export function supportsVersion({ versions: [first, last] }: Api, version: number): boolean {
   return version >= first && version <= last
 }
 

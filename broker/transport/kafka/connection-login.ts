@@ -1,8 +1,8 @@
 /**
- * Who speaks on a connection of a Kafka client, and how they come in: by SASL, or by the certificate that they have shown.
+ * The authentication state of a Kafka connection, by SASL or by client certificate.
  *
- * Where nobody may do anything without a log-in, a connection has to bring one within the handshake time-out. It ends with its log-in: when
- * the password is changed, or when the token expires or is taken away. A client that logs in again before that stays.
+ * Unless anonymous access is allowed, the client must authenticate within the handshake timeout. The connection is closed when its password
+ * is changed or its token expires or is revoked, unless the client has re-authenticated by then.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
@@ -12,27 +12,27 @@ import type { Guard } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
 import { beginSasl, mechanismsFor, type SaslMechanism } from './sasl.ts'
 
-/** Timers count no further than some weeks, and the time of the cluster may be put right. */
-const LOOK_AGAIN_MS = 3_600_000
+/** Expiry is rechecked at least this often, because timers overflow after a few weeks and the cluster time may be corrected. */
+const EXPIRY_CHECK_MAX_MS = 3_600_000
 
-/** Clients of this version of SaslHandshake send what they say without a request around it. */
-const BARE = 0
+/** After this version of SaslHandshake, the client sends raw SASL tokens instead of SaslAuthenticate requests. */
+const RAW_TOKEN_VERSION = 0
 
 export interface LoginWatcher {
-  /** The connection has other rights from now on. */
-  admitted(access: Access): void
-  /** The connection has to end. */
+  /** The client has authenticated or re-authenticated, and has these permissions from now on. */
+  authenticated(access: Access): void
+  /** The credential is no longer valid, or authentication timed out. The connection must be closed. */
   ended(error: TidemarkError): void
 }
 
-export interface Answered {
-  readonly answer: string
-  /** After how many milliseconds the client has to log in again; infinity: never. */
+export interface SaslResponse {
+  readonly serverMessage: string
+  /** The time after which the client must re-authenticate. Infinity if it never has to. */
   readonly lifetimeMs: number
 }
 
 export class ConnectionLogin {
-  /** What a client may choose from. None where no rights are kept. */
+  /** The SASL mechanisms offered to the client. Empty if authentication is disabled. */
   readonly mechanisms: readonly string[]
   readonly #guard: Guard | undefined
   readonly #broker: Broker
@@ -40,7 +40,7 @@ export class ConnectionLogin {
   readonly #watcher: LoginWatcher
   #login: Login | undefined
   #mechanism: SaslMechanism | undefined
-  #isBare = false
+  #expectsRawToken = false
   #failure: TidemarkError | undefined
   #unwatch: (() => void) | undefined
   #timer: Timer | undefined
@@ -53,53 +53,56 @@ export class ConnectionLogin {
     this.#peer = peer
     this.#watcher = watcher
     this.mechanisms = guard === undefined ? [] : mechanismsFor(guard.isPrivate(peer))
-    const shown = guard?.certificateLogin(peer)
-    if (shown !== undefined) this.#keep(shown)
-    else if (this.isStranger) this.#awaitLogin(broker.config.limits.handshakeTimeoutMs)
+    const certificateLogin = guard?.certificateLogin(peer)
+    if (certificateLogin !== undefined) this.#setLogin(certificateLogin)
+    else if (this.needsAuthentication) this.#awaitLogin(broker.config.limits.handshakeTimeoutMs)
   }
 
-  /** Only a log-in is of use to this connection. */
-  get isStranger(): boolean {
-    return this.#guard !== undefined && this.#login === undefined && !this.#guard.control.admitsStrangers
+  /** Whether the client must authenticate before it can do anything else. */
+  get needsAuthentication(): boolean {
+    return this.#guard !== undefined && this.#login === undefined && !this.#guard.control.allowsAnonymous
   }
 
-  /** What comes next is not a request, but what one of SaslAuthenticate would carry. */
-  get isBare(): boolean {
-    return this.#isBare
+  /** Whether the next frame is a raw SASL token, without a request header. */
+  get expectsRawToken(): boolean {
+    return this.#expectsRawToken
   }
 
-  /** Why the client has not come in: it is told so, and has to connect again. */
+  /** Set when authentication has failed. The connection sends the response and then closes. */
   get failure(): TidemarkError | undefined {
     return this.#failure
   }
 
-  /** Whether there is such a mechanism. */
-  choose(mechanism: string, handshakeVersion: number): boolean {
+  /** Starts a SASL exchange. Returns false if the mechanism is not offered. */
+  selectMechanism(mechanism: string, handshakeVersion: number): boolean {
     if (this.#guard === undefined || !this.mechanisms.includes(mechanism)) {
-      this.#failure = new TidemarkError('UNSUPPORTED', 'the client wants to log in by a mechanism that is not served here')
+      this.#failure = new TidemarkError('UNSUPPORTED', 'the client requested a SASL mechanism that is not enabled')
       return false
     }
     this.#mechanism = beginSasl(mechanism, this.#guard)
-    this.#isBare = handshakeVersion === BARE
+    this.#expectsRawToken = handshakeVersion === RAW_TOKEN_VERSION
     return true
   }
 
-  /** Undefined: the client has chosen no mechanism. Rejects with `UNAUTHENTICATED`, and with `BUSY` when it may come again later. */
-  async hear(message: string): Promise<Answered | undefined> {
+  /**
+   * Processes one SASL message. Returns undefined if no mechanism was selected. Rejects with `UNAUTHENTICATED`, or with `BUSY` if the
+   * client may retry later.
+   */
+  async authenticate(message: string): Promise<SaslResponse | undefined> {
     const [guard, mechanism] = [this.#guard, this.#mechanism]
     if (guard === undefined || mechanism === undefined) {
-      this.#failure = new TidemarkError('UNAUTHENTICATED', 'the client has chosen no mechanism to log in by')
+      this.#failure = new TidemarkError('UNAUTHENTICATED', 'the client sent SaslAuthenticate before SaslHandshake')
       return undefined
     }
     const host = hostOf(this.#peer)
-    guard.logins.checkPatience(host)
+    guard.logins.checkRateLimit(host)
     try {
-      const { answer, login } = await mechanism.hear(message)
-      if (login === undefined) return { answer, lifetimeMs: Number.POSITIVE_INFINITY }
+      const { serverMessage, login } = await mechanism.evaluate(message)
+      if (login === undefined) return { serverMessage, lifetimeMs: Number.POSITIVE_INFINITY }
       this.#mechanism = undefined
-      this.#isBare = false
-      this.#keep(login)
-      return { answer, lifetimeMs: guard.control.msLeft(login) }
+      this.#expectsRawToken = false
+      this.#setLogin(login)
+      return { serverMessage, lifetimeMs: guard.control.remainingMs(login) }
     } catch (error) {
       const failure = TidemarkError.from(error)
       if (failure.code === 'UNAUTHENTICATED') {
@@ -112,37 +115,40 @@ export class ConnectionLogin {
 
   close(): void {
     this.#isClosed = true
-    this.#forget()
+    this.#stopWatching()
   }
 
-  #forget(): void {
+  #stopWatching(): void {
     this.#unwatch?.()
     this.#timer?.cancel()
   }
 
-  #keep(login: Login): void {
-    // The client may have gone while its password was checked.
+  #setLogin(login: Login): void {
+    // The client may have disconnected while its password was being verified.
     if (this.#isClosed) return
     const guard = this.#guard as Guard
-    this.#forget()
+    this.#stopWatching()
     this.#login = login
-    this.#unwatch = guard.control.watch(login, () => this.#look(login))
-    this.#watcher.admitted(guard.accessFor(login, this.#peer))
-    this.#look(login)
+    this.#unwatch = guard.control.watch(login, () => this.#checkValidity(login))
+    this.#watcher.authenticated(guard.accessFor(login, this.#peer))
+    this.#checkValidity(login)
   }
 
-  #look(login: Login): void {
+  #checkValidity(login: Login): void {
     const { control } = this.#guard as Guard
     this.#timer?.cancel()
-    const end = control.endOf(login)
+    const end = control.loginError(login)
     if (end !== undefined) this.#watcher.ended(end)
     else if (login.expiresMs !== undefined)
-      this.#timer = this.#broker.runtime.timers.after(Math.min(control.msLeft(login), LOOK_AGAIN_MS), () => this.#look(login))
+      this.#timer = this.#broker.runtime.timers.after(Math.min(control.remainingMs(login), EXPIRY_CHECK_MAX_MS), () =>
+        this.#checkValidity(login),
+      )
   }
 
   #awaitLogin(timeoutMs: number): void {
     this.#timer = this.#broker.runtime.timers.after(timeoutMs, () => {
-      if (this.isStranger) this.#watcher.ended(new TidemarkError('UNAUTHENTICATED', `nobody has logged in within ${timeoutMs / 1000} s`))
+      if (this.needsAuthentication)
+        this.#watcher.ended(new TidemarkError('UNAUTHENTICATED', `the client did not authenticate within ${timeoutMs / 1000} s`))
     })
   }
 }

@@ -1,11 +1,12 @@
 /**
- * Errors as Kafka's clients know them. Numbers below 1000 are Kafka's already; ours become the one that has a client do the right thing.
+ * Maps tidemark errors to Kafka error codes. Error numbers below 1000 are Kafka's own. Each tidemark-specific error maps to the Kafka code
+ * that makes a client react correctly.
  *
- * A code is never newer than the request: a client ends on one that it does not know.
+ * A response must not use a code that is newer than the request version, because clients treat unknown codes as fatal.
  */
 import { ERRORS, type ErrorCode, TidemarkError } from '../../../protocol/errors.ts'
 
-/** Codes that have no error of ours. */
+/** Kafka error codes that the handlers refer to by name. */
 export const KAFKA_CODE = {
   none: 0,
   unknownServerError: -1,
@@ -34,17 +35,17 @@ export const KAFKA_CODE = {
   invalidShareSessionEpoch: 123,
 } as const
 
-/** What a request is about says what sends its client on to another node. */
-export type Subject = 'data' | 'group' | 'admin'
+/** The kind of request, which determines the error code that redirects the client to another node. */
+export type RequestKind = 'data' | 'group' | 'admin'
 
-const ELSEWHERE: Readonly<Record<Subject, number>> = {
+const REDIRECT_CODES: Readonly<Record<RequestKind, number>> = {
   data: KAFKA_CODE.notLeaderOrFollower,
   group: KAFKA_CODE.coordinatorNotAvailable,
   admin: KAFKA_CODE.notController,
 }
 
-/** What keeps a coordinator from writing: its clients know only that they have to come again, or to look for another. */
-const OF_GROUPS: Partial<Readonly<Record<ErrorCode, number>>> = {
+/** When a coordinator cannot write, group clients only understand codes that make them retry or look up the coordinator again. */
+const GROUP_CODES: Partial<Readonly<Record<ErrorCode, number>>> = {
   BUSY: ERRORS.COORDINATOR_LOAD_IN_PROGRESS.number,
   NOT_LEADER: ERRORS.NOT_COORDINATOR.number,
   NOT_ENOUGH_REPLICAS: KAFKA_CODE.coordinatorNotAvailable,
@@ -55,9 +56,9 @@ const OF_GROUPS: Partial<Readonly<Record<ErrorCode, number>>> = {
   CORRUPT_LOG: KAFKA_CODE.coordinatorNotAvailable,
 }
 
-const OURS: Partial<Readonly<Record<ErrorCode, number>>> = {
+const MAPPED_CODES: Partial<Readonly<Record<ErrorCode, number>>> = {
   UNKNOWN_PARTITION: KAFKA_CODE.unknownTopicOrPartition,
-  // For who named the topic: some clients give up on ids that they have never used.
+  // For requests that identify the topic by name: some clients fail on a topic id error if they never sent an id.
   UNKNOWN_TOPIC_ID: KAFKA_CODE.unknownTopicOrPartition,
   BUSY: KAFKA_CODE.requestTimedOut,
   DISK_FULL: KAFKA_CODE.storageError,
@@ -66,25 +67,25 @@ const OURS: Partial<Readonly<Record<ErrorCode, number>>> = {
   UNAUTHENTICATED: KAFKA_CODE.saslAuthenticationFailed,
 }
 
-const FIRST_OF_OURS = 1000
+const FIRST_TIDEMARK_NUMBER = 1000
 
-export function kafkaCodeOf(error: TidemarkError, subject: Subject = 'data'): number {
+export function kafkaCodeOf(error: TidemarkError, kind: RequestKind = 'data'): number {
   const { code } = error
-  if (code === 'SHUTTING_DOWN' || code === 'UNAVAILABLE') return ELSEWHERE[subject]
-  const ofGroups = subject === 'group' ? OF_GROUPS[code] : undefined
-  if (ofGroups !== undefined) return ofGroups
+  if (code === 'SHUTTING_DOWN' || code === 'UNAVAILABLE') return REDIRECT_CODES[kind]
+  const groupCode = kind === 'group' ? GROUP_CODES[code] : undefined
+  if (groupCode !== undefined) return groupCode
   const { number } = ERRORS[code]
-  return OURS[code] ?? (number < FIRST_OF_OURS ? number : KAFKA_CODE.unknownServerError)
+  return MAPPED_CODES[code] ?? (number < FIRST_TIDEMARK_NUMBER ? number : KAFKA_CODE.unknownServerError)
 }
 
-export interface Outcome {
+export interface ErrorFields {
   readonly errorCode: number
   readonly errorMessage: string | null
 }
 
-/** What became of an entry, with a sentence for people. */
-export function outcomeOf(error: TidemarkError | undefined, subject: Subject = 'admin'): Outcome {
+/** The error code and message for one entry of a response. */
+export function errorFieldsOf(error: TidemarkError | undefined, kind: RequestKind = 'admin'): ErrorFields {
   return error === undefined
     ? { errorCode: KAFKA_CODE.none, errorMessage: null }
-    : { errorCode: kafkaCodeOf(error, subject), errorMessage: error.message }
+    : { errorCode: kafkaCodeOf(error, kind), errorMessage: error.message }
 }

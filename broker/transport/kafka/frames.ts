@@ -1,4 +1,4 @@
-/** Kafka's frames: a length of four bytes, and a request or a response. */
+/** Kafka framing: a 4-byte length followed by a request or a response. */
 import { FrameReader as Reader } from '../../../protocol/frame-reader.ts'
 import { type Draft, codecOf, type Fields } from './schema.ts'
 import { malformed, WireReader, WireWriter } from './wire.ts'
@@ -7,24 +7,24 @@ export { SMALL_FRAME_BYTES } from '../../../protocol/frame-reader.ts'
 
 const LENGTH_BYTES = 4
 
-/** The smallest request: API, version, correlation id and no client id. */
+/** The size of the smallest request: API key, version, correlation id and a null client id. */
 export const REQUEST_BYTES_MIN = 10
 
 export class FrameReader extends Reader {
-  /** `possible`: the fewest and the most bytes that the next frame may have. `hasRoom`: see `Framing`. */
-  constructor(possible: () => readonly [number, number], hasRoom: (bytes: number) => boolean) {
+  /** `sizeLimits` returns the minimum and maximum size of the next frame. For `hasRoom`, see `Framing`. */
+  constructor(sizeLimits: () => readonly [number, number], hasRoom: (bytes: number) => boolean) {
     const lengthIn = (frame: Buffer): number => {
       const bytes = frame.readInt32BE()
-      const [min, max] = possible()
+      const [min, max] = sizeLimits()
       if (bytes >= min && bytes <= max) return bytes
-      throw malformed(`a request claims ${bytes} bytes, possible are ${min} to ${max}`)
+      throw malformed(`the request size is ${bytes} bytes, expected ${min} to ${max}`)
     }
     super({ headerBytes: LENGTH_BYTES, lengthIn, hasRoom })
   }
 }
 
-/** With its length before it: what a client says while it logs in without requests, and what it hears. */
-export function bareToken(frame: Buffer): Buffer {
+/** Prefixes a SASL token with its length, as used in both directions after SaslHandshake v0. */
+export function withLengthPrefix(frame: Buffer): Buffer {
   const size = Buffer.alloc(LENGTH_BYTES)
   size.writeInt32BE(frame.length)
   return Buffer.concat([size, frame])
@@ -37,7 +37,7 @@ export interface RequestHeader {
   readonly clientId: string | undefined
 }
 
-/** Leaves the reader behind what all versions have; a flexible one goes on with tagged fields. */
+/** Reads the header fields that all versions share. In a flexible version, the caller must read the tagged fields that follow. */
 export function readRequestHeader(reader: WireReader): RequestHeader {
   const apiKey = reader.int16()
   const version = reader.int16()
@@ -45,7 +45,7 @@ export function readRequestHeader(reader: WireReader): RequestHeader {
   return { apiKey, version, correlationId, clientId: reader.string(false) || undefined }
 }
 
-/** The whole frame of a response, as buffers one after the other. */
+/** Encodes a response with its length and header, as a list of buffers to write in order. */
 export function responseFrame<const F extends Fields>(
   correlationId: number,
   { fields, version, isFlexible, hasTags }: { fields: F; version: number; isFlexible: boolean; hasTags: boolean },

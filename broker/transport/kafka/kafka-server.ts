@@ -1,4 +1,4 @@
-/** All connections of Kafka clients: what a node loads with the first of them. */
+/** Serves all Kafka connections of a node. The module is loaded when the first Kafka client connects. */
 import type net from 'node:net'
 import type { Log } from '../../../runtime/runtime.ts'
 import type { Broker } from '../../broker.ts'
@@ -21,14 +21,14 @@ export class KafkaServer {
     this.#readBudget = new ReceiveBudget('bytes of Kafka requests being read', config.limits.produceInflightBytesMax, runtime)
   }
 
-  /** `place`: which port of the node it came to. */
-  inject(socket: net.Socket, place: number): void {
+  /** `listenerIndex` identifies the listener that accepted the socket. */
+  inject(socket: net.Socket, listenerIndex: number): void {
     this.#connections.add(socket)
     new KafkaConnection({
       broker: this.#broker,
       log: this.#log,
       socket,
-      arrivedAt: place,
+      arrivedAt: listenerIndex,
       apis: APIS_BY_KEY,
       readBudget: this.#readBudget,
     })

@@ -1,16 +1,16 @@
 /** Counts the requests of Kafka clients, for `/metrics`. */
 import { type Counters, KafkaApiCounters } from '../../limits/counters.ts'
 
-export interface Answered {
+export interface CompletedRequest {
   readonly api: string
   readonly tookMs: number
   readonly receivedBytes: number
   readonly sentBytes: number
-  /** Undefined: the client wanted none. */
+  /** Undefined if the request has no response (acks=0). */
   readonly response: unknown
 }
 
-export function countRequest({ kafka }: Counters, { api, tookMs, receivedBytes, sentBytes, response }: Answered): void {
+export function countRequest({ kafka }: Counters, { api, tookMs, receivedBytes, sentBytes, response }: CompletedRequest): void {
   let counters = kafka.get(api)
   if (counters === undefined) kafka.set(api, (counters = new KafkaApiCounters()))
   counters.latency.observe(tookMs)
@@ -19,7 +19,7 @@ export function countRequest({ kafka }: Counters, { api, tookMs, receivedBytes, 
   if (hasError(response)) counters.failedCount++
 }
 
-/** An error may stand at the top of a response, or with any topic, partition or group in it. */
+/** Searches the whole response, because an error code may be at the top level or in any topic, partition or group. */
 function hasError(value: unknown): boolean {
   if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return false
   if (Array.isArray(value)) return typeof value[0] === 'object' && value.some(hasError)

@@ -1,34 +1,34 @@
-/** The mechanisms by which a Kafka client logs in. Each takes what the client says, message by message, until it knows who that is. */
+/** The server side of the SASL mechanisms. Each processes the client's messages until the client is authenticated. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isScramMechanism, SCRAM_MECHANISMS, type ScramMechanism } from '../../../protocol/scram.ts'
 import type { Login } from '../../access/access-control.ts'
 import type { Guard } from '../../access/guard.ts'
 
-/** They send the password or the token itself. */
-const TELLING = ['PLAIN', 'OAUTHBEARER'] as const
+/** These mechanisms transmit the password or token itself. */
+const CLEARTEXT_MECHANISMS = ['PLAIN', 'OAUTHBEARER'] as const
 
 export interface SaslStep {
-  readonly answer: string
-  /** Undefined: the client has more to say. */
+  readonly serverMessage: string
+  /** Undefined until the exchange is complete. */
   readonly login: Login | undefined
 }
 
 export interface SaslMechanism {
-  /** What the client calls itself, as soon as it has said so. */
+  /** The user name that the client claims, once it has been received. */
   readonly user: string | undefined
-  /** Rejects with `UNAUTHENTICATED`, after which the log-in is over. */
-  hear(message: string): SaslStep | Promise<SaslStep>
+  /** Processes one client message. Rejects with `UNAUTHENTICATED`, which ends the exchange. */
+  evaluate(message: string): SaslStep | Promise<SaslStep>
 }
 
-/** `isPrivate`: nobody else can read what is sent. */
+/** `isPrivate` means that the connection cannot be eavesdropped on. */
 export function mechanismsFor(isPrivate: boolean): readonly string[] {
-  return isPrivate ? [...SCRAM_MECHANISMS, ...TELLING] : SCRAM_MECHANISMS
+  return isPrivate ? [...SCRAM_MECHANISMS, ...CLEARTEXT_MECHANISMS] : SCRAM_MECHANISMS
 }
 
 /** `name` is one of `mechanismsFor`. */
 export function beginSasl(name: string, guard: Guard): SaslMechanism {
   if (isScramMechanism(name)) return scram(name, guard)
-  return name === 'PLAIN' ? new Plain(guard) : { user: undefined, hear: (message) => bearer(message, guard) }
+  return name === 'PLAIN' ? new Plain(guard) : { user: undefined, evaluate: (message) => bearer(message, guard) }
 }
 
 function scram(mechanism: ScramMechanism, { logins }: Guard): SaslMechanism {
@@ -37,18 +37,18 @@ function scram(mechanism: ScramMechanism, { logins }: Guard): SaslMechanism {
     get user() {
       return exchange.user
     },
-    hear(message) {
-      if (!exchange.isBegun) return { answer: exchange.begin(message), login: undefined }
-      const answer = exchange.finish(message)
-      return { answer, login: logins.loginOf(exchange, mechanism) }
+    evaluate(message) {
+      if (!exchange.isStarted) return { serverMessage: exchange.begin(message), login: undefined }
+      const serverMessage = exchange.finish(message)
+      return { serverMessage, login: logins.loginOf(exchange, mechanism) }
     },
   }
 }
 
-/** Whoever has a token and a client that knows only passwords sends it as the password of this user. */
+/** A client that supports only passwords can send a token as the password of this user. */
 const TOKEN_USER = 'token'
 
-/** RFC 4616: as whom, who, and the password. */
+/** RFC 4616: the message is the authorization identity, the user name and the password, separated by NUL. */
 class Plain implements SaslMechanism {
   user: string | undefined
   readonly #guard: Guard
@@ -57,28 +57,28 @@ class Plain implements SaslMechanism {
     this.#guard = guard
   }
 
-  async hear(message: string): Promise<SaslStep> {
-    const [asWhom, user, password, ...more] = message.split('\0')
-    if (!user || !password || more.length > 0) throw malformed('a user and a password are expected, as RFC 4616 has it')
-    if (asWhom !== '' && asWhom !== user) throw malformed('nobody logs in as somebody else')
-    if (user === TOKEN_USER) return { answer: '', login: await this.#guard.checkToken(password) }
+  async evaluate(message: string): Promise<SaslStep> {
+    const [authzid, user, password, ...more] = message.split('\0')
+    if (!user || !password || more.length > 0) throw malformed('expected a user name and a password (RFC 4616)')
+    if (authzid !== '' && authzid !== user) throw malformed('the authorization identity must match the authenticated user')
+    if (user === TOKEN_USER) return { serverMessage: '', login: await this.#guard.checkToken(password) }
     this.user = user
-    return { answer: '', login: await this.#guard.logins.checkPassword(user, password) }
+    return { serverMessage: '', login: await this.#guard.logins.checkPassword(user, password) }
   }
 }
 
-/** RFC 7628: `n,,`, then pairs that each end with 0x01, one of them `auth=Bearer TOKEN`, and 0x01 again. */
+/** RFC 7628: the message is `n,,`, then key-value pairs that each end with 0x01, including `auth=Bearer TOKEN`, and a final 0x01. */
 async function bearer(message: string, guard: Guard): Promise<SaslStep> {
   const [header = '', ...pairs] = message.split('\x01')
-  const asWhom = /^n,(?:a=([^,]*))?,$/.exec(header)
+  const authzid = /^n,(?:a=([^,]*))?,$/.exec(header)
   const [, token] = /^auth=Bearer +([^ ]+)$/i.exec(pairs.find((pair) => /^auth=/i.test(pair)) ?? '') ?? []
-  const isWhole = pairs.length > 2 && pairs.slice(-2).join('') === ''
-  if (asWhom === null || token === undefined || !isWhole) throw malformed('a token is expected, as RFC 7628 has it')
+  const isTerminated = pairs.length > 2 && pairs.slice(-2).join('') === ''
+  if (authzid === null || token === undefined || !isTerminated) throw malformed('expected a bearer token (RFC 7628)')
   const login = await guard.checkToken(token)
-  if (asWhom[1] && asWhom[1] !== login.user) throw malformed('nobody logs in as somebody else')
-  return { answer: '', login }
+  if (authzid[1] && authzid[1] !== login.user) throw malformed('the authorization identity must match the authenticated user')
+  return { serverMessage: '', login }
 }
 
 function malformed(problem: string): TidemarkError {
-  return new TidemarkError('UNAUTHENTICATED', `the log-in is broken: ${problem}`, { outcome: 'failed' })
+  return new TidemarkError('UNAUTHENTICATED', `invalid SASL message: ${problem}`, { outcome: 'failed' })
 }

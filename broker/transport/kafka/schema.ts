@@ -1,16 +1,15 @@
 /**
- * Kafka's messages as data, and what is made of them: the TypeScript type of each, and a codec per version.
+ * A notation for Kafka message schemas, from which the TypeScript types and a codec per version are derived.
  *
  * ```ts
  * { groupId: 'string', memberId: 'string? 3+', rackId: 'string? 11+', epoch: 'int32 9+ = -1' }
  * ```
  *
- * A field is a line: its type, `?` if it may be null, the versions that have it (`3+`, `0-7`), `tagN` if it is a tagged field, and its
- * default. An array is `[element]`, with a rule of its own `['? 1+', element]`. A structure is an object; its own rule stands under `$`:
- * `{ $: '12+ tag0', … }`.
+ * A field's rule is its type, `?` if it is nullable, the versions that have it (`3+`, `0-7`), `tagN` for a tagged field, and its default.
+ * An array is `[element]`, or `['? 1+', element]` with a rule. A struct is an object, with its own rule under `$`: `{ $: '12+ tag0', … }`.
  *
- * A version that lacks a field reads its default: what the schema says, else null, nothing or 0. Writing leaves it out.
- * What may be null is so in all versions.
+ * In a version that lacks a field, the field is not written, and it is read as its default: the value in the schema, or else null, empty or
+ * 0. A nullable field is nullable in all versions.
  */
 import { invariant } from '../../../runtime/invariant.ts'
 import { malformed, type WireReader, WireWriter } from './wire.ts'
@@ -26,7 +25,7 @@ interface Scalars {
   float64: number
   string: string
   bytes: Buffer
-  /** Record batches. Written from the buffers they lie in. */
+  /** Record batches. They are written from a list of buffers, without concatenating them. */
   records: Buffer
   /** 22 characters of URL-safe base64. */
   uuid: string
@@ -39,7 +38,7 @@ export interface Fields {
 
 export interface Schema {
   readonly key: number
-  /** The first version with compact lengths and tagged fields; infinity: none. */
+  /** The first version with compact lengths and tagged fields. Infinity if there is none. */
   readonly flexible: number
   readonly request: Fields
   readonly response: Fields
@@ -53,7 +52,7 @@ type Flat<T> = { [Name in keyof T]: T[Name] }
 
 type ReadScalar<Rule extends string> = Plain<TypeOf<Rule>> extends infer Name extends keyof Scalars ? Scalars[Name] | OrNull<Rule> : never
 
-/** What is read. */
+/** The type of a decoded message. */
 export type Message<F> = F extends string
   ? ReadScalar<F>
   : F extends readonly [infer Element]
@@ -74,7 +73,7 @@ type RuleOf<F> = F extends string
 type IsOptional<F> = RuleOf<F> extends `${string}= ${string}` | `${string}tag${string}` | `${string}?${string}` ? true : false
 type Optional<F> = { [Name in Named<F>]: IsOptional<F[Name]> extends true ? Name : never }[Named<F>]
 
-/** What is written: a field that is tagged, that may be null or that has a default may be left out. */
+/** The type of a message to encode. Fields that are tagged, nullable or have a default are optional. */
 export type Draft<F> = F extends string
   ? WrittenScalar<F>
   : F extends readonly [infer Element]
@@ -92,9 +91,9 @@ export interface Codec<F> {
   write(writer: WireWriter, message: Draft<F>): void
 }
 
-/** The same for any type, as it is put together. */
+/** An untyped codec, from which the codecs of structs and arrays are composed. */
 interface AnyCodec {
-  /** The fewest bytes that a value has. */
+  /** The minimum encoded size of a value. */
   readonly bytesMin: number
   read(reader: WireReader): unknown
   write(writer: WireWriter, value: unknown): void
@@ -113,7 +112,7 @@ const RULE = /^([a-z]+\d*)?(\?)?(?:(?:^| )(\d+)(?:\+|-(\d+)))?(?: tag(\d+))?(?: 
 
 function ruleOf(text: string): Rule {
   const parts = RULE.exec(text)
-  invariant(parts !== null, `the rule ${JSON.stringify(text)} of a schema cannot be read`)
+  invariant(parts !== null, `cannot parse the schema rule ${JSON.stringify(text)}`)
   const [, type = '', nullable, from, to, tag, fallback] = parts
   return {
     type,
@@ -138,7 +137,7 @@ function isArray(field: Field): field is readonly [Field] | readonly [string, Fi
 
 const codecs = new WeakMap<Fields, AnyCodec[]>()
 
-/** Made once for each version. */
+/** Returns the codec for one version of a message. Codecs are cached. */
 export function codecOf<const F extends Fields>(fields: F, version: number, isFlexible: boolean): Codec<F> {
   let versions = codecs.get(fields)
   if (versions === undefined) codecs.set(fields, (versions = []))
@@ -195,7 +194,7 @@ function writeTags(
   message: Readonly<Record<string, unknown>>,
   tagged: readonly (Member & { readonly tag: number })[],
 ): void {
-  const present = tagged.filter(({ name, fallback }) => message[name] !== undefined && !isSame(message[name], fallback))
+  const present = tagged.filter(({ name, fallback }) => message[name] !== undefined && !equalsDefault(message[name], fallback))
   writer.uvarint(present.length)
   for (const { name, codec, tag } of present) {
     const field = new WireWriter()
@@ -204,12 +203,12 @@ function writeTags(
   }
 }
 
-/** A tagged field that has its default is not sent. */
-function isSame(value: unknown, fallback: unknown): boolean {
+/** Compares a value with its default. A tagged field that equals its default is omitted. */
+function equalsDefault(value: unknown, fallback: unknown): boolean {
   if (value === fallback) return true
   if (Array.isArray(value)) return value.length === 0 && Array.isArray(fallback)
   if (typeof value !== 'object' || value === null || typeof fallback !== 'object' || fallback === null) return false
-  return Object.entries(fallback).every(([name, one]) => isSame((value as Readonly<Record<string, unknown>>)[name], one))
+  return Object.entries(fallback).every(([name, one]) => equalsDefault((value as Readonly<Record<string, unknown>>)[name], one))
 }
 
 function fallbackOf(field: Field, { type, isNullable, fallback }: Rule): unknown {
@@ -238,7 +237,7 @@ function arrayCodec(element: AnyCodec, { isNullable }: Rule, { isFlexible }: Enc
     bytesMin: isFlexible ? 1 : 4,
     read(reader) {
       const count = reader.arrayLength(isFlexible, elementBytesMin)
-      if (count < 0) return isNullable ? null : refuseNull('an array')
+      if (count < 0) return isNullable ? null : throwUnexpectedNull('an array')
       const elements: unknown[] = []
       for (let index = 0; index < count; index++) elements.push(element.read(reader))
       return elements
@@ -251,7 +250,7 @@ function arrayCodec(element: AnyCodec, { isNullable }: Rule, { isFlexible }: Enc
   }
 }
 
-/** A byte before it says whether it is there: 1, or -1 for null. */
+/** A nullable struct is preceded by one byte: 1 if it is present, -1 for null. */
 function nullableStruct(struct: AnyCodec): AnyCodec {
   return {
     bytesMin: 1,
@@ -270,7 +269,7 @@ interface ScalarKind {
   write(writer: WireWriter, value: never, isFlexible: boolean): void
 }
 
-/** The id of nothing. */
+/** Kafka's zero UUID, which means "no id". */
 export const NO_ID = 'AAAAAAAAAAAAAAAAAAAAAA'
 
 const SCALARS: Readonly<Record<keyof Scalars, ScalarKind>> = {
@@ -314,12 +313,12 @@ function scalarCodec({ type, isNullable }: Rule, { isFlexible }: Encoding): AnyC
     bytesMin: kind.bytesMin(isFlexible),
     read(reader) {
       const value = kind.read(reader, isFlexible)
-      return value === null && !isNullable ? refuseNull(`a field of type ${type}`) : value
+      return value === null && !isNullable ? throwUnexpectedNull(`a field of type ${type}`) : value
     },
     write: (writer, value) => kind.write(writer, value as never, isFlexible),
   }
 }
 
-function refuseNull(what: string): never {
-  throw malformed(`${what} is null and may not be`)
+function throwUnexpectedNull(what: string): never {
+  throw malformed(`${what} is null but is not nullable`)
 }

@@ -1,8 +1,8 @@
 /**
- * Names and values of settings as Kafka's tools know them, both ways.
+ * Converts setting names and values between tidemark's format and Kafka's.
  *
- * tidemark writes `7d`, `unlimited` and `create` where Kafka has `604800000`, `-1` and `CreateTime`. Tools send one form or the other, and
- * compare what they get with what they want, so they always get Kafka's. Clients of ours see their own.
+ * tidemark uses `7d`, `unlimited` and `create` where Kafka uses `604800000`, `-1` and `CreateTime`. Kafka tools may send either form. They
+ * always receive Kafka's, because they compare the described value with the desired one. tidemark clients receive tidemark's form.
  */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { storedConfigs } from '../../../controller/metadata/node-configs.ts'
@@ -16,7 +16,10 @@ import { formatDuration, formatSize, parseDuration, parseSize } from '../../../p
 import type { ConfigSourceEntry, NodeConfig } from '../../config/config.ts'
 import { NODE_SETTINGS } from '../../config/node-settings.ts'
 
-/** Kafka's clients choose the partition of a key by themselves, most of them so. Clients of ours then follow them. */
+/**
+ * Settings of a topic created by a Kafka client. Most Kafka clients partition keys with murmur2, and this makes tidemark clients do the
+ * same.
+ */
 export const CREATED_WITH = { partitioner: 'murmur2' } as const
 
 export const CONFIG_SOURCE = { topic: 1, dynamicNode: 2, cluster: 3, node: 4, default: 5, group: 8 } as const
@@ -48,7 +51,7 @@ function unlimitedOf(key: string): string {
   return MINUS_ONE_IS_UNLIMITED.has(key) ? '-1' : LONG_MAX
 }
 
-/** A stored value as Kafka writes it. This is the value as given, which may differ from the effective one. */
+/** Converts a stored value to Kafka's format. This is the configured value, which may differ from the effective one. */
 export function toKafkaValue(key: string, stored: string): string {
   const text = normalized(key, stored)
   const { type, kafkaValues } = settingOf(key) ?? {}
@@ -57,7 +60,7 @@ export function toKafkaValue(key: string, stored: string): string {
   return String(parseJavaLong(text) ?? (type.kind === 'duration' ? parseDuration(text, key) : parseSize(text, key)))
 }
 
-/** The same value as tidemark writes it. An invalid value is returned as it is, and rejected where settings are validated. */
+/** Converts a value to tidemark's format. An invalid value is returned unchanged, and rejected later when settings are validated. */
 export function fromKafkaValue(key: string, value: string): string {
   const text = normalized(key, value)
   const { type, kafkaValues = {} } = settingOf(key) ?? {}
@@ -70,7 +73,7 @@ export function fromKafkaValue(key: string, value: string): string {
 /** Removes the variations that Kafka ignores: whitespace, the case of booleans, and plus signs and leading zeros of integers. */
 function normalized(key: string, value: string): string {
   const text = value.trim()
-  switch (aboutOf(key).configType) {
+  switch (infoOf(key).configType) {
     case CONFIG_TYPE.boolean:
       return text.toLowerCase()
     case CONFIG_TYPE.list:
@@ -91,11 +94,11 @@ function settingOf(key: string): Setting | undefined {
   return Object.hasOwn(TOPIC_SETTINGS, key) ? TOPIC_SETTINGS[key] : clusterSetting(key)
 }
 
-interface About extends Pick<KafkaConfig, 'configType' | 'documentation'> {
+interface SettingInfo extends Pick<KafkaConfig, 'configType' | 'documentation'> {
   readonly defaultText: string | undefined
 }
 
-function aboutOf(key: string): About {
+function infoOf(key: string): SettingInfo {
   const setting = settingOf(key)
   if (setting !== undefined)
     return { configType: typeOf(setting), documentation: setting.text, defaultText: setting.defaultText || undefined }
@@ -128,7 +131,7 @@ function synonym(key: string, name: string, text: string | undefined, source: nu
 
 /** The setting with the value and source of its first synonym; empty if it has no value at all. */
 function described(key: string, name: string, synonyms: readonly Synonym[]): KafkaConfig[] {
-  const { configType, documentation } = aboutOf(key)
+  const { configType, documentation } = infoOf(key)
   return synonyms.slice(0, 1).map(({ value, source }) => ({
     name,
     value,
@@ -150,7 +153,7 @@ export function describeTopicConfigs({ own, cluster, builtIn }: ConfigLayers): K
     const synonyms = [
       ...synonym(key, key, own[key], CONFIG_SOURCE.topic),
       ...synonym(key, brokerName ?? key, cluster[key], CONFIG_SOURCE.cluster),
-      ...synonym(key, brokerName ?? key, builtIn[key] ?? aboutOf(key).defaultText, CONFIG_SOURCE.default),
+      ...synonym(key, brokerName ?? key, builtIn[key] ?? infoOf(key).defaultText, CONFIG_SOURCE.default),
     ]
     return described(key, key, synonyms).map((config) => ({
       ...config,
@@ -162,7 +165,7 @@ export function describeTopicConfigs({ own, cluster, builtIn }: ConfigLayers): K
   })
 }
 
-/** All settings of a group, from those that differ from their default. */
+/** Describes all settings of a group. `configs` holds those that differ from their default. */
 export function describeGroupConfigs(configs: Readonly<Record<string, string>>): KafkaConfig[] {
   return Object.entries(GROUP_SETTINGS).flatMap(([key, { defaultText }]) => {
     const source = configs[key] === undefined ? CONFIG_SOURCE.default : CONFIG_SOURCE.group
@@ -171,7 +174,7 @@ export function describeGroupConfigs(configs: Readonly<Record<string, string>>):
 }
 
 interface NodeRow {
-  /** As it is called here. */
+  /** The name of the setting in tidemark. */
   readonly key: string
   readonly configType: number
   valueOf(config: NodeConfig): unknown
@@ -188,7 +191,7 @@ const NODE_ROWS: Readonly<Record<string, NodeRow>> = {
   'num.partitions': { key: 'default_partitions', configType: CONFIG_TYPE.integer, valueOf: (config) => config.defaultPartitions },
 }
 
-/** The configuration of the node that answers. `entries` say which settings were given. */
+/** The static configuration of this node. `entries` identify the settings that were set explicitly. */
 export function staticNodeConfigs(config: NodeConfig, entries: readonly ConfigSourceEntry[]): KafkaConfig[] {
   const given = new Set(entries.filter(({ source }) => source !== 'default').map(({ key }) => key))
   return Object.entries(NODE_ROWS).map(([name, { key, configType, valueOf }]) => {
@@ -212,7 +215,7 @@ export function describeNodeConfigs(image: MetadataImage, nodeId: number, static
     return described(key, name, [
       ...synonym(key, name, own[key], CONFIG_SOURCE.dynamicNode),
       ...synonym(key, name, image.clusterConfigs[key], CONFIG_SOURCE.cluster),
-      ...(statics.find((config) => config.name === name)?.synonyms ?? synonym(key, name, aboutOf(key).defaultText, CONFIG_SOURCE.default)),
+      ...(statics.find((config) => config.name === name)?.synonyms ?? synonym(key, name, infoOf(key).defaultText, CONFIG_SOURCE.default)),
     ])
   })
   return [...statics.filter(({ name }) => clusterSetting(name) === undefined), ...dynamic].sort(byName)

@@ -1,17 +1,20 @@
 /**
- * Kafka's primitive types: read from one frame, written as pieces.
+ * Reads and writes the primitive types of the Kafka protocol. All numbers are big-endian.
  *
- * A count or a length is compared with the bytes that are left before anything is made of it. Bytes are handed out as slices of the frame
- * and taken in as they are; only what is small is copied. All numbers are big-endian.
+ * Every count and length is checked against the remaining bytes before anything is allocated. Byte fields are read as slices of the frame
+ * and written by reference; only small ones are copied.
  *
- * In a flexible version the length of a string, of bytes and of an array is an unsigned varint and one more than the length: 0 is null.
+ * In a flexible version, the length of a string, a byte field or an array is encoded as an unsigned varint of length + 1, and 0 means null.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 
-/** Of all arrays of a message together, and its tagged fields: no client asks about more, and each costs far more memory than it has bytes. */
+/**
+ * Limits the total number of array elements and tagged fields in a message. No client sends more, and a decoded element takes far more
+ * memory than its encoding.
+ */
 const ELEMENTS_MAX = 200_000
 
-/** What fits into the length of an inflexible version; later ones allow no more. */
+/** The maximum of the int16 length in non-flexible versions. Flexible versions have the same limit. */
 const STRING_BYTES_MAX = 2 ** 15 - 1
 
 const TWO_32 = 0x1_0000_0000
@@ -48,7 +51,7 @@ export class WireReader {
     return this.#buffer.readInt32BE(this.#skip(4))
   }
 
-  /** Beyond 2^53 it is the nearest safe integer: no offset, id or time of ours is that large. */
+  /** Clamps to the safe integer range. No tidemark offset, id or timestamp exceeds it. */
   int64(): number {
     const at = this.#skip(8)
     const value = this.#buffer.readInt32BE(at) * TWO_32 + this.#buffer.readUInt32BE(at + 4)
@@ -79,7 +82,7 @@ export class WireReader {
   string(isFlexible: boolean): string | null {
     const length = isFlexible ? this.uvarint() - 1 : this.int16()
     if (length < 0) return null
-    if (length > STRING_BYTES_MAX) throw malformed(`a string claims ${length} bytes, possible are ${STRING_BYTES_MAX}`)
+    if (length > STRING_BYTES_MAX) throw malformed(`a string has a length of ${length} bytes, the maximum is ${STRING_BYTES_MAX}`)
     const at = this.#skip(length)
     return this.#buffer.toString('utf8', at, at + length)
   }
@@ -90,17 +93,17 @@ export class WireReader {
     return length < 0 ? null : this.#slice(length)
   }
 
-  /** How many elements an array has, each of at least `elementBytesMin`; -1: it is null. */
+  /** Reads the element count of an array, or -1 for null. Each element must occupy at least `elementBytesMin` bytes. */
   arrayLength(isFlexible: boolean, elementBytesMin: number): number {
     const count = isFlexible ? this.uvarint() - 1 : this.int32()
     if (count < 0) return -1
     if (count * elementBytesMin > this.bytesLeft)
-      throw malformed(`an array claims ${count} elements, which do not fit into the ${this.bytesLeft} bytes that are left`)
+      throw malformed(`an array of ${count} elements does not fit in the remaining ${this.bytesLeft} bytes`)
     this.#countElements(count)
     return count
   }
 
-  /** Calls `read` for each tagged field, which may read it; what it leaves is skipped. */
+  /** Calls `read` for each tagged field. Any bytes of the field that it does not consume are skipped. */
   tags(read: (tag: number) => void): void {
     const count = this.uvarint()
     this.#countElements(count)
@@ -109,7 +112,7 @@ export class WireReader {
       const size = this.uvarint()
       const outerEnd = this.#end
       const fieldEnd = this.#position + size
-      if (fieldEnd > outerEnd) throw malformed(`tagged field ${tag} claims ${size} bytes, ${this.bytesLeft} are left`)
+      if (fieldEnd > outerEnd) throw malformed(`tagged field ${tag} of ${size} bytes does not fit in the remaining ${this.bytesLeft} bytes`)
       this.#end = fieldEnd
       read(tag)
       this.#position = fieldEnd
@@ -127,16 +130,16 @@ export class WireReader {
     return this.#buffer.subarray(at, at + length)
   }
 
-  /** Moves on by `bytes` and returns where it was. */
+  /** Advances by `bytes` and returns the previous position. */
   #skip(bytes: number): number {
     const at = this.#position
-    if (bytes > this.#end - at) throw malformed(`a field of ${bytes} bytes begins where ${this.#end - at} are left`)
+    if (bytes > this.#end - at) throw malformed(`a field of ${bytes} bytes does not fit in the remaining ${this.#end - at} bytes`)
     this.#position = at + bytes
     return at
   }
 }
 
-/** A buffer of its own costs about as much as copying so many bytes. */
+/** Smaller buffers are copied, because writing a separate buffer costs about as much as copying this many bytes. */
 const COPIED_BELOW_BYTES = 1024
 
 const FIRST_BYTES = 256
@@ -145,7 +148,7 @@ const CHUNK_BYTES_MAX = 64 * 1024
 export class WireWriter {
   readonly #pieces: Buffer[] = []
   #buffer: Buffer = Buffer.allocUnsafe(FIRST_BYTES)
-  /** Where the piece begins that is being written. */
+  /** The start of the current piece in `#buffer`. */
   #start = 0
   #position = 0
   #finishedBytes = 0
@@ -155,52 +158,52 @@ export class WireWriter {
   }
 
   int8(value: number): void {
-    const at = this.#room(1)
+    const at = this.#reserve(1)
     this.#buffer.writeInt8(value, at)
   }
 
   int16(value: number): void {
-    const at = this.#room(2)
+    const at = this.#reserve(2)
     this.#buffer.writeInt16BE(value, at)
   }
 
   uint16(value: number): void {
-    const at = this.#room(2)
+    const at = this.#reserve(2)
     this.#buffer.writeUInt16BE(value, at)
   }
 
   int32(value: number): void {
-    const at = this.#room(4)
+    const at = this.#reserve(4)
     this.#buffer.writeInt32BE(value, at)
   }
 
   /** A safe integer. */
   int64(value: number): void {
     const high = Math.floor(value / TWO_32)
-    const at = this.#room(8)
+    const at = this.#reserve(8)
     this.#buffer.writeInt32BE(high, at)
     this.#buffer.writeUInt32BE(value - high * TWO_32, at + 4)
   }
 
   float64(value: number): void {
-    const at = this.#room(8)
+    const at = this.#reserve(8)
     this.#buffer.writeDoubleBE(value, at)
   }
 
   uvarint(value: number): void {
     let left = value
     while (left >= 0x80) {
-      const at = this.#room(1)
+      const at = this.#reserve(1)
       this.#buffer[at] = (left % 128) | 0x80
       left = Math.floor(left / 128)
     }
-    const at = this.#room(1)
+    const at = this.#reserve(1)
     this.#buffer[at] = left
   }
 
   uuid(value: string): void {
-    const at = this.#room(16)
-    // An id that is shorter must not let through what lay in the memory before.
+    const at = this.#reserve(16)
+    // Zero first, so that a short id cannot leak uninitialized memory.
     this.#buffer.fill(0, at, at + 16)
     this.#buffer.write(value, at, 16, 'base64url')
   }
@@ -210,11 +213,11 @@ export class WireWriter {
     if (isFlexible) this.uvarint(length + 1)
     else this.int16(length)
     if (value === null) return
-    const at = this.#room(length)
+    const at = this.#reserve(length)
     this.#buffer.write(value, at, length, 'utf8')
   }
 
-  /** One value of several buffers; they must not change until they are sent. */
+  /** Writes several buffers as one value. They must not be modified until they have been sent. */
   bytes(value: readonly Buffer[] | null, isFlexible: boolean): void {
     const length = value === null ? -1 : value.reduce((sum, part) => sum + part.length, 0)
     if (isFlexible) this.uvarint(length + 1)
@@ -222,7 +225,7 @@ export class WireWriter {
     for (const part of value ?? []) this.#append(part)
   }
 
-  /** -1: null. */
+  /** A count of -1 means null. */
   arrayLength(count: number, isFlexible: boolean): void {
     if (isFlexible) this.uvarint(count + 1)
     else this.int32(count)
@@ -234,7 +237,7 @@ export class WireWriter {
     for (const piece of field.finish()) this.#append(piece)
   }
 
-  /** What was written, as buffers one after the other. Nothing may be written afterwards. */
+  /** Returns the written bytes as a list of buffers. The writer must not be used afterwards. */
   finish(): readonly Buffer[] {
     this.#endPiece()
     return this.#pieces
@@ -242,7 +245,7 @@ export class WireWriter {
 
   #append(part: Buffer): void {
     if (part.length < COPIED_BELOW_BYTES) {
-      const at = this.#room(part.length)
+      const at = this.#reserve(part.length)
       part.copy(this.#buffer, at)
       return
     }
@@ -251,7 +254,7 @@ export class WireWriter {
     this.#finishedBytes += part.length
   }
 
-  #room(bytes: number): number {
+  #reserve(bytes: number): number {
     if (this.#position + bytes > this.#buffer.length) {
       this.#endPiece()
       this.#buffer = Buffer.allocUnsafe(Math.max(bytes, Math.min(4 * this.#buffer.length, CHUNK_BYTES_MAX)))
@@ -271,7 +274,7 @@ export class WireWriter {
   }
 }
 
-/** What a frame cannot be. Whoever sent it does not speak Kafka's protocol, or not this version of it. */
+/** The error for a frame that violates the Kafka protocol or the requested version of it. */
 export function malformed(detail: string): TidemarkError {
   return new TidemarkError('INVALID_REQUEST', detail)
 }

@@ -33,7 +33,7 @@ it('the administrator opens the console with the certificate or a token, and nod
     await withToken.getByRole('button', { name: 'Log in' }).click()
   }
   await logIn('tmk_unknown')
-  await withToken.getByRole('alert').getByText('no such token').waitFor()
+  await withToken.getByRole('alert').getByText('unknown token').waitFor()
   await logIn(` ${await tm.admin.users.createToken('admin', 'console')} `)
   await withToken.getByRole('link', { name: 'orders' }).waitFor()
   await expectConsole(withToken)

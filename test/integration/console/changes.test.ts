@@ -177,7 +177,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await dialog.getByRole('alert').getByText('no topic named "day"').waitFor()
     await dialog.getByLabel('Topic').fill('days')
     await dialog.getByLabel('Cron').fill('30 2 1 1')
-    await dialog.getByRole('alert').getByText('is no cron line').waitFor()
+    await dialog.getByRole('alert').getByText('invalid cron expression').waitFor()
     await dialog.getByLabel('Cron').fill('30 2 1 1 *')
     await dialog.getByLabel('Time zone').fill('Europe/Berlin')
     // An hour earlier in UTC, which is where the browser is.

@@ -33,7 +33,7 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['#/queues/orders/mailers?tab=partitions', 'Start offset'],
   ['#/queues?tab=schedules', 'nightly'],
   ['#/webhooks', 'invoices'],
-  ['#/webhooks/invoices', 'answered 422: no total'],
+  ['#/webhooks/invoices', 'HTTP 422: no total'],
   ['#/cluster', 'leader'],
   ['#/cluster?tab=moves', 'No reassignments in progress.'],
   ['#/cluster?tab=settings', 'data_dir'],

@@ -128,7 +128,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       return { status: response.status, text: await response.text() }
     }
     expect(await ask({})).toMatchObject({ status: 200, text: expect.stringContaining('"allowed":true') })
-    expect(await ask({ operation: 'raed' })).toMatchObject({ status: 400, text: expect.stringContaining('no operation') })
+    expect(await ask({ operation: 'raed' })).toMatchObject({ status: 400, text: expect.stringContaining('unknown operation') })
   })
 
   it('says how to turn the audit on where it is off', async (context) => {

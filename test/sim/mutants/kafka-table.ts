@@ -12,12 +12,12 @@ export const KAFKA_MUTANTS: readonly Mutant[] = [
   {
     id: 'P02',
     what: 'responses to a Kafka client leave as soon as they are there',
-    file: 'broker/transport/kafka/connection.ts',
-    find: `    while (this.#inHand[0]?.isSettled === true) {
-      const { frame, pending } = this.#inHand.shift() as Begun\n`,
-    replace: `    for (const begun of this.#inHand.filter(({ isSettled }) => isSettled)) {
-      this.#inHand.splice(this.#inHand.indexOf(begun), 1)
-      const { frame, pending } = begun\n`,
+    file: 'broker/transport/kafka/response-queue.ts',
+    find: `    while (this.#entries[0]?.isComplete === true) {
+      const { frame, pending } = this.#entries.shift() as InFlight\n`,
+    replace: `    for (const entry of this.#entries.filter(({ isComplete }) => isComplete)) {
+      this.#entries.splice(this.#entries.indexOf(entry), 1)
+      const { frame, pending } = entry\n`,
   },
   {
     id: 'P03',

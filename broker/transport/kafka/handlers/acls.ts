@@ -1,11 +1,11 @@
-/** DescribeAcls, CreateAcls and DeleteAcls: the rules of who may do what, for Kafka's tools. */
+/** DescribeAcls, CreateAcls and DeleteAcls. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { Acl } from '../../../../controller/metadata/access.ts'
 import { onlyAllowed } from '../../../access/only-allowed.ts'
 import { type AclFilter, createAcls, describeAcls, removeAcls } from '../../../access/operations/acls.ts'
-import { ANY, OPERATIONS, RESOURCE_TYPES, wordOf } from '../access-numbers.ts'
-import type { Call } from '../connection.ts'
-import { outcomeOf } from '../errors.ts'
+import { ANY, OPERATIONS, RESOURCE_TYPES, nameOfCode } from '../access-numbers.ts'
+import type { KafkaCall } from '../call.ts'
+import { errorFieldsOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { CREATE_ACLS, DELETE_ACLS, DESCRIBE_ACLS } from '../schemas/access.ts'
 
@@ -31,71 +31,71 @@ type Filter = Message<typeof DESCRIBE_ACLS.request>
 type Creation = Message<typeof CREATE_ACLS.request>['creations'][number]
 type Described = Draft<typeof DESCRIBE_ACLS.response>
 
-export async function handleDescribeAcls({ broker, context }: Call, filter: Filter): Promise<Described> {
+export async function handleDescribeAcls({ broker, context }: KafkaCall, filter: Filter): Promise<Described> {
   try {
-    const problem = problemOfFilter(filter)
+    const problem = validateFilter(filter)
     if (problem !== undefined) throw problem
-    const acls = (await describeAcls(context, broker, filterOf(filter))).map(numbersOf)
+    const acls = (await describeAcls(context, broker, filterOf(filter))).map(toKafkaAcl)
     const byResource = Map.groupBy(acls, ({ resourceType, resourceName, patternType }) => `${resourceType} ${patternType} ${resourceName}`)
     const resources = [...byResource.values()].map((same) => ({ ...(same[0] as (typeof same)[number]), acls: same }))
-    return { ...outcomeOf(undefined), resources }
+    return { ...errorFieldsOf(undefined), resources }
   } catch (error) {
-    return { ...outcomeOf(TidemarkError.from(error)), resources: [] }
+    return { ...errorFieldsOf(TidemarkError.from(error)), resources: [] }
   }
 }
 
 export async function handleCreateAcls(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { creations }: Message<typeof CREATE_ACLS.request>,
 ): Promise<Draft<typeof CREATE_ACLS.response>> {
   try {
     const results = await onlyAllowed(
       creations,
-      problemOfCreation,
-      (sound) => createAcls(context, broker, sound.map(aclOf)),
+      validateCreation,
+      (valid) => createAcls(context, broker, valid.map(aclOf)),
       (_, error) => ({ error }),
     )
-    return { results: results.map(({ error }) => outcomeOf(error)) }
+    return { results: results.map(({ error }) => errorFieldsOf(error)) }
   } catch (error) {
-    return { results: creations.map(() => outcomeOf(TidemarkError.from(error))) }
+    return { results: creations.map(() => errorFieldsOf(TidemarkError.from(error))) }
   }
 }
 
 export async function handleDeleteAcls(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { filters }: Message<typeof DELETE_ACLS.request>,
 ): Promise<Draft<typeof DELETE_ACLS.response>> {
   try {
     const results = await onlyAllowed(
       filters,
-      problemOfFilter,
-      (sound) => removeAcls(context, broker, sound.map(filterOf)),
+      validateFilter,
+      (valid) => removeAcls(context, broker, valid.map(filterOf)),
       (_, error) => ({ error, removed: [] }),
     )
     return {
       filterResults: results.map(({ error, removed }) => ({
-        ...outcomeOf(error),
-        matchingAcls: removed.map((acl) => ({ ...outcomeOf(undefined), ...numbersOf(acl) })),
+        ...errorFieldsOf(error),
+        matchingAcls: removed.map((acl) => ({ ...errorFieldsOf(undefined), ...toKafkaAcl(acl) })),
       })),
     }
   } catch (error) {
-    return { filterResults: filters.map(() => ({ ...outcomeOf(TidemarkError.from(error)), matchingAcls: [] })) }
+    return { filterResults: filters.map(() => ({ ...errorFieldsOf(TidemarkError.from(error)), matchingAcls: [] })) }
   }
 }
 
-function problemOfFilter({ patternTypeFilter, permissionType }: Filter): TidemarkError | undefined {
-  if (!PATTERNS.has(patternTypeFilter)) return new TidemarkError('INVALID_REQUEST', `there is no pattern type ${patternTypeFilter}`)
-  return PERMISSIONS.has(permissionType) ? undefined : noPermission(permissionType)
+function validateFilter({ patternTypeFilter, permissionType }: Filter): TidemarkError | undefined {
+  if (!PATTERNS.has(patternTypeFilter)) return new TidemarkError('INVALID_REQUEST', `unknown ACL pattern type ${patternTypeFilter}`)
+  return PERMISSIONS.has(permissionType) ? undefined : invalidPermissionType(permissionType)
 }
 
-function problemOfCreation({ patternType, permissionType }: Creation): TidemarkError | undefined {
+function validateCreation({ patternType, permissionType }: Creation): TidemarkError | undefined {
   if (patternType !== LITERAL && patternType !== PREFIXED)
-    return new TidemarkError('INVALID_REQUEST', 'a rule is about the resource of a name, or about those whose names begin with it')
-  return permissionType === ALLOW || permissionType === DENY ? undefined : noPermission(permissionType)
+    return new TidemarkError('INVALID_REQUEST', 'the pattern type of an ACL must be LITERAL or PREFIXED')
+  return permissionType === ALLOW || permissionType === DENY ? undefined : invalidPermissionType(permissionType)
 }
 
-function noPermission(number: number): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', `a rule allows or denies, and ${number} is neither`)
+function invalidPermissionType(number: number): TidemarkError {
+  return new TidemarkError('INVALID_REQUEST', `invalid ACL permission type ${number}: expected ALLOW or DENY`)
 }
 
 function filterOf(filter: Filter): AclFilter {
@@ -103,8 +103,8 @@ function filterOf(filter: Filter): AclFilter {
   return {
     principal: principalFilter ?? undefined,
     host: hostFilter ?? undefined,
-    operation: operation === ANY ? undefined : wordOf(OPERATIONS, operation),
-    resourceType: resourceTypeFilter === ANY ? undefined : wordOf(RESOURCE_TYPES, resourceTypeFilter),
+    operation: operation === ANY ? undefined : nameOfCode(OPERATIONS, operation),
+    resourceType: resourceTypeFilter === ANY ? undefined : nameOfCode(RESOURCE_TYPES, resourceTypeFilter),
     resourceName: resourceNameFilter ?? undefined,
     pattern: PATTERNS.get(patternTypeFilter),
     denied: PERMISSIONS.get(permissionType),
@@ -115,15 +115,15 @@ function aclOf({ resourceType, resourceName, patternType, principal, host, opera
   return {
     principal,
     host,
-    operation: wordOf(OPERATIONS, operation),
-    resourceType: wordOf(RESOURCE_TYPES, resourceType),
+    operation: nameOfCode(OPERATIONS, operation),
+    resourceType: nameOfCode(RESOURCE_TYPES, resourceType),
     resourceName,
     prefixed: patternType === PREFIXED,
     denied: permissionType === DENY,
   }
 }
 
-function numbersOf({ principal, host, operation, resourceType, resourceName, prefixed, denied }: Acl): Creation {
+function toKafkaAcl({ principal, host, operation, resourceType, resourceName, prefixed, denied }: Acl): Creation {
   return {
     principal,
     host,

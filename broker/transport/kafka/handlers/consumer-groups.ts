@@ -1,37 +1,37 @@
-/** Groups of the newer protocol of Kafka's consumers: ConsumerGroupHeartbeat and ConsumerGroupDescribe. */
+/** The consumer group protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { describeGroups, type GroupDescription, type MemberDescription } from '../../../groups/operations/describe-groups.ts'
 import type { AssignedPartitions } from '../../../groups/operations/heartbeat.ts'
 import { kafkaHeartbeat, type KafkaHeartbeatRequest } from '../../../groups/operations/kafka-heartbeat.ts'
 import { authorizedOperations } from '../access-numbers.ts'
-import type { Call } from '../connection.ts'
-import { KAFKA_CODE, outcomeOf } from '../errors.ts'
+import type { KafkaCall } from '../call.ts'
+import { KAFKA_CODE, errorFieldsOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { CONSUMER_GROUP_DESCRIBE, CONSUMER_GROUP_HEARTBEAT } from '../schemas/groups.ts'
 import { clientHostOf, STATES } from './group-admin.ts'
 
-/** Member epochs of those that leave. A static member may come back. */
-const LEAVES = -1
-const LEAVES_FOR_A_WHILE = -2
+/** Member epochs that signal leaving the group. A static member uses -2 and may rejoin. */
+const LEAVE_EPOCH = -1
+const STATIC_LEAVE_EPOCH = -2
 
-/** From here on members make their ids themselves. */
-const HAS_ID = 1
+/** The first version in which the client generates its own member id. */
+const CLIENT_MEMBER_ID_SINCE = 1
 
-/** The member speaks this protocol. */
+/** The `memberType` of a member that uses the consumer protocol. */
 const CONSUMER = 1
 
 type HeartbeatMessage = Message<typeof CONSUMER_GROUP_HEARTBEAT.request>
 
 export async function handleConsumerGroupHeartbeat(
-  { broker, context, version }: Call,
+  { broker, context, version }: KafkaCall,
   request: HeartbeatMessage,
 ): Promise<Draft<typeof CONSUMER_GROUP_HEARTBEAT.response>> {
   const { memberEpoch } = request
   try {
     await broker.lazyGroups.load()
-    const told = await kafkaHeartbeat(context, broker, {
+    const result = await kafkaHeartbeat(context, broker, {
       group: request.groupId,
-      memberId: version < HAS_ID && memberEpoch === 0 && request.memberId === '' ? undefined : request.memberId,
+      memberId: version < CLIENT_MEMBER_ID_SINCE && memberEpoch === 0 && request.memberId === '' ? undefined : request.memberId,
       memberEpoch: Math.max(0, memberEpoch),
       intent: intentOf(memberEpoch),
       instanceId: request.instanceId ?? undefined,
@@ -42,26 +42,26 @@ export async function handleConsumerGroupHeartbeat(
       rebalanceTimeoutMs: request.rebalanceTimeoutMs < 0 ? undefined : request.rebalanceTimeoutMs,
       owned: request.topicPartitions ?? undefined,
     })
-    const { memberId, heartbeatIntervalMs, assignment } = told
+    const { memberId, heartbeatIntervalMs, assignment } = result
     if (memberEpoch < 0) return { errorCode: KAFKA_CODE.none, memberId, memberEpoch }
     return {
       errorCode: KAFKA_CODE.none,
       memberId,
-      memberEpoch: told.memberEpoch,
+      memberEpoch: result.memberEpoch,
       heartbeatIntervalMs,
       assignment: assignment && { topicPartitions: byTopic(assignment) },
     }
   } catch (error) {
-    return outcomeOf(TidemarkError.from(error), 'group')
+    return errorFieldsOf(TidemarkError.from(error), 'group')
   }
 }
 
 function intentOf(memberEpoch: number): KafkaHeartbeatRequest['intent'] {
-  if (memberEpoch < LEAVES_FOR_A_WHILE) throw new TidemarkError('INVALID_REQUEST', `MemberEpoch is ${memberEpoch}`)
-  return memberEpoch >= 0 ? 'stay' : memberEpoch === LEAVES ? 'leave' : 'leave-for-a-while'
+  if (memberEpoch < STATIC_LEAVE_EPOCH) throw new TidemarkError('INVALID_REQUEST', `invalid MemberEpoch ${memberEpoch}`)
+  return memberEpoch >= 0 ? 'stay' : memberEpoch === LEAVE_EPOCH ? 'leave' : 'leave-for-a-while'
 }
 
-/** Each topic once: clients take the last entry for the only one. */
+/** Merges the entries of each topic, because clients keep only the last entry of a topic. */
 function byTopic(assignment: readonly AssignedPartitions[]) {
   return [...Map.groupBy(assignment, ({ topicId }) => topicId)].map(([topicId, bundles]) => ({
     topicId,
@@ -73,40 +73,40 @@ function byTopic(assignment: readonly AssignedPartitions[]) {
 type Described = Draft<typeof CONSUMER_GROUP_DESCRIBE.response>['groups'][number]
 
 export async function handleConsumerGroupDescribe(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupIds, includeAuthorizedOperations }: Message<typeof CONSUMER_GROUP_DESCRIBE.request>,
 ): Promise<Draft<typeof CONSUMER_GROUP_DESCRIBE.response>> {
   try {
     await broker.lazyGroups.load()
     const described = await describeGroups(context, broker, { groups: groupIds, withoutLag: true })
-    const mayDo = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
-    return { groups: described.map((one) => ({ ...describedAs(one), authorizedOperations: mayDo(one.group) })) }
+    const operationsOn = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
+    return { groups: described.map((one) => ({ ...toDescribedGroup(one), authorizedOperations: operationsOn(one.group) })) }
   } catch (error) {
-    return { groups: groupIds.map((groupId) => refused(groupId, TidemarkError.from(error))) }
+    return { groups: groupIds.map((groupId) => failedGroup(groupId, TidemarkError.from(error))) }
   }
 }
 
-function refused(groupId: string, error: TidemarkError): Described {
-  return { ...outcomeOf(error, 'group'), groupId, groupState: '', groupEpoch: 0, assignmentEpoch: 0, assignorName: '', members: [] }
+function failedGroup(groupId: string, error: TidemarkError): Described {
+  return { ...errorFieldsOf(error, 'group'), groupId, groupState: '', groupEpoch: 0, assignmentEpoch: 0, assignorName: '', members: [] }
 }
 
-/** Clients that are told that there is no such group ask again with DescribeGroups, which knows the others. */
-function describedAs({ group, error, state, type, groupEpoch, assignor = 'uniform', members }: GroupDescription): Described {
-  if (error !== undefined) return refused(group, error)
-  if (type === 'classic') return refused(group, new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} uses the classic protocol`))
+/** For a classic group, GROUP_ID_NOT_FOUND makes the client fall back to DescribeGroups. */
+function toDescribedGroup({ group, error, state, type, groupEpoch, assignor = 'uniform', members }: GroupDescription): Described {
+  if (error !== undefined) return failedGroup(group, error)
+  if (type === 'classic') return failedGroup(group, new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} uses the classic protocol`))
   return {
     errorCode: KAFKA_CODE.none,
     groupId: group,
     groupState: STATES[state],
     groupEpoch,
-    // Who is to have what is decided with every change.
+    // The target assignment is recomputed with every group epoch.
     assignmentEpoch: groupEpoch,
     assignorName: assignor,
-    members: members.map(memberAs),
+    members: members.map(toDescribedMember),
   }
 }
 
-function memberAs(member: MemberDescription): Described['members'][number] {
+function toDescribedMember(member: MemberDescription): Described['members'][number] {
   const { memberId, instanceId, rackId, memberEpoch, clientId, topics, topicPattern, assignment, target } = member
   return {
     memberId,

@@ -1,14 +1,14 @@
 /**
- * Fetch. Batches leave as the buffers of the log.
+ * Fetch. Batches are written to the socket from the log's buffers, without copying.
  *
- * There are no fetch sessions: the id is always 0, and clients then name all their partitions each time. Nor are there transactions:
- * everything below the high watermark is stable, and the list of aborted ones is empty.
+ * Fetch sessions are not supported: the session id is always 0, so clients send full fetch requests. There are no transactions either, so
+ * the last stable offset equals the high watermark and the list of aborted transactions is empty.
  */
 import { freeRead } from '../../../../log/read-memory.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { createDeferred } from '../../../../runtime/deferred.ts'
-import { fetch, type FetchAnswer, type FetchPartition, type FetchResult, type PendingFetch } from '../../../records/operations/fetch.ts'
-import type { Call, Pending } from '../connection.ts'
+import { fetch, type FetchResponse, type FetchPartition, type FetchResult, type PendingFetch } from '../../../records/operations/fetch.ts'
+import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { FETCH } from '../schemas/data.ts'
@@ -18,56 +18,56 @@ type Request = Message<typeof FETCH.request>
 type Response = Draft<typeof FETCH.response>
 type PartitionResponse = Response['responses'][number]['partitions'][number]
 
-const READS_COMMITTED = 1
+const READ_COMMITTED = 1
 
-/** The first versions whose clients know these codes. */
-const KNOWS_STORAGE_ERROR = 6
-const KNOWS_OFFSET_NOT_AVAILABLE = 11
+/** The first request versions whose clients understand these error codes. */
+const STORAGE_ERROR_SINCE = 6
+const OFFSET_NOT_AVAILABLE_SINCE = 11
 
-/** From here on topics are named by their ids. */
-const NAMES_IDS = 13
+/** The first version that identifies topics by id. */
+const TOPIC_IDS_SINCE = 13
 
-export function handleFetch(call: Call, request: Request): Pending<Response> {
-  // The epochs -1 and 0 ask for everything, and end the session if there was one.
+export function handleFetch(call: KafkaCall, request: Request): PendingResponse<Response> {
+  // Session epochs -1 and 0 are full fetch requests, which also close any existing session.
   if (request.sessionEpoch > 0) return { response: Promise.resolve({ errorCode: KAFKA_CODE.fetchSessionIdNotFound, responses: [] }) }
   const partitions = partitionsOf(call, request)
   const response = createDeferred<Response>()
-  let isAnswered = false
-  let sent: FetchAnswer = { results: [], bytes: 0 }
-  const answer = (given: FetchAnswer): void => {
-    const { results } = given
-    isAnswered = true
-    sent = given
+  let hasResponded = false
+  let sent: FetchResponse = { results: [], bytes: 0 }
+  const respond = (fetched: FetchResponse): void => {
+    const { results } = fetched
+    hasResponded = true
+    sent = fetched
     response.resolve({ throttleTimeMs: call.throttle('consumer_byte_rate'), ...responseOf(call, request, partitions, results) })
   }
   const start = (maxWaitMs: number): PendingFetch | undefined => {
     const { minBytes, maxBytes } = request
     try {
-      return fetch(call.context, call.broker, call.memory, { maxWaitMs, minBytes, maxBytes: Math.max(1, maxBytes), partitions }, answer)
+      return fetch(call.context, call.broker, call.memory, { maxWaitMs, minBytes, maxBytes: Math.max(1, maxBytes), partitions }, respond)
     } catch (caught) {
       const error = TidemarkError.from(caught)
-      answer({ results: partitions.map((entry) => failed(entry, error)), bytes: 0 })
+      respond({ results: partitions.map((entry) => failed(entry, error)), bytes: 0 })
       return undefined
     }
   }
   let pending = start(request.minBytes <= 0 ? 0 : Math.max(0, request.maxWaitMs))
   return {
     response: response.promise,
-    hurry() {
-      if (isAnswered) return
+    completeNow() {
+      if (hasResponded) return
       pending?.cancel()
       pending = start(0)
     },
     cancel: () => pending?.cancel(),
-    sent(hasLeft) {
+    sent(wasWritten) {
       call.memory.release(sent.bytes)
-      if (hasLeft) for (const { batches } of sent.results) for (const batch of batches) freeRead(batch)
+      if (wasWritten) for (const { batches } of sent.results) for (const batch of batches) freeRead(batch)
     },
   }
 }
 
-function partitionsOf(call: Call, { topics }: Request): FetchPartition[] {
-  const hasIds = call.version >= NAMES_IDS
+function partitionsOf(call: KafkaCall, { topics }: Request): FetchPartition[] {
+  const hasIds = call.version >= TOPIC_IDS_SINCE
   const names = call.broker.view.image.topicNamesById
   return topics.flatMap(({ topic, topicId, partitions }) =>
     partitions.map(
@@ -85,7 +85,7 @@ function partitionsOf(call: Call, { topics }: Request): FetchPartition[] {
   )
 }
 
-/** -1: the client does not know it. */
+/** Converts a leader epoch from a request, in which -1 means unknown. */
 export function epochOf(epoch: number): number | undefined {
   return epoch < 0 ? undefined : epoch
 }
@@ -95,21 +95,21 @@ function failed({ topic, partition }: FetchPartition, error: TidemarkError): Fet
 }
 
 function responseOf(
-  call: Call,
+  call: KafkaCall,
   { topics, isolationLevel }: Request,
-  asked: readonly FetchPartition[],
+  requested: readonly FetchPartition[],
   results: readonly FetchResult[],
 ): Response {
-  const abortedTransactions = isolationLevel === READS_COMMITTED ? [] : null
-  // A fetch that is refused as a whole has one result.
-  const refusal = results.length < asked.length ? results[0]?.error : undefined
+  const abortedTransactions = isolationLevel === READ_COMMITTED ? [] : null
+  // A fetch that is rejected as a whole has a single result.
+  const refusal = results.length < requested.length ? results[0]?.error : undefined
   let at = 0
   return {
     responses: topics.map(({ topic, topicId, partitions }) => ({
       topic,
       topicId,
       partitions: partitions.map(({ partition }): PartitionResponse => {
-        const entry = asked[at] as FetchPartition
+        const entry = requested[at] as FetchPartition
         const result = refusal === undefined ? (results[at] as FetchResult) : failed(entry, refusal)
         at++
         return { partitionIndex: partition, abortedTransactions, ...partitionResponse(call, entry, result) }
@@ -123,33 +123,33 @@ function responseOf(
 }
 
 function partitionResponse(
-  call: Call,
+  call: KafkaCall,
   entry: FetchPartition,
   { error, highWatermark, logStartOffset, batches }: FetchResult,
 ): Omit<PartitionResponse, 'partitionIndex' | 'abortedTransactions'> {
   if (error === undefined)
     return { errorCode: KAFKA_CODE.none, highWatermark, lastStableOffset: highWatermark, logStartOffset, records: batches }
-  const nothing = { highWatermark: -1, lastStableOffset: -1, logStartOffset: -1, records: [] }
-  if (error.code === 'LOG_TRUNCATED') return { ...nothing, errorCode: KAFKA_CODE.none, ...divergenceOf(call, entry) }
-  return { ...nothing, errorCode: codeFor(call.version, error), currentLeader: leaderOf(error) }
+  const empty = { highWatermark: -1, lastStableOffset: -1, logStartOffset: -1, records: [] }
+  if (error.code === 'LOG_TRUNCATED') return { ...empty, errorCode: KAFKA_CODE.none, ...divergenceOf(call, entry) }
+  return { ...empty, errorCode: codeFor(call.version, error), currentLeader: leaderOf(error) }
 }
 
-/** Up to where the log has what the client read last. */
-function divergenceOf({ broker }: Call, { topic, partition, topicId, lastEpoch = -1 }: FetchPartition): Partial<PartitionResponse> {
+/** The end offset of the client's last fetched epoch, which is where its position diverges from the log. */
+function divergenceOf({ broker }: KafkaCall, { topic, partition, topicId, lastEpoch = -1 }: FetchPartition): Partial<PartitionResponse> {
   try {
     const { log, highWatermark } = broker.partitions.find(topic, partition, topicId)
     const { logStartOffset } = log
     return { divergingEpoch: log.epochEnd(lastEpoch), highWatermark, lastStableOffset: highWatermark, logStartOffset }
   } catch {
-    // It was there a moment ago. The client asks for metadata, and again.
+    // The partition has just left this node. The client refreshes its metadata and retries.
     return {}
   }
 }
 
 function codeFor(version: number, error: TidemarkError): number {
   const code = kafkaCodeOf(error)
-  if (error.code === 'UNKNOWN_TOPIC_ID' && version >= NAMES_IDS) return KAFKA_CODE.unknownTopicId
-  if (code === KAFKA_CODE.storageError && version < KNOWS_STORAGE_ERROR) return KAFKA_CODE.notLeaderOrFollower
-  if (error.code === 'OFFSET_NOT_AVAILABLE' && version < KNOWS_OFFSET_NOT_AVAILABLE) return KAFKA_CODE.leaderNotAvailable
+  if (error.code === 'UNKNOWN_TOPIC_ID' && version >= TOPIC_IDS_SINCE) return KAFKA_CODE.unknownTopicId
+  if (code === KAFKA_CODE.storageError && version < STORAGE_ERROR_SINCE) return KAFKA_CODE.notLeaderOrFollower
+  if (error.code === 'OFFSET_NOT_AVAILABLE' && version < OFFSET_NOT_AVAILABLE_SINCE) return KAFKA_CODE.leaderNotAvailable
   return code
 }

@@ -1,6 +1,4 @@
-/**
- * Groups as tools see them: ListGroups, DescribeGroups and DeleteGroups. Groups of tidemark consumers are shown as if they were Kafka's.
- */
+/** ListGroups, DescribeGroups and DeleteGroups. Groups of tidemark consumers are reported as if they were Kafka groups. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { CONSUMER_PROTOCOL, writeAssignment, writeSubscription } from '../../../groups/consumer-protocol.ts'
 import { deleteGroupsOfAnyType } from '../../../queues/operations/delete-any-group.ts'
@@ -8,7 +6,7 @@ import { describeGroups, type GroupDescription, type MemberDescription } from '.
 import { type GroupStateName, listGroups } from '../../../groups/operations/groups.ts'
 import { isLoadingQueues, listShareGroups } from '../../../queues/operations/list-share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
-import type { Call } from '../connection.ts'
+import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { DELETE_GROUPS, DESCRIBE_GROUPS, LIST_GROUPS } from '../schemas/groups.ts'
@@ -22,14 +20,14 @@ export const STATES: Readonly<Record<GroupStateName, string>> = {
   reconciling: 'Reconciling',
 }
 
-/** Groups whose members take records as jobs of a queue. */
+/** The group type and protocol type of share groups. */
 const SHARE = 'share'
 
-/** Of a group that does not exist. */
+/** The state reported for a group that does not exist. */
 const DEAD = 'Dead'
 
 export async function handleListGroups(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { statesFilter, typesFilter }: Message<typeof LIST_GROUPS.request>,
 ): Promise<Draft<typeof LIST_GROUPS.response>> {
   try {
@@ -51,7 +49,7 @@ export async function handleListGroups(
     return {
       errorCode: isLoading ? groupCodeOf(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')) : KAFKA_CODE.none,
       groups: [...found, ...shared].filter(
-        ({ groupState, groupType }) => isWanted(groupState, statesFilter) && isWanted(groupType, typesFilter),
+        ({ groupState, groupType }) => matchesFilter(groupState, statesFilter) && matchesFilter(groupType, typesFilter),
       ),
     }
   } catch (error) {
@@ -59,45 +57,45 @@ export async function handleListGroups(
   }
 }
 
-function isWanted(name: string, filter: readonly string[]): boolean {
-  return filter.length === 0 || filter.some((wanted) => wanted.toLowerCase() === name.toLowerCase())
+function matchesFilter(name: string, filter: readonly string[]): boolean {
+  return filter.length === 0 || filter.some((entry) => entry.toLowerCase() === name.toLowerCase())
 }
 
 type Described = Draft<typeof DESCRIBE_GROUPS.response>['groups'][number]
 
 export async function handleDescribeGroups(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groups, includeAuthorizedOperations }: Message<typeof DESCRIBE_GROUPS.request>,
 ): Promise<Draft<typeof DESCRIBE_GROUPS.response>> {
   try {
     await broker.lazyGroups.load()
     const described = await describeGroups(context, broker, { groups, withoutLag: true })
-    const mayDo = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
-    return { groups: described.map((one) => ({ ...describedAs(one), authorizedOperations: mayDo(one.group) })) }
+    const operationsOn = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
+    return { groups: described.map((one) => ({ ...toDescribedGroup(one), authorizedOperations: operationsOn(one.group) })) }
   } catch (error) {
-    return { groups: groups.map((groupId) => ({ ...nobody(groupId), errorCode: groupCodeOf(error) })) }
+    return { groups: groups.map((groupId) => ({ ...emptyGroup(groupId), errorCode: groupCodeOf(error) })) }
   }
 }
 
-function nobody(groupId: string): Described {
+function emptyGroup(groupId: string): Described {
   return { errorCode: KAFKA_CODE.none, groupId, groupState: '', protocolType: '', protocolData: '', members: [] }
 }
 
-function describedAs({ group, error, state, protocolType, assignor, members }: GroupDescription): Described {
-  if (error?.code === 'GROUP_ID_NOT_FOUND') return { ...nobody(group), groupState: DEAD }
-  if (error !== undefined) return { ...nobody(group), errorCode: groupCodeOf(error) }
+function toDescribedGroup({ group, error, state, protocolType, assignor, members }: GroupDescription): Described {
+  if (error?.code === 'GROUP_ID_NOT_FOUND') return { ...emptyGroup(group), groupState: DEAD }
+  if (error !== undefined) return { ...emptyGroup(group), errorCode: groupCodeOf(error) }
   return {
     errorCode: KAFKA_CODE.none,
     groupId: group,
-    // Who asks in this way knows no other name for it.
+    // Clients that use DescribeGroups do not understand the Reconciling state.
     groupState: STATES[state === 'reconciling' ? 'joining' : state],
     protocolType: protocolType ?? CONSUMER_PROTOCOL,
     protocolData: assignor ?? '',
-    members: members.map(memberAs),
+    members: members.map(toDescribedMember),
   }
 }
 
-function memberAs(member: MemberDescription): Described['members'][number] {
+function toDescribedMember(member: MemberDescription): Described['members'][number] {
   const { memberId, instanceId, clientId, topics, assignment, classic } = member
   return {
     memberId,
@@ -114,7 +112,7 @@ export function clientHostOf({ peer = '' }: Pick<MemberDescription, 'peer'>): st
 }
 
 export async function handleDeleteGroups(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupsNames }: Message<typeof DELETE_GROUPS.request>,
 ): Promise<Draft<typeof DELETE_GROUPS.response>> {
   try {

@@ -1,29 +1,29 @@
-/** How far groups have come: OffsetCommit, OffsetFetch and OffsetDelete. */
+/** Committed offsets of groups: OffsetCommit, OffsetFetch and OffsetDelete. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { commitOffsets, deleteOffsets, fetchOffsets, type FetchOffsetsResult } from '../../../groups/operations/groups.ts'
-import type { Call } from '../connection.ts'
+import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { OFFSET_COMMIT, OFFSET_DELETE, OFFSET_FETCH } from '../schemas/groups.ts'
 import { groupCodeOf } from './groups.ts'
 
-/** kafkajs sets a group back with what stands for an end of the log where offsets are looked up. */
-const ENDS_OF_LOG: ReadonlyMap<number, 'earliest' | 'latest'> = new Map([
+/** kafkajs resets a group by committing the ListOffsets sentinels for the earliest and the latest offset. */
+const SENTINEL_OFFSETS: ReadonlyMap<number, 'earliest' | 'latest'> = new Map([
   [-2, 'earliest'],
   [-1, 'latest'],
 ])
 
 export async function handleOffsetCommit(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupId, generationIdOrMemberEpoch, memberId, groupInstanceId, topics }: Message<typeof OFFSET_COMMIT.request>,
 ): Promise<Draft<typeof OFFSET_COMMIT.response>> {
-  const wanted = topics.flatMap(({ name, partitions }) =>
+  const requested = topics.flatMap(({ name, partitions }) =>
     partitions.map(({ partitionIndex, committedOffset, committedLeaderEpoch, committedMetadata }) => ({
       topic: name,
       topicId: undefined,
       partition: partitionIndex,
       assignedEpoch: 0,
-      offset: ENDS_OF_LOG.get(committedOffset) ?? committedOffset,
+      offset: SENTINEL_OFFSETS.get(committedOffset) ?? committedOffset,
       leaderEpoch: Math.max(-1, committedLeaderEpoch),
       metadata: committedMetadata ?? '',
     })),
@@ -38,64 +38,64 @@ export async function handleOffsetCommit(
 
   async function commit(): Promise<number[]> {
     try {
-      if (wanted.some(({ offset }) => typeof offset === 'number' && offset < 0))
-        throw new TidemarkError('INVALID_REQUEST', 'an offset is 0 or more')
+      if (requested.some(({ offset }) => typeof offset === 'number' && offset < 0))
+        throw new TidemarkError('INVALID_REQUEST', 'a committed offset must not be negative')
       await broker.lazyGroups.load()
       const results = await commitOffsets(context, broker, {
         group: groupId,
         memberId: memberId || undefined,
         instanceId: groupInstanceId ?? undefined,
         generation: generationIdOrMemberEpoch,
-        partitions: wanted,
+        partitions: requested,
         mayGoBack: true,
       })
       return results.map(({ error }) => (error === undefined ? KAFKA_CODE.none : groupCodeOf(error)))
     } catch (error) {
-      return wanted.map(() => groupCodeOf(error))
+      return requested.map(() => groupCodeOf(error))
     }
   }
 }
 
-/** From here on a request asks about several groups. */
-const HAS_GROUPS = 8
+/** The first OffsetFetch version in which a request covers several groups. */
+const BATCHED_GROUPS_SINCE = 8
 
-/** Before this an error can only stand beside a partition. */
-const HAS_ERROR = 2
+/** The first OffsetFetch version with a top-level error code. Earlier versions report an error per partition. */
+const TOP_LEVEL_ERROR_SINCE = 2
 
-type Asked = Message<typeof OFFSET_FETCH.request>['groups'][number]
+type RequestedGroup = Message<typeof OFFSET_FETCH.request>['groups'][number]
 type Fetched = NonNullable<Draft<typeof OFFSET_FETCH.response>['groups']>[number]
 
 export async function handleOffsetFetch(
-  call: Call,
+  call: KafkaCall,
   { groupId, topics, groups }: Message<typeof OFFSET_FETCH.request>,
 ): Promise<Draft<typeof OFFSET_FETCH.response>> {
-  if (call.version >= HAS_GROUPS) return { groups: await Promise.all(groups.map((asked) => fetchGroup(call, asked))) }
+  if (call.version >= BATCHED_GROUPS_SINCE) return { groups: await Promise.all(groups.map((group) => fetchGroup(call, group))) }
   const fetched = await fetchGroup(call, { groupId, topics, memberId: null, memberEpoch: -1 })
-  if (fetched.errorCode === KAFKA_CODE.none || call.version >= HAS_ERROR) return fetched
+  if (fetched.errorCode === KAFKA_CODE.none || call.version >= TOP_LEVEL_ERROR_SINCE) return fetched
   const { errorCode } = fetched
   return {
     topics: (topics ?? []).map(({ name, partitionIndexes }) => ({
       name,
-      partitions: partitionIndexes.map((partitionIndex) => ({ ...NOTHING, partitionIndex, errorCode })),
+      partitions: partitionIndexes.map((partitionIndex) => ({ ...NO_OFFSET, partitionIndex, errorCode })),
     })),
   }
 }
 
-const NOTHING = { committedOffset: -1, committedLeaderEpoch: -1, metadata: '', errorCode: KAFKA_CODE.none } as const
+const NO_OFFSET = { committedOffset: -1, committedLeaderEpoch: -1, metadata: '', errorCode: KAFKA_CODE.none } as const
 
-async function fetchGroup({ broker, context }: Call, { groupId, topics, memberId, memberEpoch }: Asked): Promise<Fetched> {
+async function fetchGroup({ broker, context }: KafkaCall, { groupId, topics, memberId, memberEpoch }: RequestedGroup): Promise<Fetched> {
   try {
     await broker.lazyGroups.load()
-    const wanted = (topics ?? []).flatMap(({ name, partitionIndexes }) =>
+    const requested = (topics ?? []).flatMap(({ name, partitionIndexes }) =>
       partitionIndexes.map((partition) => ({ topic: name, topicId: undefined, partition, assignedEpoch: 0 })),
     )
     const { partitions } = await fetchOffsets(context, broker, {
       group: groupId,
       ...(memberEpoch >= 0 ? { memberId: memberId ?? '', memberEpoch } : { memberId: undefined }),
-      partitions: wanted,
+      partitions: requested,
     })
-    // Without any the operation gives all.
-    const results = topics !== null && wanted.length === 0 ? [] : partitions
+    // For an empty list, `fetchOffsets` returns all partitions. In Kafka only null means all.
+    const results = topics !== null && requested.length === 0 ? [] : partitions
     const byTopic = Map.groupBy(results, ({ topic }) => topic)
     return {
       groupId,
@@ -110,14 +110,14 @@ async function fetchGroup({ broker, context }: Call, { groupId, topics, memberId
 /** A partition that does not exist has no committed offset, which is not an error. */
 function committedOf({ partition, committed, error }: FetchOffsetsResult): Fetched['topics'][number]['partitions'][number] {
   if (error !== undefined && error.code !== 'UNKNOWN_TOPIC' && error.code !== 'UNKNOWN_PARTITION')
-    return { ...NOTHING, partitionIndex: partition, errorCode: groupCodeOf(error) }
-  if (committed === undefined) return { ...NOTHING, partitionIndex: partition }
+    return { ...NO_OFFSET, partitionIndex: partition, errorCode: groupCodeOf(error) }
+  if (committed === undefined) return { ...NO_OFFSET, partitionIndex: partition }
   const { offset, leaderEpoch, metadata } = committed
   return { partitionIndex: partition, committedOffset: offset, committedLeaderEpoch: leaderEpoch, metadata, errorCode: KAFKA_CODE.none }
 }
 
 export async function handleOffsetDelete(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupId, topics }: Message<typeof OFFSET_DELETE.request>,
 ): Promise<Draft<typeof OFFSET_DELETE.response>> {
   try {

@@ -1,80 +1,83 @@
-/** Members of consumer groups: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. */
+/** The classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { heartbeatGroup, joinGroup, type JoinGroupResult, leaveGroup, syncGroup } from '../../../groups/operations/classic-groups.ts'
-import type { Call } from '../connection.ts'
+import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { HEARTBEAT, JOIN_GROUP, LEAVE_GROUP, SYNC_GROUP } from '../schemas/groups.ts'
 
-/** From here on a new member is given an id first, and joins with it. */
-const COMES_BACK = 4
+/** The first JoinGroup version in which a new member gets MEMBER_ID_REQUIRED and joins again with the assigned id. */
+const MEMBER_ID_REQUIRED_SINCE = 4
 
-/** From here on a leader can be told that there is nothing for it to divide. */
-const KNOWS_SKIPPING = 9
+/** The first JoinGroup version with `skipAssignment` for the group leader. */
+const SKIP_ASSIGNMENT_SINCE = 9
 
-/** From here on there may be no protocol, as beside an error. */
-const KNOWS_NO_PROTOCOL = 7
+/** The first JoinGroup version in which the protocol name may be null, as in an error response. */
+const NULL_PROTOCOL_SINCE = 7
 
-/** From here on a member has to say which protocol it divides the work by. */
-const NAMES_PROTOCOL = 5
+/** The first SyncGroup version in which the member must send its protocol type and name. */
+const SYNC_PROTOCOL_SINCE = 5
 
-/** From here on several members can leave at once, as when an operator removes them. */
-const LEAVES_TOGETHER = 3
+/** The first LeaveGroup version that can remove several members, as admin tools do. */
+const BATCHED_LEAVE_SINCE = 3
 
-export async function handleJoinGroup(call: Call, request: Message<typeof JOIN_GROUP.request>): Promise<Draft<typeof JOIN_GROUP.response>> {
+export async function handleJoinGroup(
+  call: KafkaCall,
+  request: Message<typeof JOIN_GROUP.request>,
+): Promise<Draft<typeof JOIN_GROUP.response>> {
   const { broker, context, version } = call
   const { groupId, memberId, groupInstanceId, sessionTimeoutMs, rebalanceTimeoutMs, protocolType, protocols } = request
-  const nothing = { protocolName: version < KNOWS_NO_PROTOCOL ? '' : null, leader: '', memberId, members: [] }
+  const empty = { protocolName: version < NULL_PROTOCOL_SINCE ? '' : null, leader: '', memberId, members: [] }
   try {
     await broker.lazyGroups.load()
     const result = await joinGroup(context, broker, {
       group: groupId,
       memberId,
       instanceId: groupInstanceId ?? '',
-      comesBack: version >= COMES_BACK,
+      requiresKnownMemberId: version >= MEMBER_ID_REQUIRED_SINCE,
       sessionTimeoutMs,
-      // The first version has one timeout for both. Some clients say 0 where they mean nothing: it would leave the others no time to come.
+      // Version 0 has no rebalance timeout, and some clients send 0 for unset. A timeout of 0 would leave other members no time to rejoin.
       rebalanceTimeoutMs: rebalanceTimeoutMs > 0 ? rebalanceTimeoutMs : sessionTimeoutMs,
       protocolType,
       protocols: protocols.map(({ name, metadata }) => ({ name, metadata: Buffer.from(metadata) })),
     })
     return result.joined === undefined
-      ? { ...nothing, errorCode: KAFKA_CODE.memberIdRequired, memberId: result.memberId }
-      : joinedAs(result, result.joined, version)
+      ? { ...empty, errorCode: KAFKA_CODE.memberIdRequired, memberId: result.memberId }
+      : toJoinResponse(result, result.joined, version)
   } catch (error) {
-    return { ...nothing, errorCode: groupCodeOf(error) }
+    return { ...empty, errorCode: groupCodeOf(error) }
   }
 }
 
-function joinedAs(
+function toJoinResponse(
   { memberId, replacedId = '' }: JoinGroupResult,
   { generation, protocolType, protocol, leaderId, isAssigned, members }: NonNullable<JoinGroupResult['joined']>,
   version: number,
 ): Draft<typeof JOIN_GROUP.response> {
-  const hasNothingToDivide = isAssigned && leaderId === memberId
-  // Who does not take itself for the leader divides nothing.
-  const isLedByFormer = hasNothingToDivide && version < KNOWS_SKIPPING
+  const skipAssignment = isAssigned && leaderId === memberId
+  // Without `skipAssignment`, the replaced member id is reported as the leader, so that the client does not compute an assignment.
+  const hidesLeadership = skipAssignment && version < SKIP_ASSIGNMENT_SINCE
   return {
     errorCode: KAFKA_CODE.none,
     generationId: generation,
     protocolType,
     protocolName: protocol,
-    leader: isLedByFormer ? replacedId : leaderId,
-    skipAssignment: hasNothingToDivide,
+    leader: hidesLeadership ? replacedId : leaderId,
+    skipAssignment,
     memberId,
-    members: isLedByFormer ? [] : members.map((member) => ({ ...member, groupInstanceId: member.instanceId || null })),
+    members: hidesLeadership ? [] : members.map((member) => ({ ...member, groupInstanceId: member.instanceId || null })),
   }
 }
 
 export async function handleSyncGroup(
-  { broker, context, version }: Call,
+  { broker, context, version }: KafkaCall,
   { groupId, generationId, memberId, groupInstanceId, protocolType, protocolName, assignments }: Message<typeof SYNC_GROUP.request>,
 ): Promise<Draft<typeof SYNC_GROUP.response>> {
   try {
-    if (version >= NAMES_PROTOCOL && (protocolType === null || protocolName === null))
-      throw new TidemarkError('INCONSISTENT_GROUP_PROTOCOL', 'the member does not say which protocol it follows')
+    if (version >= SYNC_PROTOCOL_SINCE && (protocolType === null || protocolName === null))
+      throw new TidemarkError('INCONSISTENT_GROUP_PROTOCOL', 'the SyncGroup request has no protocol type or protocol name')
     await broker.lazyGroups.load()
-    const answer = await syncGroup(context, broker, {
+    const result = await syncGroup(context, broker, {
       group: groupId,
       generation: generationId,
       memberId,
@@ -83,14 +86,14 @@ export async function handleSyncGroup(
       protocol: protocolName ?? undefined,
       assignments: new Map(assignments.map((one) => [one.memberId, Buffer.from(one.assignment)])),
     })
-    return { errorCode: KAFKA_CODE.none, protocolType: answer.protocolType, protocolName: answer.protocol, assignment: answer.assignment }
+    return { errorCode: KAFKA_CODE.none, protocolType: result.protocolType, protocolName: result.protocol, assignment: result.assignment }
   } catch (error) {
     return { errorCode: groupCodeOf(error), assignment: Buffer.alloc(0) }
   }
 }
 
 export async function handleHeartbeat(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupId, generationId, memberId, groupInstanceId }: Message<typeof HEARTBEAT.request>,
 ): Promise<Draft<typeof HEARTBEAT.response>> {
   try {
@@ -103,10 +106,10 @@ export async function handleHeartbeat(
 }
 
 export async function handleLeaveGroup(
-  { broker, context, version }: Call,
+  { broker, context, version }: KafkaCall,
   { groupId, memberId, members }: Message<typeof LEAVE_GROUP.request>,
 ): Promise<Draft<typeof LEAVE_GROUP.response>> {
-  const leaving = version < LEAVES_TOGETHER ? [{ memberId, groupInstanceId: null }] : members
+  const leaving = version < BATCHED_LEAVE_SINCE ? [{ memberId, groupInstanceId: null }] : members
   try {
     await broker.lazyGroups.load()
     const errors = await leaveGroup(context, broker, {
@@ -115,7 +118,7 @@ export async function handleLeaveGroup(
     })
     const codes = errors.map((error) => (error === undefined ? KAFKA_CODE.none : groupCodeOf(error)))
     return {
-      errorCode: version < LEAVES_TOGETHER ? (codes[0] ?? KAFKA_CODE.none) : KAFKA_CODE.none,
+      errorCode: version < BATCHED_LEAVE_SINCE ? (codes[0] ?? KAFKA_CODE.none) : KAFKA_CODE.none,
       members: leaving.map((one, at) => ({ ...one, errorCode: codes[at] ?? KAFKA_CODE.none })),
     }
   } catch (error) {

@@ -8,29 +8,29 @@ import {
   describeLogs,
   type PartitionLogDescription,
 } from '../../../records/operations/logs.ts'
-import type { Call } from '../connection.ts'
+import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { DELETE_RECORDS, DESCRIBE_LOG_DIRS } from '../schemas/admin.ts'
 
-/** In place of an offset: everything that is committed. */
-const ALL = -1
+/** The offset that stands for the high watermark in DeleteRecords. */
+const HIGH_WATERMARK = -1
 
 export async function handleDeleteRecords(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { topics }: Message<typeof DELETE_RECORDS.request>,
 ): Promise<Draft<typeof DELETE_RECORDS.response>> {
-  const asked = topics.flatMap(({ name, partitions }) =>
+  const requested = topics.flatMap(({ name, partitions }) =>
     partitions.map(({ partitionIndex, offset }) => ({
       topic: name,
       topicId: undefined,
       partition: partitionIndex,
-      before: offset === ALL ? ('high-watermark' as const) : offset,
+      before: offset === HIGH_WATERMARK ? ('high-watermark' as const) : offset,
     })),
   )
   const results = (
-    await deleteRecords(context, broker, asked).catch((error: unknown) =>
-      asked.map(({ topic, partition }) => ({ topic, partition, error: TidemarkError.from(error), logStartOffset: undefined })),
+    await deleteRecords(context, broker, requested).catch((error: unknown) =>
+      requested.map(({ topic, partition }) => ({ topic, partition, error: TidemarkError.from(error), logStartOffset: undefined })),
     )
   ).values()
   return {
@@ -45,22 +45,22 @@ export async function handleDeleteRecords(
 }
 
 export async function handleDescribeLogDirs(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { topics }: Message<typeof DESCRIBE_LOG_DIRS.request>,
 ): Promise<Draft<typeof DESCRIBE_LOG_DIRS.response>> {
-  const wanted = topics === null ? undefined : new Map(topics.map(({ topic, partitions }) => [topic, partitions]))
+  const partitionsByTopic = topics === null ? undefined : new Map(topics.map(({ topic, partitions }) => [topic, partitions]))
   let logs: PartitionLogDescription[]
   let directory: DataDirDescription
   try {
-    const known = [...(wanted?.keys() ?? [])].filter((topic) => broker.view.image.topics.has(topic))
-    // To the operation no topics stand for all.
-    logs = wanted !== undefined && known.length === 0 ? [] : await describeLogs(context, broker, known)
+    const known = [...(partitionsByTopic?.keys() ?? [])].filter((topic) => broker.view.image.topics.has(topic))
+    // For an empty list, `describeLogs` returns all topics.
+    logs = partitionsByTopic !== undefined && known.length === 0 ? [] : await describeLogs(context, broker, known)
     directory = await describeDataDir(context, broker)
   } catch (error) {
     return { errorCode: kafkaCodeOf(TidemarkError.from(error)), results: [] }
   }
   const byTopic = Map.groupBy(
-    logs.filter(({ topic, partition }) => wanted === undefined || wanted.get(topic)?.includes(partition)),
+    logs.filter(({ topic, partition }) => partitionsByTopic === undefined || partitionsByTopic.get(topic)?.includes(partition)),
     ({ topic }) => topic,
   )
   const { path, freeBytes, totalBytes } = directory

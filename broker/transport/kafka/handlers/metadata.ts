@@ -1,7 +1,7 @@
 /**
- * Metadata: topics, where they are led, and the nodes of the cluster.
+ * Metadata and DescribeCluster: topics, partition leaders and brokers.
  *
- * The answering node calls itself the controller: it passes on what only the controller can do.
+ * Each node reports itself as the controller, and forwards controller requests to the active controller.
  */
 import type { NodeMetadata, TopicMetadata } from '../../../../controller/metadata/image.ts'
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
@@ -9,8 +9,8 @@ import { validateTopicName } from '../../../../protocol/names.ts'
 import { CLUSTER_NAME } from '../../../access/access.ts'
 import { type DescribedTopic, describeCluster, describeTopics } from '../../../topics/operations/topics.ts'
 import { authorizedOperations } from '../access-numbers.ts'
-import type { Call } from '../connection.ts'
-import { KAFKA_CODE, kafkaCodeOf, outcomeOf } from '../errors.ts'
+import type { KafkaCall } from '../call.ts'
+import { KAFKA_CODE, kafkaCodeOf, errorFieldsOf } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'
 import type { DESCRIBE_CLUSTER, METADATA } from '../schemas/metadata.ts'
 import { CREATED_WITH } from '../topic-configs.ts'
@@ -19,12 +19,12 @@ type Request = Message<typeof METADATA.request>
 type Response = Draft<typeof METADATA.response>
 type Topic = Response['topics'][number]
 
-/** In the first version no names stand for all topics; later null does. */
-const KNOWS_NULL = 1
+/** The first version in which null means all topics. In version 0, an empty list does. */
+const NULL_TOPICS_SINCE = 1
 
-export async function handleMetadata(call: Call, request: Request): Promise<Response> {
+export async function handleMetadata(call: KafkaCall, request: Request): Promise<Response> {
   const { broker, context, version } = call
-  const isAll = request.topics === null || (request.topics.length === 0 && version < KNOWS_NULL)
+  const isAll = request.topics === null || (request.topics.length === 0 && version < NULL_TOPICS_SINCE)
   const { topicNamesById } = broker.view.image
   const visibleName = (topicId: string): string | undefined => {
     const name = topicNamesById.get(topicId)
@@ -32,12 +32,12 @@ export async function handleMetadata(call: Call, request: Request): Promise<Resp
   }
   const codeOfUnnamed = (topicId: string): number =>
     topicNamesById.has(topicId) ? ERRORS.TOPIC_AUTHORIZATION_FAILED.number : KAFKA_CODE.unknownTopicId
-  // An id counts, whatever name stands beside it.
-  const asked = (request.topics ?? []).map(({ name, topicId }) => ({
+  // A topic id takes precedence over a name in the same entry.
+  const requested = (request.topics ?? []).map(({ name, topicId }) => ({
     name: topicId === NO_ID ? (name ?? undefined) : visibleName(topicId),
     topicId,
   }))
-  const names = [...new Set(asked.flatMap(({ name }) => name ?? []))]
+  const names = [...new Set(requested.flatMap(({ name }) => name ?? []))]
   const topics = await describe(call, names, isAll, request.allowAutoTopicCreation)
   const { clusterId, live } = await liveNodes(call)
   const isLive = (nodeId: number): boolean => live.some((node) => node.nodeId === nodeId)
@@ -45,7 +45,7 @@ export async function handleMetadata(call: Call, request: Request): Promise<Resp
     brokers: live.map(({ nodeId, host, port, rack }) => ({ nodeId, host, port, rack: rack || null })),
     clusterId,
     controllerId: broker.config.nodeId,
-    clusterAuthorizedOperations: request.includeClusterAuthorizedOperations ? onCluster(call) : undefined,
+    clusterAuthorizedOperations: request.includeClusterAuthorizedOperations ? clusterOperations(call) : undefined,
     topics: [
       ...topics.map(({ name, topic, error }) =>
         topic === undefined
@@ -57,34 +57,34 @@ export async function handleMetadata(call: Call, request: Request): Promise<Resp
                 : undefined,
             },
       ),
-      ...asked.flatMap(({ name, topicId }) =>
-        name === undefined ? { ...NOTHING, errorCode: codeOfUnnamed(topicId), name: null, topicId } : [],
+      ...requested.flatMap(({ name, topicId }) =>
+        name === undefined ? { ...EMPTY_TOPIC, errorCode: codeOfUnnamed(topicId), name: null, topicId } : [],
       ),
     ],
   }
 }
 
-function onCluster({ context }: Call): number {
+function clusterOperations({ context }: KafkaCall): number {
   return authorizedOperations(context.access, 'cluster', CLUSTER_NAME)
 }
 
-/** Those that serve clients. */
-async function liveNodes({ broker, context }: Call): Promise<{ readonly clusterId: string; readonly live: readonly NodeMetadata[] }> {
+/** The brokers that are not fenced. */
+async function liveNodes({ broker, context }: KafkaCall): Promise<{ readonly clusterId: string; readonly live: readonly NodeMetadata[] }> {
   const { clusterId, nodes } = await describeCluster(context, broker)
   return { clusterId, live: nodes.filter(({ fenced, roles }) => !fenced && roles.includes('broker')) }
 }
 
-/** What a client may ask about: the nodes that serve clients, or the controllers, which none can speak to here. */
+/** Endpoint types of DescribeCluster. Kafka clients cannot connect to the controllers, so only brokers are supported. */
 const BROKERS = 1
 const CONTROLLERS = 2
 
 export async function handleDescribeCluster(
-  call: Call,
+  call: KafkaCall,
   { endpointType, includeClusterAuthorizedOperations }: Message<typeof DESCRIBE_CLUSTER.request>,
 ): Promise<Draft<typeof DESCRIBE_CLUSTER.response>> {
   if (endpointType !== BROKERS) {
     const errorCode = endpointType === CONTROLLERS ? KAFKA_CODE.mismatchedEndpointType : KAFKA_CODE.unsupportedEndpointType
-    return { errorCode, errorMessage: 'only the nodes that serve clients can be described here', clusterId: '', brokers: [] }
+    return { errorCode, errorMessage: 'only the broker endpoint type is supported', clusterId: '', brokers: [] }
   }
   try {
     const { clusterId, live } = await liveNodes(call)
@@ -93,33 +93,41 @@ export async function handleDescribeCluster(
       clusterId,
       controllerId: call.broker.config.nodeId,
       brokers: live.map(({ nodeId, host, port, rack }) => ({ brokerId: nodeId, host, port, rack: rack || null })),
-      clusterAuthorizedOperations: includeClusterAuthorizedOperations ? onCluster(call) : undefined,
+      clusterAuthorizedOperations: includeClusterAuthorizedOperations ? clusterOperations(call) : undefined,
     }
   } catch (error) {
-    return { ...outcomeOf(TidemarkError.from(error)), clusterId: '', brokers: [] }
+    return { ...errorFieldsOf(TidemarkError.from(error)), clusterId: '', brokers: [] }
   }
 }
 
-const NOTHING = { topicId: NO_ID, isInternal: false, partitions: [] } as const
+const EMPTY_TOPIC = { topicId: NO_ID, isInternal: false, partitions: [] } as const
 
 async function describe(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   names: readonly string[],
   all: boolean,
   mayCreate: boolean,
 ): Promise<readonly DescribedTopic[]> {
-  const asked = { topics: names, all, create: mayCreate ? names : [], configs: CREATED_WITH, afterVersion: 0, maxWaitMs: 0, current: false }
+  const requested = {
+    topics: names,
+    all,
+    create: mayCreate ? names : [],
+    configs: CREATED_WITH,
+    afterVersion: 0,
+    maxWaitMs: 0,
+    current: false,
+  }
   try {
-    return (await describeTopics(context, broker, asked)).topics
+    return (await describeTopics(context, broker, requested)).topics
   } catch (caught) {
-    // As when there is no controller that could create them. The answer has no other place for it.
+    // For example, no controller is available to create the topics. The response has no top-level error code.
     const error = TidemarkError.from(caught)
     return names.map((name) => ({ name, error, topic: undefined }))
   }
 }
 
 function missingTopic(name: string, error: TidemarkError | undefined): Topic {
-  return { ...NOTHING, name, errorCode: codeOfMissing(name, error) }
+  return { ...EMPTY_TOPIC, name, errorCode: codeOfMissing(name, error) }
 }
 
 function codeOfMissing(name: string, error: TidemarkError | undefined): number {

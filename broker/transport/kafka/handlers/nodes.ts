@@ -1,7 +1,7 @@
-/** Nodes and leaders as answers name them. */
+/** The leader hints and node endpoints that responses include with an error. */
 import type { LeaderHint, TidemarkError } from '../../../../protocol/errors.ts'
 import { addressedFor } from '../../../topics/operations/topics.ts'
-import type { Call } from '../connection.ts'
+import type { KafkaCall } from '../call.ts'
 
 export interface Endpoint {
   readonly nodeId: number
@@ -15,13 +15,13 @@ export interface CurrentLeader {
   readonly leaderEpoch: number
 }
 
-/** Where the leader is that an error speaks of, for a client that then need not ask for metadata. */
+/** The current leader according to an error, which saves the client a Metadata request. */
 export function leaderOf(error: TidemarkError | undefined): CurrentLeader | undefined {
   return error?.leader && { leaderId: error.leader.nodeId, leaderEpoch: error.leader.leaderEpoch }
 }
 
-/** Of the leaders that these errors speak of, each once, under the addresses that this client can reach. */
-export function endpointsOf({ broker, context }: Call, errors: Iterable<TidemarkError | undefined>): Endpoint[] {
+/** The distinct leaders in these errors, with the addresses advertised on the client's listener. */
+export function endpointsOf({ broker, context }: KafkaCall, errors: Iterable<TidemarkError | undefined>): Endpoint[] {
   const leaders = new Map<number, LeaderHint>()
   for (const error of errors) if (error?.leader !== undefined) leaders.set(error.leader.nodeId, error.leader)
   if (leaders.size === 0) return []

@@ -1,10 +1,10 @@
-/** DescribeUserScramCredentials and AlterUserScramCredentials: the passwords of users, for Kafka's tools. */
+/** DescribeUserScramCredentials and AlterUserScramCredentials. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import type { ScramMechanism } from '../../../../protocol/scram.ts'
 import { alterPasswords, describeUsers, type UserDescription } from '../../../access/operations/users.ts'
-import { wordOf } from '../access-numbers.ts'
-import type { Call } from '../connection.ts'
-import { KAFKA_CODE, type Outcome, outcomeOf } from '../errors.ts'
+import { nameOfCode } from '../access-numbers.ts'
+import type { KafkaCall } from '../call.ts'
+import { KAFKA_CODE, type ErrorFields, errorFieldsOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { ALTER_USER_SCRAM_CREDENTIALS, DESCRIBE_USER_SCRAM_CREDENTIALS } from '../schemas/access.ts'
 
@@ -12,34 +12,37 @@ const MECHANISMS: Readonly<Record<ScramMechanism, number>> = { 'SCRAM-SHA-256': 
 
 type Described = Draft<typeof DESCRIBE_USER_SCRAM_CREDENTIALS.response>
 
-/** No users stand for all that have a password. */
+/** A null or empty list of users means all users that have a password. */
 export async function handleDescribeUserScramCredentials(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { users }: Message<typeof DESCRIBE_USER_SCRAM_CREDENTIALS.request>,
 ): Promise<Described> {
   const names = users?.map(({ name }) => name) ?? []
   try {
     const found = await describeUsers(context, broker, names.length === 0 ? undefined : names)
-    return { ...outcomeOf(undefined), results: found.filter(({ passwords }) => names.length > 0 || passwords.length > 0).map(describedAs) }
+    return {
+      ...errorFieldsOf(undefined),
+      results: found.filter(({ passwords }) => names.length > 0 || passwords.length > 0).map(toUserResult),
+    }
   } catch (error) {
-    return { ...outcomeOf(TidemarkError.from(error)), results: [] }
+    return { ...errorFieldsOf(TidemarkError.from(error)), results: [] }
   }
 }
 
-function describedAs({ user, error, passwords }: UserDescription): Described['results'][number] {
+function toUserResult({ user, error, passwords }: UserDescription): Described['results'][number] {
   const hasNone = passwords.length === 0 ? new TidemarkError('UNKNOWN_USER', `${user} has no password`) : undefined
   const credentialInfos = passwords.map(({ mechanism, iterations }) => ({ mechanism: MECHANISMS[mechanism], iterations }))
-  return { user, ...outcomeOf(error ?? hasNone), credentialInfos }
+  return { user, ...errorFieldsOf(error ?? hasNone), credentialInfos }
 }
 
 export async function handleAlterUserScramCredentials(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { deletions, upsertions }: Message<typeof ALTER_USER_SCRAM_CREDENTIALS.request>,
 ): Promise<Draft<typeof ALTER_USER_SCRAM_CREDENTIALS.response>> {
   const named = <Entry extends { readonly name: string; readonly mechanism: number }>({ name, mechanism, ...rest }: Entry) => ({
     ...rest,
     user: name,
-    mechanism: wordOf(MECHANISMS, mechanism),
+    mechanism: nameOfCode(MECHANISMS, mechanism),
   })
   try {
     const results = await alterPasswords(context, broker, { set: upsertions.map(named), removed: deletions.map(named) })
@@ -50,7 +53,7 @@ export async function handleAlterUserScramCredentials(
   }
 }
 
-function refusalOf(error: TidemarkError | undefined): Outcome {
-  const outcome = outcomeOf(error)
+function refusalOf(error: TidemarkError | undefined): ErrorFields {
+  const outcome = errorFieldsOf(error)
   return error?.code === 'UNSUPPORTED' ? { ...outcome, errorCode: KAFKA_CODE.unsupportedSaslMechanism } : outcome
 }

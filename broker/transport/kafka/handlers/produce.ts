@@ -1,8 +1,8 @@
 /**
- * Produce. Batches stay the slices of the frame that they came in.
+ * Produce. Batches are passed on as slices of the request frame.
  *
- * Kafka has no answer that says "not now": a request for which there is no room waits, and with it the connection, until there is or
- * until its time is up.
+ * The Kafka protocol has no backpressure error. A request that exceeds a memory budget therefore waits, and blocks its connection, until
+ * memory is available or the request times out.
  */
 import { BATCH_HEADER_BYTES, codecOf, isChecksumValid, readAttributes, readBatchSize } from '../../../../protocol/batch-header.ts'
 import { codecNumber } from '../../../../protocol/compression.ts'
@@ -21,7 +21,7 @@ import {
   type ProduceResult,
 } from '../../../records/operations/produce.ts'
 import type { RequestContext } from '../../../access/request-context.ts'
-import type { Call, Pending } from '../connection.ts'
+import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { PRODUCE } from '../schemas/data.ts'
@@ -39,66 +39,69 @@ const ACKS: ReadonlyMap<number, Acks> = new Map([
 const NO_BATCH = Buffer.alloc(0)
 
 /** The first version whose clients may use zstd. */
-const KNOWS_ZSTD = 7
+const ZSTD_SINCE = 7
 
 function isZstd({ batch }: ProducePartition): boolean {
   return batch.length >= BATCH_HEADER_BYTES && codecOf(readAttributes(batch)) === codecNumber('zstd')
 }
 
-/** A Kafka connection has one context. */
+/** Keyed by the request context, of which a Kafka connection has exactly one. */
 const firstBatchesByConnection = new WeakMap<RequestContext, FirstBatches>()
 
-function firstBatchesOf({ broker, context }: Call): FirstBatches {
+function firstBatchesOf({ broker, context }: KafkaCall): FirstBatches {
   const firstBatches = firstBatchesByConnection.get(context) ?? new FirstBatches(broker.runtime.clock)
   firstBatchesByConnection.set(context, firstBatches)
   return firstBatches
 }
 
-export function handleProduce(call: Call, request: Request): Pending<Response> {
+export function handleProduce(call: KafkaCall, request: Request): PendingResponse<Response> {
   const firstBatches = firstBatchesOf(call)
   const partitions = request.topicData.flatMap(({ name, partitionData }) =>
     partitionData.map(({ index, records }): ProducePartition => {
-      return { topic: name, topicId: undefined, partition: index, leaderEpoch: undefined, batch: ownBuffer(records ?? NO_BATCH) }
+      return { topic: name, topicId: undefined, partition: index, leaderEpoch: undefined, batch: detachSlice(records ?? NO_BATCH) }
     }),
   )
   const response = createDeferred<Response | undefined>()
-  const begun = createDeferred<void>()
-  const answer = (results: readonly ProduceResult[]): void => {
+  const started = createDeferred<void>()
+  const respond = (results: readonly ProduceResult[]): void => {
     const throttleTimeMs = call.throttle('producer_byte_rate')
-    if (request.acks === 0) settleUnasked(response, results)
-    else if (!results.some(isRecordWrong)) response.resolve({ throttleTimeMs, ...responseOf(call, request, partitions, results) })
+    if (request.acks === 0) completeWithoutResponse(response, results)
+    else if (!results.some(hasInvalidRecord)) response.resolve({ throttleTimeMs, ...responseOf(call, request, partitions, results) })
     else
-      void Promise.all(partitions.map((entry, at) => wrongRecords(call, entry, results[at] as ProduceResult).catch(() => []))).then(
-        (wrong) => response.resolve({ throttleTimeMs, ...responseOf(call, request, partitions, results, wrong) }),
+      void Promise.all(partitions.map((entry, at) => keylessRecords(call, entry, results[at] as ProduceResult).catch(() => []))).then(
+        (invalidRecords) => response.resolve({ throttleTimeMs, ...responseOf(call, request, partitions, results, invalidRecords) }),
       )
   }
-  const refuse = (error: unknown): void => {
+  const reject = (error: unknown): void => {
     const known = TidemarkError.from(error)
     for (const entry of partitions) firstBatches.refused(entry)
-    answer(partitions.map((entry) => ({ ...NOT_APPENDED, topic: entry.topic, partition: entry.partition, error: known })))
+    respond(partitions.map((entry) => ({ ...NOT_APPENDED, topic: entry.topic, partition: entry.partition, error: known })))
   }
-  const begin = (): void => {
+  const start = (): void => {
     try {
       const { acks, timeoutMs } = checked(request)
-      if (call.version < KNOWS_ZSTD && partitions.some(isZstd))
-        throw new TidemarkError('UNSUPPORTED_COMPRESSION', 'clients of this version cannot read zstd', { outcome: 'failed' })
-      produce(call.context, call.broker, { acks, timeoutMs, partitions, hasWaited: true, allowsAnyTimeUnit: true, firstBatches }, answer)
+      if (call.version < ZSTD_SINCE && partitions.some(isZstd))
+        throw new TidemarkError('UNSUPPORTED_COMPRESSION', 'zstd requires Produce version 7 or later', { outcome: 'failed' })
+      produce(call.context, call.broker, { acks, timeoutMs, partitions, hasWaited: true, allowsAnyTimeUnit: true, firstBatches }, respond)
     } catch (error) {
-      refuse(error)
+      reject(error)
     }
-    begun.resolve()
+    started.resolve()
   }
-  const late = (error: TidemarkError): void => {
-    refuse(error)
-    begun.resolve()
+  const onTimeout = (error: TidemarkError): void => {
+    reject(error)
+    started.resolve()
   }
-  const cancel = whenRoom(call, partitions, timeoutOf(request), begin, late)
-  return { response: response.promise, begun: begun.promise, cancel }
+  const cancel = whenMemoryAvailable(call, partitions, timeoutOf(request), start, onTimeout)
+  return { response: response.promise, started: started.promise, cancel }
 }
 
 const NOT_APPENDED = { baseOffset: -1, logStartOffset: -1, logAppendTimeMs: -1, partitionCount: 0, notWritten: true } as const
 
-/** To Kafka 0 means not to wait for other nodes. Here an acknowledgement waits for the disk too: to give up at once would serve nobody. */
+/**
+ * In Kafka, a timeout of 0 means not waiting for replication. Here an acknowledgement also waits for the disk, so 0 selects the default
+ * instead of failing at once.
+ */
 function timeoutOf({ timeoutMs }: Request): number {
   return timeoutMs > 0 ? timeoutMs : PRODUCE_TIMEOUT_DEFAULT_MS
 }
@@ -107,56 +110,58 @@ function checked(request: Request): { readonly acks: Acks; readonly timeoutMs: n
   const { acks, transactionalId } = request
   const name = ACKS.get(acks)
   if (name === undefined) throw new TidemarkError('INVALID_ACKS', `acks is ${acks}, expected -1, 0 or 1`, { outcome: 'failed' })
-  if (transactionalId !== null) throw new TidemarkError('INVALID_REQUEST', 'there are no transactions yet', { outcome: 'failed' })
+  if (transactionalId !== null) throw new TidemarkError('INVALID_REQUEST', 'transactions are not supported yet', { outcome: 'failed' })
   return { acks: name, timeoutMs: timeoutOf(request) }
 }
 
-/** The log keeps what it is given for a while, and with a slice all that it was cut from. */
-function ownBuffer(batch: Buffer): Buffer {
+/** Copies a batch that is a small slice of a larger buffer. The log caches batches, and a slice would keep the whole buffer in memory. */
+function detachSlice(batch: Buffer): Buffer {
   if (batch.length * 2 >= batch.buffer.byteLength) return batch
   const own = Buffer.allocUnsafeSlow(batch.length)
   batch.copy(own)
   return own
 }
 
-/** Who wants no answer learns of an error by the end of the connection. */
-function settleUnasked(response: Deferred<Response | undefined>, results: readonly ProduceResult[]): void {
+/** With acks=0 there is no response, so an error is signalled by closing the connection. */
+function completeWithoutResponse(response: Deferred<Response | undefined>, results: readonly ProduceResult[]): void {
   const failed = results.find(({ error }) => error !== undefined)?.error
   if (failed === undefined) response.resolve(undefined)
   else response.reject(failed)
 }
 
 /**
- * Calls `begin` once all budgets have room for the batches, now if they do, or `late` with the reason when that takes longer than
- * `timeoutMs`. Returns how to wait no longer.
+ * Calls `begin` as soon as the batches fit in all memory budgets, synchronously if they already do. Calls `onTimeout` instead after
+ * `timeoutMs`. Returns a function that cancels the wait.
  */
-function whenRoom(
-  call: Call,
+function whenMemoryAvailable(
+  call: KafkaCall,
   partitions: readonly ProducePartition[],
   timeoutMs: number,
-  begin: () => void,
-  late: (error: TidemarkError) => void,
+  start: () => void,
+  onTimeout: (error: TidemarkError) => void,
 ): () => void {
-  const full = (): Wanted | undefined => wantedRoom(call, partitions).find(({ budget, bytes }) => !budget.fits(bytes))
-  const first = full()
+  const exhaustedBudget = (): BudgetDemand | undefined => budgetDemands(call, partitions).find(({ budget, bytes }) => !budget.fits(bytes))
+  const first = exhaustedBudget()
   if (first === undefined) {
-    begin()
+    start()
     return () => {}
   }
   let stopWaiting = (): void => {}
   const timer = call.broker.runtime.timers.after(timeoutMs, () => {
     stopWaiting()
-    late(new TidemarkError('REQUEST_TIMED_OUT', `there was no room for the batches within ${timeoutMs} ms`, { outcome: 'failed' }))
+    onTimeout(
+      new TidemarkError('REQUEST_TIMED_OUT', `timed out after ${timeoutMs} ms waiting for memory for the batches`, { outcome: 'failed' }),
+    )
   })
-  const wait = ({ budget, bytes }: Wanted): void => {
+  const wait = ({ budget, bytes }: BudgetDemand): void => {
     stopWaiting = budget.whenRoom(bytes, () => {
-      const next = full()
+      const next = exhaustedBudget()
       if (next !== undefined) {
         wait(next)
         return
       }
       timer.cancel()
-      begin()
+      start()
     })
   }
   wait(first)
@@ -166,38 +171,38 @@ function whenRoom(
   }
 }
 
-interface Wanted {
+interface BudgetDemand {
   readonly budget: ByteBudget
   readonly bytes: number
 }
 
-function wantedRoom({ broker, context }: Call, partitions: readonly ProducePartition[]): Wanted[] {
+function budgetDemands({ broker, context }: KafkaCall, partitions: readonly ProducePartition[]): BudgetDemand[] {
   const bytes = partitions.reduce((sum, { batch }) => sum + batch.length, 0)
   const ofPartitions = partitions.flatMap(({ topic, partition, batch }) => {
     try {
       return [{ budget: broker.partitions.find(topic, partition, undefined).budget, bytes: batch.length }]
     } catch {
-      // What is wrong with it the operation says.
+      // `produce` reports the error for this partition.
       return []
     }
   })
   return [{ budget: broker.produceBudget, bytes }, { budget: context.budget, bytes }, ...ofPartitions]
 }
 
-/** `wrong`: which records of each partition are at fault, where that is known. */
+/** `invalidRecords` lists the invalid records of each partition, where they are known. */
 function responseOf(
-  call: Call,
+  call: KafkaCall,
   request: Request,
   partitions: readonly ProducePartition[],
   results: readonly ProduceResult[],
-  wrong: readonly (readonly RecordError[])[] = [],
+  invalidRecords: readonly (readonly RecordError[])[] = [],
 ): Response {
   let at = 0
   return {
     responses: request.topicData.map(({ name, partitionData }) => ({
       name,
       partitionResponses: partitionData.map(() => {
-        const recordErrors = wrong[at] ?? []
+        const recordErrors = invalidRecords[at] ?? []
         return { ...partitionResponse(partitions[at] as ProducePartition, results[at++] as ProduceResult), recordErrors }
       }),
     })),
@@ -223,26 +228,29 @@ function partitionResponse(
   }
 }
 
-function isRecordWrong({ error }: ProduceResult): boolean {
+function hasInvalidRecord({ error }: ProduceResult): boolean {
   return error?.code === 'INVALID_RECORD'
 }
 
 /** A compressed batch can hold millions of invalid records. The client fails the records that are not listed with the error of the batch. */
 const RECORD_ERRORS_MAX = 10_000
 
-/** A compacted topic refuses a batch for its records without a key. Clients tell those who sent the others that these were not at fault. */
-async function wrongRecords(
-  { broker }: Call,
+/**
+ * Lists the records without a key that made a compacted topic reject the batch. Clients use the list to distinguish them from the valid
+ * records.
+ */
+async function keylessRecords(
+  { broker }: KafkaCall,
   { topic, partition, batch }: ProducePartition,
   result: ProduceResult,
 ): Promise<RecordError[]> {
-  if (!isRecordWrong(result) || !isCompacted(broker.partitions.find(topic, partition, undefined).config)) return []
+  if (!hasInvalidRecord(result) || !isCompacted(broker.partitions.find(topic, partition, undefined).config)) return []
   const errors: RecordError[] = []
   let batchIndex = 0
   const selector: RecordSelector = {
     select: () => (errors.length < RECORD_ERRORS_MAX ? 'take' : 'stop'),
     accept: ({ key }) => {
-      if (key === null) errors.push({ batchIndex, batchIndexErrorMessage: 'it has no key, and the topic is compacted' })
+      if (key === null) errors.push({ batchIndex, batchIndexErrorMessage: 'the record has no key, and the topic is compacted' })
       batchIndex++
     },
   }
@@ -250,7 +258,7 @@ async function wrongRecords(
   return errors
 }
 
-/** What was damaged on the way a producer sends again; a batch that was made wrongly it gives up. */
+/** A producer retries CORRUPT_MESSAGE, so that code is only for a checksum mismatch. A malformed batch gets the fatal INVALID_RECORD. */
 function codeFor(error: TidemarkError, topic: string, batch: Buffer): number {
   if (error.code === 'INVALID_REQUEST' && isInternalTopic(topic)) return KAFKA_CODE.invalidTopic
   return error.code === 'CORRUPT_BATCH' && !isDamaged(batch) ? ERRORS.INVALID_RECORD.number : kafkaCodeOf(error)

@@ -1,18 +1,18 @@
-/** InitProducerId: a producer gets an id of its own, so that its batches are known when they come again. Any node gives them out. */
+/** InitProducerId: allocates the producer id by which retried batches are deduplicated. Any node can handle it. */
 import { ERRORS, TidemarkError } from '../../../../protocol/errors.ts'
 import { initProducer } from '../../../records/operations/produce.ts'
-import type { Call } from '../connection.ts'
+import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { INIT_PRODUCER_ID } from '../schemas/data.ts'
 
 export async function handleInitProducerId(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { transactionalId, producerId, producerEpoch }: Message<typeof INIT_PRODUCER_ID.request>,
 ): Promise<Draft<typeof INIT_PRODUCER_ID.response>> {
-  // There are no transactions yet.
+  // Transactions are not supported yet.
   if (transactionalId !== null) return { errorCode: KAFKA_CODE.invalidRequest }
-  // Who had an id before names both, and gets a new one all the same.
+  // A producer that already had an id must send both its id and its epoch. It gets a new id regardless.
   if (producerId < 0 !== producerEpoch < 0) return { errorCode: KAFKA_CODE.invalidRequest }
   try {
     return { errorCode: KAFKA_CODE.none, ...(await initProducer(context, broker)) }

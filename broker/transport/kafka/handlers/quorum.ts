@@ -3,8 +3,8 @@ import type { DescribeQuorumResponse, FollowerAges } from '../../../../controlle
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { describeQuorumAtLeader } from '../../../topics/operations/reassignments.ts'
 import { addressedFor } from '../../../topics/operations/topics.ts'
-import type { Call } from '../connection.ts'
-import { outcomeOf } from '../errors.ts'
+import type { KafkaCall } from '../call.ts'
+import { errorFieldsOf } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'
 import type { DESCRIBE_QUORUM } from '../schemas/metadata.ts'
 
@@ -17,7 +17,7 @@ const METADATA_TOPIC = '__cluster_metadata'
 const LISTENER_NAME = 'CONTROLLER'
 
 export async function handleDescribeQuorum(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { topics }: Message<typeof DESCRIBE_QUORUM.request>,
 ): Promise<Response> {
   try {
@@ -25,7 +25,7 @@ export async function handleDescribeQuorum(
     const state = stateOf(quorum, broker.runtime.clock.now())
     const addressed = addressedFor(broker, context)
     return {
-      ...outcomeOf(undefined),
+      ...errorFieldsOf(undefined),
       topics: topics.map(({ topicName, partitions }) => ({
         topicName,
         partitions: partitions.map(({ partitionIndex }) => ({
@@ -40,7 +40,7 @@ export async function handleDescribeQuorum(
       }),
     }
   } catch (error) {
-    return { ...outcomeOf(TidemarkError.from(error)), topics: [] }
+    return { ...errorFieldsOf(TidemarkError.from(error)), topics: [] }
   }
 }
 
@@ -55,7 +55,7 @@ function stateOf({ leaderId, term, committedIndex, members, observers }: Describ
   })
   const membersOf = (isVoter: boolean) => members.filter(({ voter }) => voter === isVoter).map((one) => replicaOf(one, one.matchIndex))
   return {
-    ...outcomeOf(undefined),
+    ...errorFieldsOf(undefined),
     leaderId,
     leaderEpoch: term,
     highWatermark: committedIndex,
@@ -67,5 +67,5 @@ function stateOf({ leaderId, term, committedIndex, members, observers }: Describ
 
 function unknownPartition(): QuorumState {
   const error = new TidemarkError('UNKNOWN_PARTITION', `only partition 0 of ${METADATA_TOPIC} has a quorum`)
-  return { ...outcomeOf(error), leaderId: -1, leaderEpoch: -1, highWatermark: -1, currentVoters: [], observers: [] }
+  return { ...errorFieldsOf(error), leaderId: -1, leaderEpoch: -1, highWatermark: -1, currentVoters: [], observers: [] }
 }

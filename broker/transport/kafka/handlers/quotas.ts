@@ -1,4 +1,4 @@
-/** DescribeClientQuotas and AlterClientQuotas. To Kafka a default is a user or client without a name. */
+/** DescribeClientQuotas and AlterClientQuotas. Kafka represents a default quota as an entity with a null name. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import {
   alterQuotas,
@@ -7,8 +7,8 @@ import {
   type QuotaDescription,
   type QuotaSubject,
 } from '../../../access/operations/quotas.ts'
-import type { Call } from '../connection.ts'
-import { outcomeOf } from '../errors.ts'
+import type { KafkaCall } from '../call.ts'
+import { errorFieldsOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { ALTER_CLIENT_QUOTAS, DESCRIBE_CLIENT_QUOTAS } from '../schemas/quotas.ts'
 
@@ -24,24 +24,24 @@ const MATCH_EXACT = 0
 const MATCH_DEFAULT = 1
 const MATCH_ANY = 2
 
-export async function handleDescribeClientQuotas({ broker, context }: Call, filter: Filter): Promise<Described> {
+export async function handleDescribeClientQuotas({ broker, context }: KafkaCall, filter: Filter): Promise<Described> {
   try {
-    const isWanted = wantedBy(filter)
+    const matches = matcherFor(filter)
     const quotas = await describeQuotas(context, broker, { user: undefined, clientId: undefined })
-    return { ...outcomeOf(undefined), entries: quotas.filter(isWanted).map(entryOf) }
+    return { ...errorFieldsOf(undefined), entries: quotas.filter(matches).map(entryOf) }
   } catch (error) {
-    return { ...outcomeOf(TidemarkError.from(error)), entries: null }
+    return { ...errorFieldsOf(TidemarkError.from(error)), entries: null }
   }
 }
 
-function wantedBy({ components, strict }: Filter): (subject: QuotaSubject) => boolean {
-  checkOnce(components.map(({ entityType }) => entityType))
+function matcherFor({ components, strict }: Filter): (subject: QuotaSubject) => boolean {
+  checkDistinct(components.map(({ entityType }) => entityType))
   const tests = components.map(({ entityType, matchType, match }) => {
     if (![MATCH_EXACT, MATCH_DEFAULT, MATCH_ANY].includes(matchType))
-      throw new TidemarkError('INVALID_REQUEST', `there is no match of type ${matchType}`)
+      throw new TidemarkError('INVALID_REQUEST', `unknown quota match type ${matchType}`)
     const name = matchType === MATCH_DEFAULT ? '' : match
     return (subject: QuotaSubject): boolean => {
-      // There are quotas of addresses in Kafka. None are kept here.
+      // Kafka's IP quotas are not supported, so other entity types match nothing.
       const given = isKnownType(entityType) ? subject[FIELDS[entityType]] : undefined
       return given !== undefined && (matchType === MATCH_ANY || given === name)
     }
@@ -63,10 +63,10 @@ function entryOf({ limits, ...subject }: QuotaDescription): NonNullable<Describe
 }
 
 export async function handleAlterClientQuotas(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { entries, validateOnly }: Message<typeof ALTER_CLIENT_QUOTAS.request>,
 ): Promise<Altered> {
-  const wanted = entries.map(({ entity, ops }): QuotaChange | TidemarkError => {
+  const requested = entries.map(({ entity, ops }): QuotaChange | TidemarkError => {
     try {
       const set = Object.fromEntries(ops.flatMap(({ key, value, remove }) => (remove ? [] : [[key, value]])))
       return { ...subjectOf(entity), set, reset: ops.flatMap(({ key, remove }) => (remove ? [key] : [])) }
@@ -74,30 +74,33 @@ export async function handleAlterClientQuotas(
       return TidemarkError.from(error)
     }
   })
-  const changes = wanted.flatMap((one) => (one instanceof TidemarkError ? [] : [one]))
+  const changes = requested.flatMap((one) => (one instanceof TidemarkError ? [] : [one]))
   const results = await alterQuotas(context, broker, { changes, validateOnly }).catch((error: unknown) =>
     changes.map(() => ({ error: TidemarkError.from(error) })),
   )
   const outcomes = results.values()
   return {
     entries: entries.map(({ entity }, at) => {
-      const refused = wanted[at]
-      return { ...outcomeOf(refused instanceof TidemarkError ? refused : outcomes.next().value?.error), entity }
+      const parsed = requested[at]
+      return { ...errorFieldsOf(parsed instanceof TidemarkError ? parsed : outcomes.next().value?.error), entity }
     }),
   }
 }
 
 function subjectOf(entity: Entity): QuotaSubject {
-  checkOnce(entity.map(({ entityType }) => entityType))
+  checkDistinct(entity.map(({ entityType }) => entityType))
   const names = new Map(entity.map(({ entityType, entityName }) => [entityType, entityName ?? '']))
   const unknown = [...names.keys()].find((type) => !isKnownType(type))
   if (unknown !== undefined)
-    throw new TidemarkError('INVALID_REQUEST', `quotas are for users and clients, not for ${JSON.stringify(unknown.slice(0, 80))}`)
+    throw new TidemarkError(
+      'INVALID_REQUEST',
+      `unsupported quota entity type ${JSON.stringify(unknown.slice(0, 80))}: expected user or client-id`,
+    )
   return { user: names.get('user'), clientId: names.get('client-id') }
 }
 
-function checkOnce(types: readonly string[]): void {
-  if (new Set(types).size < types.length) throw new TidemarkError('INVALID_REQUEST', 'a quota names one user and one client at most')
+function checkDistinct(types: readonly string[]): void {
+  if (new Set(types).size < types.length) throw new TidemarkError('INVALID_REQUEST', 'a quota entity type must not appear more than once')
 }
 
 function isKnownType(type: string): type is (typeof TYPES)[number] {

@@ -5,8 +5,8 @@ import type { AssignedPartitions } from '../../../groups/operations/heartbeat.ts
 import { alterShareOffsets, deleteShareOffsets } from '../../../queues/operations/share-admin.ts'
 import { describeShareGroups, type ShareGroupDescription, shareHeartbeat } from '../../../queues/operations/share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
-import type { Call } from '../connection.ts'
-import { KAFKA_CODE, outcomeOf } from '../errors.ts'
+import type { KafkaCall } from '../call.ts'
+import { KAFKA_CODE, errorFieldsOf } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'
 import type {
   ALTER_SHARE_GROUP_OFFSETS,
@@ -17,62 +17,62 @@ import type {
 } from '../schemas/share.ts'
 import { clientHostOf, STATES } from './group-admin.ts'
 
-/** The member epoch of who leaves. */
-const LEAVES = -1
+/** The member epoch that signals leaving the group. */
+const LEAVE_EPOCH = -1
 
 const ASSIGNOR = 'simple'
 
 export async function handleShareGroupHeartbeat(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupId, memberId, memberEpoch, rackId, subscribedTopicNames }: Message<typeof SHARE_GROUP_HEARTBEAT.request>,
 ): Promise<Draft<typeof SHARE_GROUP_HEARTBEAT.response>> {
   try {
-    if (memberEpoch < LEAVES) throw new TidemarkError('INVALID_REQUEST', `MemberEpoch is ${memberEpoch}`)
-    const told = await shareHeartbeat(context, broker, {
+    if (memberEpoch < LEAVE_EPOCH) throw new TidemarkError('INVALID_REQUEST', `invalid MemberEpoch ${memberEpoch}`)
+    const result = await shareHeartbeat(context, broker, {
       group: groupId,
       memberId,
       memberEpoch: Math.max(0, memberEpoch),
-      isLeaving: memberEpoch === LEAVES,
+      isLeaving: memberEpoch === LEAVE_EPOCH,
       rackId: rackId ?? undefined,
       topics: subscribedTopicNames ?? undefined,
     })
-    if (memberEpoch === LEAVES) return { errorCode: KAFKA_CODE.none, memberId, memberEpoch }
-    const { heartbeatIntervalMs, assignment } = told
+    if (memberEpoch === LEAVE_EPOCH) return { errorCode: KAFKA_CODE.none, memberId, memberEpoch }
+    const { heartbeatIntervalMs, assignment } = result
     return {
       errorCode: KAFKA_CODE.none,
       memberId,
-      memberEpoch: told.memberEpoch,
+      memberEpoch: result.memberEpoch,
       heartbeatIntervalMs,
       assignment: assignment && { topicPartitions: assignment },
     }
   } catch (error) {
-    return outcomeOf(TidemarkError.from(error), 'group')
+    return errorFieldsOf(TidemarkError.from(error), 'group')
   }
 }
 
 type Described = Draft<typeof SHARE_GROUP_DESCRIBE.response>['groups'][number]
 
 export async function handleShareGroupDescribe(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupIds, includeAuthorizedOperations }: Message<typeof SHARE_GROUP_DESCRIBE.request>,
 ): Promise<Draft<typeof SHARE_GROUP_DESCRIBE.response>> {
-  const mayDo = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
+  const operationsOn = (group: string) => (includeAuthorizedOperations ? authorizedOperations(context.access, 'group', group) : undefined)
   try {
     const described = await describeShareGroups(context, broker, groupIds)
-    return { groups: described.map((one) => ({ ...describedAs(one), authorizedOperations: mayDo(one.group) })) }
+    return { groups: described.map((one) => ({ ...toDescribedGroup(one), authorizedOperations: operationsOn(one.group) })) }
   } catch (caught) {
     const error = TidemarkError.from(caught)
-    return { groups: groupIds.map((group) => describedAs({ group, error, groupEpoch: 0, members: [] })) }
+    return { groups: groupIds.map((group) => toDescribedGroup({ group, error, groupEpoch: 0, members: [] })) }
   }
 }
 
-function describedAs({ group, error, groupEpoch, members }: ShareGroupDescription): Described {
+function toDescribedGroup({ group, error, groupEpoch, members }: ShareGroupDescription): Described {
   return {
-    ...outcomeOf(error, 'group'),
+    ...errorFieldsOf(error, 'group'),
     groupId: group,
     groupState: error !== undefined ? '' : members.length === 0 ? STATES.empty : STATES.stable,
     groupEpoch,
-    // Who is to have what is decided with every change.
+    // The target assignment is recomputed with every group epoch.
     assignmentEpoch: groupEpoch,
     assignorName: error === undefined ? ASSIGNOR : '',
     members: members.map((member) => ({
@@ -91,42 +91,42 @@ type OffsetsRequest = Message<typeof DESCRIBE_SHARE_GROUP_OFFSETS.request>
 type OffsetsOfGroup = Draft<typeof DESCRIBE_SHARE_GROUP_OFFSETS.response>['groups'][number]
 
 export async function handleDescribeShareGroupOffsets(
-  call: Call,
+  call: KafkaCall,
   { groups }: OffsetsRequest,
 ): Promise<Draft<typeof DESCRIBE_SHARE_GROUP_OFFSETS.response>> {
-  return { groups: await Promise.all(groups.map((asked) => offsetsOf(call, asked))) }
+  return { groups: await Promise.all(groups.map((group) => offsetsOf(call, group))) }
 }
 
-async function offsetsOf({ broker, context }: Call, { groupId, topics }: OffsetsRequest['groups'][number]): Promise<OffsetsOfGroup> {
+async function offsetsOf({ broker, context }: KafkaCall, { groupId, topics }: OffsetsRequest['groups'][number]): Promise<OffsetsOfGroup> {
   try {
     const queues = await describeQueues(context, broker, { group: groupId, topic: '' })
     const known = Map.groupBy(
       queues.filter(({ isStarted }) => isStarted),
       ({ topic }) => topic,
     )
-    const wanted =
+    const requested =
       topics ?? [...known].map(([topicName, ofTopic]) => ({ topicName, partitions: ofTopic.map(({ partition }) => partition) }))
     return {
       groupId,
-      ...outcomeOf(undefined),
-      topics: wanted.map(({ topicName, partitions }) => {
+      ...errorFieldsOf(undefined),
+      topics: requested.map(({ topicName, partitions }) => {
         const refusal = context.access.refusal('describe', 'topic', topicName)
         return {
           topicName,
           topicId: (refusal === undefined ? broker.view.image.topics.get(topicName)?.topicId : undefined) ?? NO_ID,
           partitions: partitions.map((partitionIndex) => {
             const queue = known.get(topicName)?.find(({ partition }) => partition === partitionIndex)
-            return { partitionIndex, leaderEpoch: 0, ...outcomeOf(refusal), ...positionOf(queue) }
+            return { partitionIndex, leaderEpoch: 0, ...errorFieldsOf(refusal), ...positionOf(queue) }
           }),
         }
       }),
     }
   } catch (error) {
-    return { groupId, topics: [], ...outcomeOf(TidemarkError.from(error), 'group') }
+    return { groupId, topics: [], ...errorFieldsOf(TidemarkError.from(error), 'group') }
   }
 }
 
-/** -1: the group has not begun with the partition, or nobody could say how much is left. */
+/** Both values are -1 if the group has not started the partition. The lag is also -1 if it could not be determined. */
 function positionOf(queue: QueueDescription | undefined): { readonly startOffset: number; readonly lag: number } {
   if (queue === undefined) return { startOffset: -1, lag: -1 }
   const { startOffset, ready, delayed, leased, dead, error } = queue
@@ -134,40 +134,40 @@ function positionOf(queue: QueueDescription | undefined): { readonly startOffset
 }
 
 export async function handleAlterShareGroupOffsets(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupId, topics }: Message<typeof ALTER_SHARE_GROUP_OFFSETS.request>,
 ): Promise<Draft<typeof ALTER_SHARE_GROUP_OFFSETS.response>> {
   try {
-    const wanted = topics.map(({ topicName, partitions }) => ({
+    const requested = topics.map(({ topicName, partitions }) => ({
       topic: topicName,
       positions: partitions.map(({ partitionIndex, startOffset }) => ({ partition: partitionIndex, offset: startOffset })),
     }))
-    const results = await alterShareOffsets(context, broker, { group: groupId, topics: wanted })
+    const results = await alterShareOffsets(context, broker, { group: groupId, topics: requested })
     return {
-      ...outcomeOf(undefined),
+      ...errorFieldsOf(undefined),
       responses: results.map(({ topic, topicId = NO_ID, partitions }) => ({
         topicName: topic,
         topicId,
-        partitions: partitions.map(({ partition, error }) => ({ partitionIndex: partition, ...outcomeOf(error, 'group') })),
+        partitions: partitions.map(({ partition, error }) => ({ partitionIndex: partition, ...errorFieldsOf(error, 'group') })),
       })),
     }
   } catch (error) {
-    return { ...outcomeOf(TidemarkError.from(error), 'group'), responses: [] }
+    return { ...errorFieldsOf(TidemarkError.from(error), 'group'), responses: [] }
   }
 }
 
 export async function handleDeleteShareGroupOffsets(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { groupId, topics }: Message<typeof DELETE_SHARE_GROUP_OFFSETS.request>,
 ): Promise<Draft<typeof DELETE_SHARE_GROUP_OFFSETS.response>> {
   try {
     const results = await deleteShareOffsets(context, broker, { group: groupId, topics: topics.map(({ topicName }) => topicName) })
     return {
-      ...outcomeOf(undefined),
-      responses: results.map(({ topic, topicId = NO_ID, error }) => ({ topicName: topic, topicId, ...outcomeOf(error, 'group') })),
+      ...errorFieldsOf(undefined),
+      responses: results.map(({ topic, topicId = NO_ID, error }) => ({ topicName: topic, topicId, ...errorFieldsOf(error, 'group') })),
     }
   } catch (error) {
-    return { ...outcomeOf(TidemarkError.from(error), 'group'), responses: [] }
+    return { ...errorFieldsOf(TidemarkError.from(error), 'group'), responses: [] }
   }
 }
 

@@ -3,31 +3,31 @@ import { plannedLayers } from '../../../../controller/metadata/topic-defaults.ts
 import type { CreateTopic, CreateTopicResult } from '../../../../controller/requests.ts'
 import { type ErrorCode, TidemarkError } from '../../../../protocol/errors.ts'
 import { createTopics, deleteTopics, deleteTopicsById, growTopics } from '../../../topics/operations/topics.ts'
-import type { Call } from '../connection.ts'
-import { KAFKA_CODE, outcomeOf } from '../errors.ts'
+import type { KafkaCall } from '../call.ts'
+import { KAFKA_CODE, errorFieldsOf } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'
 import type { CREATE_PARTITIONS, CREATE_TOPICS, DELETE_TOPICS } from '../schemas/admin.ts'
 import { CREATED_WITH, describeTopicConfigs, fromKafkaValue } from '../topic-configs.ts'
 
-type WantedTopic = Message<typeof CREATE_TOPICS.request>['topics'][number]
+type RequestedTopic = Message<typeof CREATE_TOPICS.request>['topics'][number]
 
 export async function handleCreateTopics(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { topics, validateOnly }: Message<typeof CREATE_TOPICS.request>,
 ): Promise<Draft<typeof CREATE_TOPICS.response>> {
-  const wanted = topics.map(wantedOf)
-  const sound = wanted.flatMap((one) => ('error' in one ? [] : [one]))
-  const answers = (await createTopics(context, broker, { topics: sound, validateOnly }).catch(refusing(sound))).topics.values()
+  const requested = topics.map(parseTopic)
+  const valid = requested.flatMap((one) => ('error' in one ? [] : [one]))
+  const results = (await createTopics(context, broker, { topics: valid, validateOnly }).catch(failEach(valid))).topics.values()
   return {
-    topics: wanted.map((one) => {
-      const result: CreateTopicResult = 'error' in one ? one : (answers.next().value as CreateTopicResult)
+    topics: requested.map((one) => {
+      const result: CreateTopicResult = 'error' in one ? one : (results.next().value as CreateTopicResult)
       const { name, error, topicId = NO_ID, partitions, replicas } = result
-      if (error !== undefined) return { name, topicId: NO_ID, ...outcomeOf(error), configs: [] }
+      if (error !== undefined) return { name, topicId: NO_ID, ...errorFieldsOf(error), configs: [] }
       const own = 'configs' in one ? one.configs : {}
       return {
         name,
         topicId: validateOnly ? NO_ID : topicId,
-        ...outcomeOf(undefined),
+        ...errorFieldsOf(undefined),
         numPartitions: partitions,
         replicationFactor: replicas,
         configs: describeTopicConfigs(plannedLayers(broker.view.image.clusterConfigs, name, own, replicas ?? 1)),
@@ -36,21 +36,21 @@ export async function handleCreateTopics(
   }
 }
 
-/** -1 stands for the default of the cluster. */
-function wantedOf({ name, numPartitions, replicationFactor, assignments, configs }: WantedTopic): CreateTopic | CreateTopicResult {
-  const refused = (code: ErrorCode, detail: string): CreateTopicResult => ({
+/** Validates one topic of the request. A partition count or replication factor of -1 selects the cluster default. */
+function parseTopic({ name, numPartitions, replicationFactor, assignments, configs }: RequestedTopic): CreateTopic | CreateTopicResult {
+  const invalid = (code: ErrorCode, detail: string): CreateTopicResult => ({
     name,
     error: new TidemarkError(code, detail),
   })
   if (numPartitions === 0 || numPartitions < -1)
-    return refused('INVALID_PARTITIONS', `a topic has 1 partition or more, not ${numPartitions}`)
+    return invalid('INVALID_PARTITIONS', `a topic must have at least 1 partition, not ${numPartitions}`)
   if (replicationFactor === 0 || replicationFactor < -1)
-    return refused('INVALID_REPLICATION_FACTOR', `a partition has 1 replica or more, not ${replicationFactor}`)
+    return invalid('INVALID_REPLICATION_FACTOR', `the replication factor must be at least 1, not ${replicationFactor}`)
   const empty = configs.find(({ value }) => value === null)
-  if (empty !== undefined) return refused('INVALID_CONFIG', `${empty.name} has no value`)
+  if (empty !== undefined) return invalid('INVALID_CONFIG', `${empty.name} has no value`)
   const places = [...assignments].sort((a, b) => a.partitionIndex - b.partitionIndex)
   if (places.some(({ partitionIndex }, index) => partitionIndex !== index))
-    return refused('INVALID_REPLICA_ASSIGNMENT', 'partitions are placed from 0 on, each once')
+    return invalid('INVALID_REPLICA_ASSIGNMENT', 'the assignments must list each partition exactly once, numbered consecutively from 0')
   return {
     name,
     places: places.length === 0 ? undefined : places.map(({ brokerIds }) => brokerIds),
@@ -60,69 +60,69 @@ function wantedOf({ name, numPartitions, replicationFactor, assignments, configs
   }
 }
 
-/** A request that is refused as a whole is refused for each topic: Kafka's answers have no other place. */
-function refusing(topics: readonly { readonly name: string }[]): (error: unknown) => {
+/** Repeats a request-level error for each topic, because the responses have no top-level error code. */
+function failEach(topics: readonly { readonly name: string }[]): (error: unknown) => {
   topics: { readonly name: string; readonly error: TidemarkError }[]
 } {
   return (error) => ({ topics: topics.map(({ name }) => ({ name, error: TidemarkError.from(error) })) })
 }
 
-/** From here on topics may be named by their id. */
-const KNOWS_IDS = 6
+/** The first DeleteTopics version that can identify topics by id. */
+const TOPIC_IDS_SINCE = 6
 
 export async function handleDeleteTopics(
-  call: Call,
+  call: KafkaCall,
   { topics, topicNames }: Message<typeof DELETE_TOPICS.request>,
 ): Promise<Draft<typeof DELETE_TOPICS.response>> {
   const { broker, context, version } = call
-  const asked = version >= KNOWS_IDS ? topics : topicNames.map((name) => ({ name, topicId: NO_ID }))
-  // Once it is deleted, nobody knows a topic any more.
+  const entries = version >= TOPIC_IDS_SINCE ? topics : topicNames.map((name) => ({ name, topicId: NO_ID }))
+  // The response needs the ids of the topics, which are no longer in the metadata after the deletion.
   const before = broker.view.image
-  const sound = asked.filter(isNamedOnce)
-  const names = sound.flatMap(({ name }) => name ?? [])
-  const ids = sound.flatMap(({ name, topicId }) => (name === null ? topicId : []))
+  const valid = entries.filter(hasNameXorId)
+  const names = valid.flatMap(({ name }) => name ?? [])
+  const ids = valid.flatMap(({ name, topicId }) => (name === null ? topicId : []))
   const [byName, byId] = await Promise.all([
     names.length === 0
       ? []
       : deleteTopics(context, broker, { names })
-          .catch(refusing(names.map((name) => ({ name }))))
-          .then((answer) => answer.topics),
-    ids.length === 0 ? [] : deleteTopicsById(context, broker, ids).catch((error) => refusing(ids.map(() => ({ name: '' })))(error).topics),
+          .catch(failEach(names.map((name) => ({ name }))))
+          .then((response) => response.topics),
+    ids.length === 0 ? [] : deleteTopicsById(context, broker, ids).catch((error) => failEach(ids.map(() => ({ name: '' })))(error).topics),
   ])
   const [named, identified] = [byName.values(), byId.values()]
   return {
-    responses: asked.map((one) => {
+    responses: entries.map((one) => {
       const { name, topicId } = one
-      if (!isNamedOnce(one)) return { name, topicId, ...outcomeOf(namedWrongly()) }
+      if (!hasNameXorId(one)) return { name, topicId, ...errorFieldsOf(nameOrIdError()) }
       const result = (name === null ? identified : named).next().value as (typeof byName)[number]
       const isVisible = name !== null && context.access.allows('describe', 'topic', name)
       return {
         name: name ?? (result.name || null),
         topicId: isVisible ? (before.topics.get(name)?.topicId ?? NO_ID) : topicId,
-        ...outcomeOf(result.error),
+        ...errorFieldsOf(result.error),
         ...(result.error?.code === 'UNKNOWN_TOPIC_ID' && name === null && { errorCode: KAFKA_CODE.unknownTopicId }),
       }
     }),
   }
 }
 
-function isNamedOnce({ name, topicId }: { readonly name: string | null; readonly topicId: string }): boolean {
+function hasNameXorId({ name, topicId }: { readonly name: string | null; readonly topicId: string }): boolean {
   return (name === null) !== (topicId === NO_ID)
 }
 
-function namedWrongly(): TidemarkError {
-  return new TidemarkError('INVALID_REQUEST', 'a topic is named by its name or by its id, not by both or neither')
+function nameOrIdError(): TidemarkError {
+  return new TidemarkError('INVALID_REQUEST', 'specify either the topic name or the topic id, but not both')
 }
 
 export async function handleCreatePartitions(
-  { broker, context }: Call,
+  { broker, context }: KafkaCall,
   { topics, validateOnly }: Message<typeof CREATE_PARTITIONS.request>,
 ): Promise<Draft<typeof CREATE_PARTITIONS.response>> {
-  const wanted = topics.map(({ name, count, assignments }) => ({
+  const requested = topics.map(({ name, count, assignments }) => ({
     name,
     partitions: Math.max(0, count),
     places: assignments?.map(({ brokerIds }) => brokerIds),
   }))
-  const results = await growTopics(context, broker, { topics: wanted, validateOnly }).catch(refusing(topics))
-  return { results: results.topics.map(({ name, error }) => ({ name, ...outcomeOf(error) })) }
+  const results = await growTopics(context, broker, { topics: requested, validateOnly }).catch(failEach(topics))
+  return { results: results.topics.map(({ name, error }) => ({ name, ...errorFieldsOf(error) })) }
 }

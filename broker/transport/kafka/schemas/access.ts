@@ -1,4 +1,4 @@
-/** Who may do what, and their passwords. Fields in the order of the wire, under Kafka's names. */
+/** Schemas of the ACL and SCRAM credential APIs. Fields are in wire order and have Kafka's names. */
 
 const ERROR = { errorCode: 'int16', errorMessage: 'string?' } as const
 const RESOURCE = { resourceType: 'int8', resourceName: 'string', patternType: 'int8' } as const

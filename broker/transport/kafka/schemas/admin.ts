@@ -1,4 +1,4 @@
-/** Topics, settings and where partitions lie. Fields in the order of the wire, under Kafka's names. */
+/** Schemas of the topic, config and reassignment APIs. Fields are in wire order and have Kafka's names. */
 
 const CONFIG = { name: 'string', value: 'string?' } as const
 const RESULT_OF_RESOURCE = { errorCode: 'int16', errorMessage: 'string?', resourceType: 'int8', resourceName: 'string' } as const

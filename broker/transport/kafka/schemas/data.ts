@@ -1,4 +1,4 @@
-/** Writing and reading records, and questions about logs. Fields in the order of the wire, under Kafka's names. */
+/** Schemas of the produce, fetch and offset lookup APIs. Fields are in wire order and have Kafka's names. */
 
 const NODE_ENDPOINT = { nodeId: 'int32', host: 'string', port: 'int32', rack: 'string?' } as const
 

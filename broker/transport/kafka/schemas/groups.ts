@@ -1,4 +1,4 @@
-/** Consumer groups and their offsets. Fields in the order of the wire, under Kafka's names. */
+/** Schemas of the consumer group and committed offset APIs. Fields are in wire order and have Kafka's names. */
 
 const MEMBER_OF_GROUP = { groupId: 'string', generationId: 'int32', memberId: 'string', groupInstanceId: 'string? 3+' } as const
 

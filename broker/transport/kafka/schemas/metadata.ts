@@ -1,4 +1,4 @@
-/** What a client asks first: what this node can do, who is in the cluster, and who coordinates. */
+/** Schemas of the APIs for version negotiation, SASL, and cluster and coordinator discovery. */
 
 export const METADATA = {
   key: 3,

@@ -1,4 +1,4 @@
-/** Quotas of users and clients. Fields in the order of the wire, under Kafka's names. */
+/** Schemas of the client quota APIs. Fields are in wire order and have Kafka's names. */
 
 export const DESCRIBE_CLIENT_QUOTAS = {
   key: 48,

@@ -1,4 +1,4 @@
-/** Share groups, whose members take records as jobs of a queue. Fields in the order of the wire, under Kafka's names. */
+/** Schemas of the share group APIs. Fields are in wire order and have Kafka's names. */
 
 const OF_TOPIC = { topicId: 'uuid', partitions: ['int32'] } as const
 

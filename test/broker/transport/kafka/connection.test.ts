@@ -8,7 +8,8 @@ import { Counters } from '../../../../broker/limits/counters.ts'
 import { Quotas, quotaKey } from '../../../../broker/access/quotas.ts'
 import { ResponseMemory } from '../../../../broker/limits/response-memory.ts'
 import type { Api } from '../../../../broker/transport/kafka/apis.ts'
-import { KafkaConnection, type Pending } from '../../../../broker/transport/kafka/connection.ts'
+import type { PendingResponse } from '../../../../broker/transport/kafka/call.ts'
+import { KafkaConnection } from '../../../../broker/transport/kafka/connection.ts'
 import { LAG_MAX_MS, ReceiveBudget, ReceiveShare } from '../../../../broker/transport/receive-budget.ts'
 import { silentLog } from '../../../../runtime/node.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
@@ -48,7 +49,7 @@ function api(schema: ReturnType<typeof schemaOf>, isPipelined = false): Api {
     versions: [1, 2],
     listedFrom: 1,
     isPipelined,
-    handle(call, request): Pending<unknown> {
+    handle(call, request): PendingResponse<unknown> {
       const { n, bytes: sent } = request as { n: number; bytes: Buffer }
       quotas.count('producer_byte_rate', call.context, sent.length)
       call.throttle('producer_byte_rate')
@@ -60,8 +61,8 @@ function api(schema: ReturnType<typeof schemaOf>, isPipelined = false): Api {
       })
       return {
         response: answer.promise,
-        ...(isPipelined && { begun: Promise.resolve() }),
-        ...(schema === PARKED && { hurry: () => void hurried.push(n) }),
+        ...(isPipelined && { started: Promise.resolve() }),
+        ...(schema === PARKED && { completeNow: () => void hurried.push(n) }),
       }
     },
   }
@@ -290,7 +291,7 @@ describe('the connection is ended', () => {
       await new Promise((resolve) => setTimeout(resolve, 5))
       await time.advance(5000)
     }
-    expect(reasons).toEqual([expect.stringMatching(/^a request of 9\d{5} bytes comes more slowly than/)])
+    expect(reasons).toEqual([expect.stringMatching(/^a request of 9\d{5} bytes arrives at less than/)])
     expect(time.elapsedMs).toBeGreaterThan(80_000)
     expect(time.elapsedMs).toBeLessThan(130_000)
   })
@@ -305,7 +306,7 @@ describe('the connection is ended', () => {
         await time.advance(20_000)
         return reasons
       })
-      .toEqual(['the client took nothing of its responses for 60 s'])
+      .toEqual(['the client read none of its responses for 60 s'])
     expect(time.elapsedMs).toBeGreaterThanOrEqual(60_000)
   })
 

@@ -51,7 +51,7 @@ describe('frames', () => {
     const size = Buffer.alloc(4)
     size.writeInt32BE(claimed)
     reader.push(size)
-    expect(() => reader.next()).toThrow(`claims ${claimed} bytes`)
+    expect(() => reader.next()).toThrow(`the request size is ${claimed} bytes`)
   })
 
   it('ask for room when they are large, until there is some', () => {

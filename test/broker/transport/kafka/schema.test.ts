@@ -107,7 +107,9 @@ describe('a message', () => {
 
   it('is refused when it claims more elements than it has bytes for', () => {
     const bytes = Buffer.from('7fffffff0000000000000000', 'hex')
-    expect(() => codecOf({ items: ['int64'] } as const, 0, false).read(new WireReader(bytes))).toThrow(/claims 2147483647 elements/)
+    expect(() => codecOf({ items: ['int64'] } as const, 0, false).read(new WireReader(bytes))).toThrow(
+      /an array of 2147483647 elements does not fit/,
+    )
   })
 
   it('is refused when it has more tagged fields than any client sends, or a longer name', () => {
@@ -115,6 +117,6 @@ describe('a message', () => {
     const tags = Buffer.concat([Buffer.from([0xc1, 0x9a, 0x0c]), Buffer.alloc(400_002)])
     expect(() => empty.read(new WireReader(tags))).toThrow(/more than 200000 elements/)
     const name = Buffer.concat([Buffer.from([0x81, 0x80, 0x02]), Buffer.alloc(32_768), Buffer.from([0])])
-    expect(() => codecOf({ name: 'string' } as const, 0, true).read(new WireReader(name))).toThrow(/a string claims 32768 bytes/)
+    expect(() => codecOf({ name: 'string' } as const, 0, true).read(new WireReader(name))).toThrow(/a string has a length of 32768 bytes/)
   })
 })

@@ -1,10 +1,10 @@
 /**
- * Answers with record batches go to the socket as the buffers they lie in.
+ * Writes responses that contain record batches to the socket without copying the batches.
  *
- * grpc-js copies every message behind its frame header, into a buffer of its own. For a fetch that takes as much memory and time as reading
- * the batches did. Messages made of pieces (`ScatterMessage`) are therefore handed to the HTTP/2 stream below the call, one piece after the
- * other. The bytes on the wire are the same. Should a new version of grpc-js hide what is used here, answers are copied again, and
- * test/integration/zero-copy.test.ts fails.
+ * grpc-js copies every message into a new buffer behind its frame header. For a fetch, that costs as much memory and time as reading the
+ * batches. The buffers of a `ScatterMessage` are therefore written directly to the call's HTTP/2 stream, which produces the same bytes on
+ * the wire. If a new version of grpc-js changes the internals used here, responses are copied again and test/integration/zero-copy.test.ts
+ * fails.
  */
 import type { Writable } from 'node:stream'
 import type * as grpc from '@grpc/grpc-js'
@@ -18,7 +18,7 @@ const CARRY_BATCHES: ReadonlySet<string> = new Set([logService.fetch.path, logSe
 
 type Written = (error?: Error | null) => void
 
-/** Stands for the frame of a message between `serializeMessage` and `write`. */
+/** A placeholder for the frame buffer, passed from `serializeMessage` to `write`. */
 class Frame {
   readonly pieces: readonly Buffer[]
   readonly length: number
@@ -29,14 +29,14 @@ class Frame {
   }
 }
 
-/** Has to be the first interceptor: only that one gets the call of grpc-js itself. */
+/** Must be the first interceptor, because only that one receives the original grpc-js call. */
 export const sendWithoutCopy: grpc.ServerInterceptor = ({ path }, call) => {
   const inside = CARRY_BATCHES.has(path) ? serverCallInternals(call) : undefined
-  if (inside !== undefined) reachInto(inside)
+  if (inside !== undefined) patchCall(inside)
   return call as grpc.ServerInterceptingCall
 }
 
-function reachInto(inside: ServerCallInternals): void {
+function patchCall(inside: ServerCallInternals): void {
   const { stream, handler } = inside
   const copied = inside.serializeMessage.bind(inside)
   inside.serializeMessage = (message) => {

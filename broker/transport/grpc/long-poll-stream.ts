@@ -1,8 +1,8 @@
 /**
- * A stream whose requests take their time, and whose answers carry records: one of fetches, or of a worker.
+ * A stream of long-polling requests whose responses carry records: a fetch stream or a worker's stream.
  *
- * It is read only while fewer than `limits.requests_per_stream` of its requests are under way, and its requests read records only while its
- * share of unsent answers has room. A stream that ends or breaks frees all it held.
+ * The stream is read only while fewer than `limits.requests_per_stream` requests are in flight. Requests read records only while the
+ * stream's memory budget for unsent responses is not exhausted. When the stream ends or fails, all its memory is released.
  */
 import type { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
@@ -12,83 +12,83 @@ import { ResponseShare } from '../../limits/response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'
 import { watchEnds } from '../stream-ends.ts'
 
-/** A request under way. */
-export interface Pending {
-  /** Forgets it: nobody waits for the answer. */
+/** A request in flight. */
+export interface InFlightRequest {
+  /** Abandons the request, because its response can no longer be delivered. */
   cancel(): void
 }
 
-export interface Answering<Response> {
-  /** `bytes` of `memory` are the stream's to release. `decodedBytes` count in the read memory until the response is sent. */
-  answer(response: Response, bytes: number, decodedBytes?: number): void
+export interface Responder<Response> {
+  /** The stream takes over releasing `bytes` of `memory`. `decodedBytes` are charged to the read memory until the response is sent. */
+  respond(response: Response, bytes: number, decodedBytes?: number): void
   fail(error: TidemarkError): void
 }
 
-/** Begins what a request asks for; answers once, perhaps before it returns. Undefined: it has failed. */
-export type Begin<Request, Response> = (
+/** Starts a request. It responds exactly once, possibly before it returns. Returns undefined if the request has already failed. */
+export type RequestHandler<Request, Response> = (
   context: RequestContext,
   broker: Broker,
   memory: ResponseShare,
   request: Request,
-  answering: Answering<Response>,
-) => Pending | undefined
+  responder: Responder<Response>,
+) => InFlightRequest | undefined
 
-export class AnswerStream<Request, Response> {
+export class LongPollStream<Request, Response> {
   readonly #broker: Broker
   readonly #call: StreamCall<Request, Response>
-  readonly #handle: Begin<Request, Response>
+  readonly #handle: RequestHandler<Request, Response>
   readonly #memory: ResponseShare
-  readonly #pending = new Set<Pending>()
-  /** Bytes of answers that the connection has not taken yet. */
+  readonly #pending = new Set<InFlightRequest>()
+  /** Bytes of responses that have not been written to the connection yet. */
   #unsentBytes = 0
-  /** The decoded records in those answers. */
+  /** The read memory held by the decoded records in those responses. */
   readonly #lease: ReadLease
   #decodedBytes = 0
   #isHalfClosed = false
   #isAbandoned = false
 
-  constructor(broker: Broker, call: StreamCall<Request, Response>, handle: Begin<Request, Response>) {
+  constructor(broker: Broker, call: StreamCall<Request, Response>, handle: RequestHandler<Request, Response>) {
     this.#broker = broker
     this.#call = call
     this.#handle = handle
     this.#lease = new ReadLease(broker.readMemory)
-    // Room for two answers: one is on its way to the socket while the next is read.
+    // Enough for two responses, so that the next one can be read while one is being sent.
     this.#memory = new ResponseShare(broker.responseMemory, 2 * broker.config.limits.fetchBytesMax)
   }
 
   start(): void {
-    const forget = watchEnds(this.#broker, this.#call, () => this.#halfClose())
+    const unwatch = watchEnds(this.#broker, this.#call, () => this.#halfClose())
     this.#call.listen({
-      request: (message) => this.#begin(message),
+      request: (message) => this.#startRequest(message),
       ended: () => this.#halfClose(),
       closed: () => {
-        forget()
+        unwatch()
         this.#abandon()
       },
     })
   }
 
-  #begin(request: Request): void {
+  #startRequest(request: Request): void {
     if (this.#isHalfClosed) return
     const limit = this.#broker.config.limits.requestsPerStreamMax
-    // The request may be answered before `#handle` returns.
-    const begun: { pending: Pending | undefined; isOver: boolean } = { pending: undefined, isOver: false }
-    const over = (): void => {
-      begun.isOver = true
-      if (begun.pending !== undefined && this.#pending.delete(begun.pending) && this.#pending.size === limit - 1) this.#call.resume()
+    // The request may complete before `#handle` returns.
+    const state: { pending: InFlightRequest | undefined; isComplete: boolean } = { pending: undefined, isComplete: false }
+    const complete = (): void => {
+      state.isComplete = true
+      if (state.pending !== undefined && this.#pending.delete(state.pending) && this.#pending.size === limit - 1) this.#call.resume()
     }
-    begun.pending = this.#handle(this.#call.context, this.#broker, this.#memory, request, {
-      answer: (response, bytes, decodedBytes = 0) => {
-        over()
+    state.pending = this.#handle(this.#call.context, this.#broker, this.#memory, request, {
+      respond: (response, bytes, decodedBytes = 0) => {
+        complete()
         this.#send(response, bytes, decodedBytes)
       },
       fail: (error) => {
-        over()
+        complete()
         this.#call.fail(error)
       },
     })
-    if (begun.isOver || begun.pending === undefined) return
-    this.#pending.add(begun.pending)
+    if (state.isComplete || state.pending === undefined) return
+    this.#pending.add(state.pending)
     if (this.#pending.size >= limit) this.#call.pause()
   }
 
@@ -128,7 +128,7 @@ export class AnswerStream<Request, Response> {
     if (this.#isHalfClosed && this.#pending.size === 0) this.#call.end()
   }
 
-  /** What the connection had not taken is given back at once: it does not report any more what becomes of it. */
+  /** Releases the memory of unsent responses immediately, because a closed connection no longer calls their send callbacks. */
   #abandon(): void {
     this.#isAbandoned = true
     for (const pending of this.#pending) pending.cancel()

@@ -1,0 +1,91 @@
+/** Detects Kafka clients that hold memory by sending a request too slowly, or by not reading their responses. */
+import type net from 'node:net'
+import { unsentBytesOf } from '../../../protocol/connection-watch.ts'
+import type { TidemarkError } from '../../../protocol/errors.ts'
+import type { Runtime, Timer, Timers } from '../../../runtime/runtime.ts'
+import { BYTES_PER_SECOND_MIN, receiveTimeoutMs, STALL_MS } from '../receive-timeouts.ts'
+import type { FrameReader } from './frames.ts'
+import { malformed } from './wire.ts'
+
+/** How long a client may read nothing while responses are waiting for it. */
+const UNREAD_MS = 60_000
+
+export interface ReceiveWatchdogOptions {
+  readonly runtime: Pick<Runtime, 'clock' | 'timers'>
+  readonly frames: FrameReader
+  /** Whether the node is reading requests. The client is not at fault for a delay while it is not. */
+  readonly isReading: () => boolean
+  readonly onTimeout: (error: TidemarkError) => void
+}
+
+/** Times out a partly received request that stalls, or that arrives below the minimum rate. */
+export class ReceiveWatchdog {
+  readonly #options: ReceiveWatchdogOptions
+  #timer: Timer | undefined
+  #lastProgressMs = 0
+  /** The partly received request, and the time by which all of it must have arrived. */
+  #awaited: { readonly frame: Buffer; readonly deadlineMs: number } | undefined
+
+  constructor(options: ReceiveWatchdogOptions) {
+    this.#options = options
+  }
+
+  /** Call when bytes have arrived, and when reading resumes. */
+  recordProgress(): void {
+    this.#lastProgressMs = this.#options.runtime.clock.monotonic()
+  }
+
+  /** Call after the received bytes have been processed. Starts the timer if a request is incomplete. */
+  check(): void {
+    const { runtime, frames, isReading, onTimeout } = this.#options
+    const { awaited } = frames
+    if (awaited !== this.#awaited?.frame)
+      this.#awaited = awaited && { frame: awaited, deadlineMs: this.#lastProgressMs + receiveTimeoutMs(awaited.length) }
+    if (this.#timer !== undefined || !isReading() || !frames.isWithinFrame) return
+    const nowMs = runtime.clock.monotonic()
+    const stalledAtMs = this.#lastProgressMs + STALL_MS
+    const deadlineMs = this.#awaited?.deadlineMs ?? Number.POSITIVE_INFINITY
+    if (nowMs >= stalledAtMs) onTimeout(malformed(`the client sent no more bytes of an incomplete request for ${STALL_MS / 1000} s`))
+    else if (nowMs >= deadlineMs)
+      onTimeout(malformed(`a request of ${awaited?.length} bytes arrives at less than ${BYTES_PER_SECOND_MIN} bytes per second`))
+    else
+      this.#timer = runtime.timers.after(Math.min(stalledAtMs, deadlineMs) - nowMs, () => {
+        this.#timer = undefined
+        this.check()
+      })
+  }
+
+  stop(): void {
+    this.#timer?.cancel()
+  }
+}
+
+/** Times out a client that reads none of the responses buffered in its socket. */
+export class SendWatchdog {
+  readonly #socket: net.Socket
+  readonly #timers: Timers
+  readonly #onTimeout: (error: TidemarkError) => void
+  #timer: Timer | undefined
+
+  constructor(socket: net.Socket, timers: Timers, onTimeout: (error: TidemarkError) => void) {
+    this.#socket = socket
+    this.#timers = timers
+    this.#onTimeout = onTimeout
+  }
+
+  /** Call when the socket's write buffer is full. Does nothing if the timer is already running. */
+  start(): void {
+    if (this.#timer !== undefined) return
+    const unsentBytes = unsentBytesOf(this.#socket)
+    this.#timer = this.#timers.after(UNREAD_MS, () => {
+      this.#timer = undefined
+      if (unsentBytesOf(this.#socket) !== unsentBytes) this.start()
+      else this.#onTimeout(malformed(`the client read none of its responses for ${UNREAD_MS / 1000} s`))
+    })
+  }
+
+  stop(): void {
+    this.#timer?.cancel()
+    this.#timer = undefined
+  }
+}
