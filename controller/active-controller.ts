@@ -1,9 +1,10 @@
 /**
- * Asks the active controller, wherever it is: in this process, or on another node, to which the request is passed on.
+ * Sends requests to the active controller, either directly in this process or by forwarding them to another node.
  *
- * The answer of another node is held back until this node knows what the request changed. Whoever creates a topic then finds it here.
+ * The response to a forwarded request is delayed until this node's image includes the change, so that a client that creates a topic
+ * immediately finds it on this node.
  */
-import { isUnreached } from '../protocol/error-wire.ts'
+import { isConnectFailure } from '../protocol/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 import type { Controller } from './controller.ts'
@@ -12,10 +13,10 @@ import type { PeerAddress, PeerChannels } from './peer-channels.ts'
 import { CODECS, methodOf, type WireRequestOf, type WireResponseOf } from './request-codec.ts'
 import type { ControllerCall, RequestOf, ResponseOf } from './requests.ts'
 
-/** How long a request of a client or an operator waits for an answer. */
+/** Timeout for client and admin requests. */
 const CALL_TIMEOUT_MS = 10_000
 
-/** The same for the calls that keep a node in the cluster: one that hangs must not hold up the next one. */
+/** Timeout for a node's own requests, such as heartbeats. It is short so that a hung call does not delay the next one. */
 const NODE_CALL_TIMEOUT_MS = 1500
 const NODE_CALLS: ReadonlySet<ControllerCall> = new Set<ControllerCall>([
   'registerNode',
@@ -26,33 +27,33 @@ const NODE_CALLS: ReadonlySet<ControllerCall> = new Set<ControllerCall>([
   'readMetadataVersion',
 ])
 
-/** The longest time for which an answer is held back. */
+/** Maximum time that a response waits for the local image to catch up. */
 const CATCH_UP_TIMEOUT_MS = 5000
 
-/** Between two attempts while there is no active controller. */
-const ELECTION_LOOK_MS = 100
+/** Delay between attempts while there is no active controller. */
+const ELECTION_RETRY_MS = 100
 
-/** Nodes that are asked one after the other before the request is given up. */
+/** Maximum number of nodes to try for one request. */
 const ATTEMPTS_MAX = 4
 
 export interface ActiveControllerParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers'>
-  /** The controller of this node, if it has one. */
+  /** This node's controller, if it runs one. */
   readonly local: () => Controller | undefined
   readonly view: MetadataView
   readonly channels: () => Promise<PeerChannels>
-  /** Where the active controller is, as far as this node knows. */
+  /** The last known address of the active controller. */
   readonly leader: () => PeerAddress | undefined
-  /** Nodes that may know where it is. */
+  /** Nodes to try when the active controller's address is unknown. */
   readonly contacts: () => readonly PeerAddress[]
 }
 
-export interface AskOptions {
-  /** Another node has passed the request on, so it is answered here or not at all. */
+export interface SendOptions {
+  /** The request was forwarded by another node and must not be forwarded again. */
   readonly isForwarded?: boolean
-  /** Aborted when the asker gives up. */
+  /** Aborted when the caller cancels the request. */
   readonly signal?: AbortSignal | undefined
-  /** How long to wait for an active controller while there is none. */
+  /** How long to wait for a controller election if there is no active controller. */
   readonly electionWaitMs?: number
 }
 
@@ -64,34 +65,34 @@ export class ActiveController {
     this.#parts = parts
   }
 
-  /** Rejects as the active controller does, and with `NOT_CONTROLLER` or `UNAVAILABLE` when none is found. */
-  async ask<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options: AskOptions = {}): Promise<ResponseOf<Call>> {
+  /** Rejects with the active controller's error, or with `NOT_CONTROLLER` or `UNAVAILABLE` if none can be reached. */
+  async send<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options: SendOptions = {}): Promise<ResponseOf<Call>> {
     const { clock, timers } = this.#parts.runtime
     const untilMs = clock.monotonic() + (options.electionWaitMs ?? 0)
     for (;;) {
       try {
-        return await this.#askOnce(call, request, options)
+        return await this.#sendOnce(call, request, options)
       } catch (error) {
         const { code, outcome } = TidemarkError.from(error)
         const isElecting = code === 'NOT_CONTROLLER' && outcome !== 'indeterminate' && options.signal?.aborted !== true
-        if (!isElecting || clock.monotonic() + ELECTION_LOOK_MS > untilMs) throw error
-        await new Promise<void>((resolve) => timers.after(ELECTION_LOOK_MS, resolve))
+        if (!isElecting || clock.monotonic() + ELECTION_RETRY_MS > untilMs) throw error
+        await new Promise<void>((resolve) => timers.after(ELECTION_RETRY_MS, resolve))
       }
     }
   }
 
-  async #askOnce<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options: AskOptions): Promise<ResponseOf<Call>> {
+  async #sendOnce<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options: SendOptions): Promise<ResponseOf<Call>> {
     const local = this.#parts.local()
     if (local !== undefined && (local.leadership.isActive || options.isForwarded)) {
-      const answer = local[call] as (request: RequestOf<Call>, signal?: AbortSignal) => Promise<ResponseOf<Call>>
-      return answer.call(local, request, options.signal)
+      const handler = local[call] as (request: RequestOf<Call>, signal?: AbortSignal) => Promise<ResponseOf<Call>>
+      return handler.call(local, request, options.signal)
     }
-    if (options.isForwarded) throw new TidemarkError('NOT_CONTROLLER', 'this node is no controller', { outcome: 'failed' })
+    if (options.isForwarded) throw new TidemarkError('NOT_CONTROLLER', 'this node is not a controller', { outcome: 'failed' })
     const { encodeRequest, decodeResponse } = CODECS[call]
-    return decodeResponse(await this.#askAfar(call, encodeRequest(request), options.signal))
+    return decodeResponse(await this.#forward(call, encodeRequest(request), options.signal))
   }
 
-  async #askAfar<Call extends ControllerCall>(
+  async #forward<Call extends ControllerCall>(
     call: Call,
     request: WireRequestOf<Call>,
     signal: AbortSignal | undefined,
@@ -100,7 +101,7 @@ export class ActiveController {
     const timeoutMs = NODE_CALLS.has(call) ? NODE_CALL_TIMEOUT_MS : CALL_TIMEOUT_MS
     let address = this.#parts.leader()
     let last = new TidemarkError('NOT_CONTROLLER', 'no active controller is known', { outcome: 'failed', retryAfterMs: 100 })
-    let isElsewhere = true
+    let isWrongCluster = true
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt++) {
       address ??= this.#contact()
       if (address === undefined) break
@@ -114,15 +115,15 @@ export class ActiveController {
         return response
       } catch (error) {
         last = TidemarkError.from(error)
-        // A node of another cluster may be at an address that this node knew. Only if every node says so is this one in the wrong cluster.
-        isElsewhere &&= last.code === 'INCONSISTENT_CLUSTER_ID'
-        // After any other error the request may have been carried out. Only the asker knows whether to send it again.
-        if (last.code !== 'NOT_CONTROLLER' && last.code !== 'INCONSISTENT_CLUSTER_ID' && !isUnreached(last)) throw last
+        // An old address may now belong to a node of another cluster. This node is in the wrong cluster only if every attempt reports that.
+        isWrongCluster &&= last.code === 'INCONSISTENT_CLUSTER_ID'
+        // After any other error the request may have been executed, so only the caller can decide whether to retry.
+        if (last.code !== 'NOT_CONTROLLER' && last.code !== 'INCONSISTENT_CLUSTER_ID' && !isConnectFailure(last)) throw last
         address = last.code === 'NOT_CONTROLLER' ? last.leader : undefined
       }
     }
-    if (last.code === 'INCONSISTENT_CLUSTER_ID' && isElsewhere) throw last
-    throw last.code === 'NOT_CONTROLLER' ? last : nobodyReached(last)
+    if (last.code === 'INCONSISTENT_CLUSTER_ID' && isWrongCluster) throw last
+    throw last.code === 'NOT_CONTROLLER' ? last : controllerUnreachable(last)
   }
 
   #contact(): PeerAddress | undefined {
@@ -131,11 +132,11 @@ export class ActiveController {
   }
 }
 
-/** Names this node, which the asker knows, and not the address that does not answer. */
-function nobodyReached(cause: TidemarkError): TidemarkError {
+/** Describes the failure in terms of this node, because the client does not know the address that failed. */
+function controllerUnreachable(cause: TidemarkError): TidemarkError {
   return new TidemarkError(
     'NOT_CONTROLLER',
-    'this node reaches no active controller: others do not answer it, and too few may be left to have one',
+    'this node cannot reach an active controller: other nodes are not responding, and too few may be running to elect one',
     {
       cause,
       outcome: 'failed',

@@ -1,9 +1,9 @@
 /**
- * What the active controller does unasked, round by round: fences silent nodes, gives leadership back to preferred leaders, empties drained
- * nodes and fills new ones.
+ * Runs the active controller's periodic tasks: fencing nodes with expired sessions, preferred leader election, draining nodes, and filling
+ * new nodes (reassigning replicas to them until they hold their share).
  *
- * `metadata/balancing.ts` decides the steps from the image. The balancer keeps what is not in the image: which nodes are being filled, and
- * whether anything is left to do.
+ * `metadata/balancing.ts` computes each step from the image. The balancer holds the remaining state: which nodes are being filled, and
+ * whether any work is left.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
@@ -14,17 +14,17 @@ import { endFillThrottle, fenceNodes, hasFillThrottle } from './metadata/node-st
 import { raiseInternal } from './metadata/raise-internal.ts'
 import type { NodeSessions } from './node-sessions.ts'
 
-/** Decides the records of one step. */
+/** Computes the records of one step. */
 export type BalancingStep = (image: MetadataImage) => MetadataRecord[]
 
 export class Balancer {
   readonly #sessions: NodeSessions
   readonly #log: Log
-  /** Nodes that have yet to get their share of the replicas. Not in the metadata: `restart` finds them again. */
+  /** Nodes that do not yet hold their share of replicas. Not persisted; `restart` recomputes it. */
   readonly #filling = new Set<number>()
-  /** Nodes that are part of the cluster and not drained. */
+  /** Registered nodes that are not draining. */
   #members: ReadonlySet<number> = new Set()
-  /** The image in which the last round found nothing to do. Until there is another one, a round costs nothing. */
+  /** The image for which the last round found no work. Balancing is skipped until the image changes. */
   #settled: MetadataImage | undefined
   #isRunning = false
 
@@ -33,18 +33,18 @@ export class Balancer {
     this.#log = log
   }
 
-  /** This node became the active controller. Nodes that hold no replica, or are just getting some, are to be filled. */
+  /** Called when this node becomes the active controller. Marks nodes for filling if they hold no replicas or are receiving some. */
   restart(image: MetadataImage): void {
     this.#filling.clear()
     this.#settled = undefined
     const partitions = [...image.topics.values()].flatMap((topic) => topic.partitions)
     const held = new Set(partitions.flatMap(({ replicas, addingReplicas }) => replicas.filter((id) => !addingReplicas.includes(id))))
-    const coming = new Set(partitions.flatMap(({ addingReplicas }) => addingReplicas))
-    for (const nodeId of image.nodes.keys()) if (!held.has(nodeId) || coming.has(nodeId)) this.#filling.add(nodeId)
+    const receiving = new Set(partitions.flatMap(({ addingReplicas }) => addingReplicas))
+    for (const nodeId of image.nodes.keys()) if (!held.has(nodeId) || receiving.has(nodeId)) this.#filling.add(nodeId)
     this.#members = membersOf(image)
   }
 
-  /** Nodes that are new or not drained any more are to be filled. */
+  /** Marks new and undrained nodes for filling. */
   follow(image: MetadataImage, { changedNodes, removedNodes }: Pick<MetadataDelta, 'changedNodes' | 'removedNodes'>): void {
     if (changedNodes.length === 0 && removedNodes.length === 0) return
     const members = membersOf(image)
@@ -52,14 +52,14 @@ export class Balancer {
     this.#members = members
   }
 
-  /** Runs one round, unless the one before is not over. `decide` commits the records of a step. Never rejects. */
+  /** Runs one round, unless the previous one is still running. `decide` commits a step's records. Never rejects. */
   async run(decide: (step: BalancingStep) => Promise<void>): Promise<void> {
     if (this.#isRunning) return
     this.#isRunning = true
     try {
       await this.#round(decide)
     } catch (error) {
-      // Without leadership there is nothing to do here. After any other error the next round tries again.
+      // Losing leadership is expected. Other errors are logged, and the next round retries.
       const { code } = TidemarkError.from(error)
       if (code !== 'NOT_CONTROLLER' && code !== 'SHUTTING_DOWN') this.#log.warn('duties.failed', { error })
     } finally {
@@ -75,24 +75,24 @@ export class Balancer {
     })
     if (expired.length > 0) this.#log.warn('nodes.fenced', { nodeIds: expired })
     let isSettled = true
-    let seen: MetadataImage | undefined
+    let firstImage: MetadataImage | undefined
     for (const next of [preferLeaders, drainReplicas, (image: MetadataImage) => this.#fill(image)]) {
       await decide((image) => {
-        seen ??= image
+        firstImage ??= image
         if (image === this.#settled) return []
         const records = next(image)
-        isSettled &&= records.length === 0 && image === seen && this.#filling.size === 0
+        isSettled &&= records.length === 0 && image === firstImage && this.#filling.size === 0
         return records
       })
     }
-    if (isSettled) this.#settled = seen
+    if (isSettled) this.#settled = firstImage
   }
 
   #fill(image: MetadataImage): MetadataRecord[] {
-    // A throttle is removed only here, so its node counts as being filled, also for a controller that has just taken over.
+    // A fill throttle is removed only here, so a node that has one must be tracked as filling, including after a controller failover.
     for (const node of image.nodes.values()) if (hasFillThrottle(node)) this.#filling.add(node.nodeId)
     if (this.#filling.size === 0) return []
-    // Only while nodes are being filled: replicas of internal topics that an operator takes away later stay away.
+    // Do this only while filling, so that internal topic replicas that an operator removes later are not restored.
     const raised = raiseInternal(image)
     if (raised.length > 0) return raised
     const { records, filled } = fillNodes(image, this.#filling)

@@ -1,8 +1,8 @@
 /**
- * The active controller: a thin shell around the pure decisions of `metadata/`.
+ * The controller's request handling: a thin I/O layer around the pure decision functions in `metadata/`.
  *
- * Requests are decided one at a time (`request-queue.ts`). Each waits until the records of the one before are committed and applied, so
- * that it is decided against an image with every earlier decision in it. Clients that wait together share a turn and a batch
+ * Requests are decided one at a time (`request-queue.ts`). Each waits until the previous request's records are committed and applied, so it
+ * sees the effect of every earlier decision. Client requests that are waiting at the same time are committed as one batch
  * (`request-batcher.ts`).
  */
 import { TidemarkError } from '../protocol/errors.ts'
@@ -22,7 +22,7 @@ import { distrustReplicas } from './metadata/distrust-replicas.ts'
 import { electLeaders } from './metadata/elections.ts'
 import { raiseFeatureLevel } from './metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
-import { allocateProducerIds, heartbeat, isOfRun, nameCluster, registerNode } from './metadata/nodes.ts'
+import { allocateProducerIds, heartbeat, isCurrentIncarnation, assignClusterId, registerNode } from './metadata/nodes.ts'
 import { alterPush } from './metadata/push.ts'
 import { listReassignments, reassign } from './metadata/reassign.ts'
 import { type CreateContext, createTopics, deleteTopics, growTopics } from './metadata/topics.ts'
@@ -34,40 +34,40 @@ import { describeObservers, withRegistered } from './quorum-changes.ts'
 import type * as requests from './requests.ts'
 import { RequestQueue } from './request-queue.ts'
 
-/** Silent nodes are looked for, and replicas balanced, at this part of a session's length. */
-const WATCH_PART = 0.1
+/** The balancer's interval, as a fraction of the session timeout. */
+const BALANCE_INTERVAL_RATIO = 0.1
 
 export interface ControllerParts {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
-  /** How long a node may be silent before it is fenced. */
+  /** A node is fenced after this long without a heartbeat. */
   readonly sessionTimeoutMs: number
-  /** For topics whose creator does not say. */
+  /** Defaults for values that a create topic request omits. */
   readonly defaults: CreateContext['defaults']
 }
 
 export class Controller implements requests.ControllerCalls {
-  /** What this node knows, whether it is active or not. */
+  /** This node's metadata, maintained whether or not it is the active controller. */
   readonly view: MetadataView
   readonly #log: MetadataLog
   readonly #parts: ControllerParts
   readonly #unfollow: readonly Unfollow[]
   readonly #queue = new RequestQueue()
   readonly #batcher: RequestBatcher
-  /** The node that leads the quorum, or led it last; -1: not known. */
+  /** The current or most recent quorum leader, or -1 if unknown. */
   #leaderId = -1
-  /** The node that led the quorum before that; -1: not known. Forgotten once this node has become active. */
+  /** The leader before `#leaderId`, or -1 if unknown. Reset once this node becomes active. */
   #formerLeaderId = -1
   readonly #sessions: NodeSessions
   readonly #clocks: NodeClocks
   readonly #observerTimes: FollowerTimes
   readonly #firstReleaseNodes = new FirstReleaseNodes()
   readonly #balancer: Balancer
-  readonly #watch: Timer
-  /** For each node that is shutting down, the metadata version in which it began to. */
-  readonly #retired = new Map<number, number>()
+  readonly #balanceTimer: Timer
+  /** For each node in controlled shutdown, the metadata version at which the shutdown began. */
+  readonly #shutdownVersions = new Map<number, number>()
   #closing: Promise<void> | undefined
 
-  /** Follows the log. Throws `DATA_DIR_INVALID` when this version does not understand what the log has. */
+  /** Subscribes to the log. Throws `DATA_DIR_INVALID` if this version cannot apply its records. */
   constructor(log: MetadataLog, parts: ControllerParts, view: MetadataView = new MetadataView(parts.runtime.timers)) {
     this.#log = log
     this.#parts = parts
@@ -88,7 +88,7 @@ export class Controller implements requests.ControllerCalls {
         takeSnapshot: () => view.takeSnapshot(),
       }),
       log.onLeadership(({ isActive, leaderId }) => {
-        // A node hears who leads before that leader is active.
+        // The leader's id is known before that leader becomes active.
         if (leaderId >= 0 && leaderId !== this.#leaderId) {
           this.#formerLeaderId = this.#leaderId
           this.#leaderId = leaderId
@@ -96,11 +96,11 @@ export class Controller implements requests.ControllerCalls {
         if (isActive) this.#becomeActive()
       }),
       view.subscribe((image, delta) => {
-        this.#noteRetired(image, delta.changedNodes)
+        this.#trackShutdowns(image, delta.changedNodes)
         this.#balancer.follow(image, delta)
       }),
     ]
-    this.#watch = parts.runtime.timers.every(parts.sessionTimeoutMs * WATCH_PART, () => {
+    this.#balanceTimer = parts.runtime.timers.every(parts.sessionTimeoutMs * BALANCE_INTERVAL_RATIO, () => {
       if (!this.leadership.isActive || this.#closing !== undefined) return
       void this.#balancer.run((step) => this.#decide((image) => ({ records: step(image), response: undefined })))
     })
@@ -114,69 +114,69 @@ export class Controller implements requests.ControllerCalls {
     return this.#log.leadership
   }
 
-  /** Resolves, with the reason, when the controller can no longer do its work. */
+  /** Resolves with the error if the controller fails permanently. */
   get failed(): Promise<Error> {
     return this.#log.failed
   }
 
-  /** Names the cluster, if it has no name yet. */
+  /** Assigns the cluster id if there is none yet. */
   bootstrap(): Promise<void> {
-    return this.#decide((image) => nameCluster(image, this.#newId()))
+    return this.#decide((image) => assignClusterId(image, this.#newId()))
   }
 
   createTopics(request: requests.CreateTopicsRequest, signal?: AbortSignal): Promise<requests.CreateTopicsResponse> {
     const context = { defaults: this.#parts.defaults, newTopicId: () => this.#newId() }
-    return this.#decideOfClient((image) => createTopics(image, request, context), signal)
+    return this.#decideForClient((image) => createTopics(image, request, context), signal)
   }
 
   deleteTopics(request: requests.DeleteTopicsRequest, signal?: AbortSignal): Promise<requests.TopicResults> {
-    return this.#decideOfClient((image) => deleteTopics(image, request), signal)
+    return this.#decideForClient((image) => deleteTopics(image, request), signal)
   }
 
   growTopics(request: requests.GrowTopicsRequest, signal?: AbortSignal): Promise<requests.TopicResults> {
-    return this.#decideOfClient((image) => growTopics(image, request), signal)
+    return this.#decideForClient((image) => growTopics(image, request), signal)
   }
 
   alterConfigs(request: requests.AlterConfigsRequest, signal?: AbortSignal): Promise<requests.AlterConfigsResponse> {
-    return this.#decideOfClient((image) => alterConfigs(image, request), signal)
+    return this.#decideForClient((image) => alterConfigs(image, request), signal)
   }
 
   alterAccess(request: requests.AlterAccessRequest, signal?: AbortSignal): Promise<requests.Empty> {
-    return this.#decideOfClient((image) => alterAccess(image, request), signal)
+    return this.#decideForClient((image) => alterAccess(image, request), signal)
   }
 
   alterPush(request: requests.AlterPushRequest, signal?: AbortSignal): Promise<requests.Empty> {
-    return this.#decideOfClient((image) => alterPush(image, request), signal)
+    return this.#decideForClient((image) => alterPush(image, request), signal)
   }
 
   raiseFeatureLevel({ level }: { readonly level: number }, signal?: AbortSignal): Promise<requests.Empty> {
-    return this.#decideOfClient((image) => raiseFeatureLevel(image, level), signal)
+    return this.#decideForClient((image) => raiseFeatureLevel(image, level), signal)
   }
 
   registerNode(request: requests.RegisterNodeRequest): Promise<requests.RegisterNodeResponse> {
     return this.#decide((image) => {
       const decision = registerNode(image, request, (nodeId) => this.#sessions.isAlive(nodeId))
-      this.#sessions.heard(request.nodeId, decision.response.nodeEpoch, 0)
+      this.#sessions.renew(request.nodeId, decision.response.nodeEpoch, 0)
       return decision
     })
   }
 
   async heartbeat(request: requests.HeartbeatRequest): Promise<requests.HeartbeatResponse> {
     const { nodeId, nodeEpoch, metadataVersion, wantShutdown } = request
-    // Noted at once: by the request's turn the node might count as silent.
-    if (this.leadership.isActive && isOfRun(this.image, request)) {
-      this.#sessions.heard(nodeId, nodeEpoch, metadataVersion)
-      this.#observerTimes.heard(nodeId, metadataVersion, this.image.version)
-      this.#clocks.heard(nodeId, request.clockMs)
+    // Renew the session on arrival, because it could expire while the request is queued.
+    if (this.leadership.isActive && isCurrentIncarnation(this.image, request)) {
+      this.#sessions.renew(nodeId, nodeEpoch, metadataVersion)
+      this.#observerTimes.recordContact(nodeId, metadataVersion, this.image.version)
+      this.#clocks.recordClock(nodeId, request.clockMs)
       this.#firstReleaseNodes.observe(request)
     }
-    // Answered in its turn all the same: the answer tells the node that it is up to date, which it is not while a decision about it is
-    // under way.
+    // The response still goes through the queue. It confirms that the node is up to date, which is not true while a decision about the node
+    // is being committed.
     await this.#decide((image) => heartbeat(image, request))
     const node = this.image.nodes.get(nodeId)
-    // Nodes that have not heard that it retires still take it for a leader, and would wait for it in vain.
-    const retiredAt = this.#retired.get(nodeId) ?? this.image.version
-    const mayShutDown = wantShutdown && this.#sessions.othersReached(this.image, nodeId, retiredAt)
+    // The node may stop only once all others have applied its shutdown. Until then they would still send requests to it as a leader.
+    const shutdownVersion = this.#shutdownVersions.get(nodeId) ?? this.image.version
+    const mayShutDown = wantShutdown && this.#sessions.othersReached(this.image, nodeId, shutdownVersion)
     return {
       fenced: node?.fenced ?? true,
       mayShutDown,
@@ -201,13 +201,14 @@ export class Controller implements requests.ControllerCalls {
 
   async alterQuorum(request: requests.AlterQuorumRequest): Promise<requests.AlterQuorumResponse> {
     if (!this.#log.leadership.isActive) throw this.#log.notController()
-    // A controller that was deposed and does not know it may take a removed member for a voter, and answer that there is nothing to do.
+    // Confirm leadership first. A deposed controller might still list a removed member as a voter and report that there is nothing to do.
     await this.#log.readBarrier()
     try {
       await this.#log.alterQuorum(request)
       return { error: undefined }
     } catch (error) {
-      // An answer, not a rejection: clients repeat rejected requests, and this one has to look at the quorum again first.
+      // Return this error in the response instead of rejecting. Clients retry rejected requests unchanged, but this one must describe the
+      // quorum again first.
       if (TidemarkError.is(error) && error.code === 'INVALID_UPDATE_VERSION') return { error }
       throw error
     }
@@ -224,32 +225,29 @@ export class Controller implements requests.ControllerCalls {
   }
 
   electLeaders(request: requests.ElectLeadersRequest, signal?: AbortSignal): Promise<requests.ElectLeadersResponse> {
-    return this.#decideOfClient((image) => electLeaders(image, request), signal)
+    return this.#decideForClient((image) => electLeaders(image, request), signal)
   }
 
   reassign(request: requests.ReassignRequest, signal?: AbortSignal): Promise<requests.ReassignResponse> {
-    return this.#decideOfClient((image) => reassign(image, request), signal)
+    return this.#decideForClient((image) => reassign(image, request), signal)
   }
 
   listReassignments(_request: requests.Empty, signal?: AbortSignal): Promise<requests.ListReassignmentsResponse> {
-    return this.#decideOfClient((image) => ({ records: [], response: listReassignments(image) }), signal)
+    return this.#decideForClient((image) => ({ records: [], response: listReassignments(image) }), signal)
   }
 
   alterNodes(request: requests.AlterNodesRequest, signal?: AbortSignal): Promise<requests.AlterNodesResponse> {
-    return this.#decideOfClient((image) => alterNodes(image, request), signal)
+    return this.#decideForClient((image) => alterNodes(image, request), signal)
   }
 
-  /**
-   * Finishes the request in hand, refuses those behind it, and releases requests that wait for newer metadata. May be called more than
-   * once.
-   */
+  /** Finishes the current request, rejects the queued ones, and releases metadata long polls. Idempotent. */
   close(): Promise<void> {
     this.#closing ??= this.#stop()
     return this.#closing
   }
 
   async #stop(): Promise<void> {
-    this.#watch.cancel()
+    this.#balanceTimer.cancel()
     this.view.close()
     try {
       await this.#log.close()
@@ -266,41 +264,41 @@ export class Controller implements requests.ControllerCalls {
     this.#clocks.restart()
     this.#observerTimes.clear()
     this.#balancer.restart(this.image)
-    // If this node is deposed meanwhile, the next active controller names the cluster.
+    // If this node loses leadership first, the next active controller assigns the cluster id.
     this.bootstrap().catch(() => {})
   }
 
-  #noteRetired({ version }: MetadataImage, changed: readonly NodeMetadata[]): void {
+  #trackShutdowns({ version }: MetadataImage, changed: readonly NodeMetadata[]): void {
     for (const { nodeId, shuttingDown } of changed) {
-      if (!shuttingDown) this.#retired.delete(nodeId)
-      else if (!this.#retired.has(nodeId)) this.#retired.set(nodeId, version)
+      if (!shuttingDown) this.#shutdownVersions.delete(nodeId)
+      else if (!this.#shutdownVersions.has(nodeId)) this.#shutdownVersions.set(nodeId, version)
     }
   }
 
-  /** `signal`: aborted when the client gives up. */
-  async #decideOfClient<Response>(decide: (image: MetadataImage) => Decision<Response>, signal?: AbortSignal): Promise<Response> {
+  /** `signal` is aborted when the client cancels the request. */
+  async #decideForClient<Response>(decide: (image: MetadataImage) => Decision<Response>, signal?: AbortSignal): Promise<Response> {
     this.#checkActive()
-    this.#queue.checkRoom('clients')
-    const answer = this.#batcher.add((image) => {
+    this.#queue.checkCapacity('clients')
+    const run = this.#batcher.add((image) => {
       const decision = decide(image)
       this.#firstReleaseNodes.checkReadable(image, decision.records)
       return decision
     }, signal)
-    return this.#queue.take('clients', answer)
+    return this.#queue.enqueue('clients', run)
   }
 
   async #decide<Response>(decide: (image: MetadataImage) => Decision<Response>): Promise<Response> {
-    // Refused before the queue: a controller that was deposed may be waiting for its disk, and its queue with it.
+    // Check before queueing, because a deposed controller's queue may be blocked on a stalled disk.
     this.#checkActive()
-    return this.#queue.take('nodes', () => this.#takeTurn(decide))
+    return this.#queue.enqueue('nodes', () => this.#decideAndCommit(decide))
   }
 
-  async #takeTurn<Response>(decide: (image: MetadataImage) => Decision<Response>): Promise<Response> {
+  async #decideAndCommit<Response>(decide: (image: MetadataImage) => Decision<Response>): Promise<Response> {
     this.#checkActive()
     const { records, response } = await this.#decideAsLeader(decide)
     if (records.length === 0) return response
     const batch = { records: [...records] }
-    // Applied before it is proposed: a decision that contradicts the image is a bug, and costs one request instead of the log.
+    // Dry run. A decision that contradicts the image is a bug, and must fail this request rather than corrupt the log.
     applyBatch(this.image, this.image.version, batch)
     await this.#log.propose(batch)
     return response
@@ -308,20 +306,20 @@ export class Controller implements requests.ControllerCalls {
 
   #checkActive(): void {
     if (this.#closing !== undefined) throw new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
-    // The log knows first when this node does not lead any more.
+    // The log is the first to detect a loss of leadership.
     if (!this.#log.leadership.isActive) throw this.#log.notController()
   }
 
   /**
-   * Refuses only while this node still leads. A refusal may end a node, which a successor that this controller has not heard of may have
-   * let in.
+   * Runs `decide`, and confirms leadership before propagating a rejection. A rejection can make a node exit, and a newer controller may
+   * already have accepted that node.
    */
   async #decideAsLeader<Response>(decide: (image: MetadataImage) => Decision<Response>): Promise<Decision<Response>> {
     try {
       return decide(this.image)
-    } catch (refusal) {
+    } catch (rejection) {
       await this.#log.readBarrier()
-      throw refusal
+      throw rejection
     }
   }
 

@@ -30,7 +30,7 @@ export class FirstReleaseNodes {
 
   /** Throws `UPGRADE_REQUIRED` if one of the records would stop a node of the first release. */
   checkReadable(image: MetadataImage, records: readonly MetadataRecord[]): void {
-    // If the metadata has such records, the node has already stopped. A refusal would only block changes such as revoking a token.
+    // If the metadata has such records, the node has already stopped. Rejecting more would only block changes such as revoking a token.
     if (image.access.size > 0 || image.groupConfigs.size > 0 || image.pushes.size > 0) return
     const outdated = [...image.nodes.values()].filter(({ nodeId, nodeEpoch }) => this.#epochs.get(nodeId) === nodeEpoch)
     if (outdated.length === 0) return

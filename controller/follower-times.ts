@@ -1,4 +1,4 @@
-/** When the leader of the metadata log last heard from each follower, and when each was last caught up. Kept in memory only. */
+/** Tracks, on the metadata log's leader, each follower's last contact time and last caught-up time. Kept in memory only. */
 import type { Clock } from '../runtime/runtime.ts'
 import type { FollowerAges } from './requests.ts'
 
@@ -18,14 +18,14 @@ export class FollowerTimes {
   }
 
   /** A follower that has reached the log end of its previous contact was caught up at that time, even if the log has grown since. */
-  heard(nodeId: number, position: number, leaderEnd: number): void {
+  recordContact(nodeId: number, position: number, leaderEnd: number): void {
     const atMs = this.#clock.monotonic()
     const previous = this.#contacts.get(nodeId)
     const earlierMs = previous !== undefined && position >= previous.leaderEnd ? previous.atMs : previous?.caughtUpAtMs
     this.#contacts.set(nodeId, { atMs, position, leaderEnd, caughtUpAtMs: position >= leaderEnd ? atMs : earlierMs })
   }
 
-  /** Undefined if the follower has not been heard from. */
+  /** Undefined if there has been no contact with the follower. */
   positionOf(nodeId: number): number | undefined {
     return this.#contacts.get(nodeId)?.position
   }

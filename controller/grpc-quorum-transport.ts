@@ -1,6 +1,6 @@
 /**
- * Messages among controllers over gRPC: one stream to each, opened with the first message. A message that cannot be sent at once is
- * dropped, because Raft sends it again. Snapshots are sent in pieces.
+ * Sends Raft messages over gRPC, with one lazily opened stream per controller. A message that cannot be sent immediately is dropped,
+ * because Raft retransmits. Snapshots are sent in chunks.
  */
 import type * as grpc from '@grpc/grpc-js'
 import type { ErrorCode, TidemarkError } from '../protocol/errors.ts'
@@ -12,22 +12,22 @@ import type { QuorumReceiver, QuorumSender, QuorumTransport } from './quorum-tra
 import type { Message } from './raft/messages.ts'
 import type { QuorumVoter } from './requests.ts'
 
-/** Messages to one controller that may wait for the network. */
+/** Maximum number of messages buffered per controller. */
 const WAITING_MAX = 256
 
-/** The part of a snapshot in one message. */
+/** Size of a snapshot chunk. */
 export const SNAPSHOT_PIECE_BYTES = 1024 * 1024
 
-/** How long no stream is opened to a controller after one broke. */
+/** Backoff before a broken stream is reopened. */
 const RETRY_AFTER_MS = 100
 
-const REFUSALS: ReadonlySet<ErrorCode> = new Set(['DATA_DIR_INVALID', 'INCONSISTENT_CLUSTER_ID', 'QUORUM_REPLACED'])
+const REJECTION_CODES: ReadonlySet<ErrorCode> = new Set(['DATA_DIR_INVALID', 'INCONSISTENT_CLUSTER_ID', 'QUORUM_REPLACED'])
 
 interface Peer {
   readonly host: string
   readonly port: number
   stream: grpc.ClientWritableStream<QuorumMessage> | undefined
-  /** Monotonic. No stream is opened before. */
+  /** The monotonic time at which the reconnect backoff ends. */
   retryAtMs: number
 }
 
@@ -40,7 +40,7 @@ export class GrpcQuorumTransport implements QuorumTransport {
   #loading: Promise<void> | undefined
   #isClosed = false
 
-  /** `loadChannels` is called with the first message. A quorum of one sends none. */
+  /** `loadChannels` is called for the first message, so a quorum of one never calls it. */
   constructor(receiver: QuorumReceiver, clock: Clock, loadChannels: () => Promise<PeerChannels>) {
     this.#receiver = receiver
     this.#clock = clock
@@ -50,8 +50,8 @@ export class GrpcQuorumTransport implements QuorumTransport {
   send(to: QuorumVoter, message: Message, sender: QuorumSender): void {
     const stream = this.#streamTo(to)
     if (stream === undefined || stream.writableLength > WAITING_MAX) {
-      // Reported later, because the driver is in the middle of sending.
-      queueMicrotask(() => this.#lost(to.nodeId, message))
+      // Report asynchronously to avoid re-entering the driver while it is sending.
+      queueMicrotask(() => this.#reportDropped(to.nodeId, message))
       return
     }
     const wire = { ...messageToWire(message), ...sender, snapshot: Buffer.alloc(0), snapshotBytes: 0 }
@@ -97,12 +97,12 @@ export class GrpcQuorumTransport implements QuorumTransport {
         peer.stream = undefined
         peer.retryAtMs = this.#clock.monotonic() + RETRY_AFTER_MS
         if (this.#isClosed) return
-        // The stream was given up for another address, at which the node may well be reached.
+        // The stream was replaced by one to a new address, where the node may be reachable.
         if (this.#peers.get(nodeId) !== peer) this.#receiver.unreachable(nodeId)
-        else this.#receiver.disconnected(nodeId, refusalOf(error, channels))
+        else this.#receiver.disconnected(nodeId, rejectionOf(error, channels))
       },
     )
-    // The callback above handles the error. Without a listener it would end the process.
+    // The callback above handles the error. Without a listener, the event would crash the process.
     stream.on('error', () => {})
     peer.stream = stream
   }
@@ -113,7 +113,7 @@ export class GrpcQuorumTransport implements QuorumTransport {
         (channels) => {
           this.#channels = channels
         },
-        // The next message tries again.
+        // The next message retries the load.
         () => {
           this.#loading = undefined
         },
@@ -122,16 +122,16 @@ export class GrpcQuorumTransport implements QuorumTransport {
     return this.#channels
   }
 
-  #lost(nodeId: number, { type }: Message): void {
+  #reportDropped(nodeId: number, { type }: Message): void {
     if (this.#isClosed) return
     this.#receiver.unreachable(nodeId)
     if (type === 'snapshot') this.#receiver.snapshotSent(nodeId, false)
   }
 }
 
-/** Why the other controller does not listen to this one; undefined when it was merely not reached. */
-function refusalOf(error: grpc.ServiceError | null, channels: PeerChannels): TidemarkError | undefined {
+/** Returns the error with which the peer rejected this controller, or undefined for a connection failure. */
+function rejectionOf(error: grpc.ServiceError | null, channels: PeerChannels): TidemarkError | undefined {
   if (error === null) return undefined
   const known = channels.errorOf(error)
-  return REFUSALS.has(known.code) ? known : undefined
+  return REJECTION_CODES.has(known.code) ? known : undefined
 }

@@ -1,4 +1,4 @@
-/** Connections to other nodes. Their code is loaded with the first connection, so that a node that is alone pays nothing for it. */
+/** Loads the code for peer connections on first use, so that a single-node cluster never pays for it. */
 import { Lazy } from '../runtime/lazy.ts'
 import type { Log } from '../runtime/runtime.ts'
 import type { PeerChannels } from './peer-channels.ts'
@@ -6,21 +6,21 @@ import type { PeerChannels } from './peer-channels.ts'
 export class LazyChannels {
   readonly #channels: Lazy<PeerChannels>
   readonly #log: Log
-  #isFailureSaid = false
+  #isFailureLogged = false
 
   constructor(create: () => Promise<PeerChannels>, log: Log) {
     this.#channels = new Lazy(create)
     this.#log = log
   }
 
-  /** Rejects when the files of the program are gone or were replaced by another version. The node has to be started again then. */
+  /** Rejects if the program's files were removed or replaced by another version. The node must then be restarted. */
   async load(): Promise<PeerChannels> {
     try {
       return await this.#channels.load()
     } catch (error) {
-      // Every caller tries again, which may be often: one line in the log is enough.
-      if (!this.#isFailureSaid) this.#log.error('peers.unavailable', { error, hint: 'start the node again' })
-      this.#isFailureSaid = true
+      // Callers may retry frequently, so log the failure only once.
+      if (!this.#isFailureLogged) this.#log.error('peers.unavailable', { error, hint: 'restart the node' })
+      this.#isFailureLogged = true
       throw error
     }
   }

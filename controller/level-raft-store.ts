@@ -1,28 +1,28 @@
 /**
- * A `RaftStore` on `level`, with the snapshots as files beside it.
+ * A `RaftStore` backed by LevelDB (the `level` package), with snapshots in separate files.
  *
  * ```
- * <path>/log         entries: key   = `e` and the index, 16 hexadecimal digits, so that keys sort as indexes do
+ * <path>/log         entries: key   = `e` and the index as 16 hexadecimal digits, so that keys sort by index
  *                             value = uint32 CRC-32C of the rest, uint32 CRC of the previous entry's value, encoded QuorumEntry
  *                    state:   key   = `state`; value = uint32 CRC-32C of the rest, JSON `StateValue`
- * <path>/log.end     key `end`: uint48 number of the save, uint32 CRC of its state value
+ * <path>/log.end     key `end`: uint48 save number, uint32 CRC of that save's state value
  * <path>/<index>-<term>.snapshot    uint32 CRC-32C of the rest, encoded QuorumSnapshot
- * <path>/unfinished  only while the databases are made
+ * <path>/unfinished  exists only while the databases are being created
  * ```
- * LevelDB does not sync unless asked, so a save is one batch with `sync`: entries and state together. And its own recovery
- * drops damaged entries in silence: one flipped bit in its write-ahead log takes everything behind it away. A voter that has
- * forgotten what it promised breaks the quorum's word. So the entries form a chain (each names the checksum of the one before),
- * the state says where the chain begins and ends, and which save the state is of is kept in a database of its own, written
- * before a save counts as done. When any of it does not fit, the store cannot be trusted, and says so: the node does not vote.
  *
- * LevelDB syncs as the system does, which on macOS leaves data in the cache of the drive. It is written out between the two, so that a save
- * is durable when it counts as done, and a power cut never leaves the number ahead of the state.
+ * Each save writes the entries and the state in one synced batch. LevelDB's recovery silently drops corrupt data: one flipped bit in its
+ * write-ahead log discards everything after it. A voter that loses votes or acknowledged entries breaks Raft's safety, so the store detects
+ * such loss itself. Each entry includes the checksum of its predecessor, the state records both ends of that chain, and a second database
+ * records the latest save number before the save completes. On any mismatch the store fails to load and the node does not vote.
  *
- * A crash between the two writes leaves the state one save ahead: it is whole, and stays. Not detected: everything
- * put back to the same earlier state, or all of it gone.
+ * On macOS, LevelDB's sync leaves data in the drive's cache. The drive is flushed between the two writes, so that a completed save is
+ * durable and a power failure cannot leave the save number ahead of the state.
  *
- * A save that finds no room waits for it. LevelDB takes nothing more after a write that failed, and what it has of that write nobody knows:
- * it is opened anew, what was saved before is looked for, and the save is made again.
+ * A crash between the two writes leaves the state one save ahead, which is valid and is kept. The store cannot detect that the whole
+ * directory was restored to an earlier state or deleted.
+ *
+ * If the disk is full, a save waits for space. LevelDB rejects all writes after a failed one, and the outcome of that write is unknown, so
+ * the store reopens the databases, verifies the earlier saves and repeats the save.
  */
 import type { Level } from 'level'
 import { crc32c } from '../protocol/crc32c.ts'
@@ -41,24 +41,24 @@ const STATE_KEY = 'state'
 const END_KEY = 'end'
 const END_BYTES = 10
 
-/** A link of the chain: an entry, and the CRC of its value. */
+/** An entry's position in the checksum chain, with the CRC of its value. */
 export interface Link {
   readonly index: number
   readonly term: number
   readonly crc: number
 }
 
-/** What the store keeps besides entries and snapshots: the promises of the node, and where its chain of entries begins and ends. */
+/** The Raft hard state and the bounds of the entry chain. */
 export interface StateValue {
-  /** Grows by one with every save. */
+  /** The save number, incremented with every save. */
   readonly save: number
   readonly hardState: HardState
-  /** The entry before the first, and the last. */
+  /** `base` is the entry before the first stored entry, and `last` is the last one. */
   readonly base: Link
   readonly last: Link
-  /** Index of the snapshot that stands for what is not there any more; 0: none. */
+  /** Index of the snapshot that covers the compacted entries, or 0 if there is none. */
   readonly snapshotIndex: number
-  /** See `RaftState`; not written by versions that did not know it. */
+  /** See `RaftState`. Older versions do not write it. */
   readonly generation?: number
 }
 
@@ -78,16 +78,16 @@ interface Databases {
   readonly end: Database
 }
 
-/** A save found no room. Resolves when it is to be tried again; rejects when it is to be given up. */
+/** Called when a save fails because the disk is full. Resolves to retry the save, or rejects to fail it. */
 export type WhenFull = (error: unknown) => Promise<void>
 
 /**
- * Opens or makes the directories. Throws `DATA_DIR_LOCKED`, `CORRUPT_LOG`, `DISK_FULL` or `DATA_DIR_INVALID`. Without `whenFull` a save
- * that finds no room fails.
+ * Opens or creates the store. Throws `DATA_DIR_LOCKED`, `CORRUPT_LOG`, `DISK_FULL` or `DATA_DIR_INVALID`. Without `whenFull`, a save fails
+ * if the disk is full.
  */
-export async function openLevelRaftStore(path: string, files: Files, whenFull: WhenFull = giveUp): Promise<RaftStore> {
+export async function openLevelRaftStore(path: string, files: Files, whenFull: WhenFull = rethrow): Promise<RaftStore> {
   await files.makeDirectory(path)
-  const isNew = await beginNew(path, files)
+  const isNew = await prepareIfNew(path, files)
   const databases = await openDatabases(path, files)
   if (isNew) await files.flushDrive?.(path)
   if (isNew) await files.remove(`${path}/${UNFINISHED}`)
@@ -95,17 +95,17 @@ export async function openLevelRaftStore(path: string, files: Files, whenFull: W
   return new LevelRaftStore(path, files, databases, whenFull)
 }
 
-async function giveUp(error: unknown): Promise<never> {
+async function rethrow(error: unknown): Promise<never> {
   throw error
 }
 
 async function openDatabases(path: string, files: Files): Promise<Databases> {
-  // Opening takes several syncs each: at the same time. What the other opened is closed again when one fails.
+  // Open both concurrently, because each takes several fsyncs. If one fails, the other is closed again.
   const opened = await Promise.allSettled([openDatabase(`${path}/log`), openDatabase(`${path}/log.end`)])
   const [log, end] = opened
   if (log.status === 'fulfilled' && end.status === 'fulfilled') {
-    // LevelDB syncs what is in its directory, not that the directory is there: without it the store would look like a new one. Nor that its
-    // newest list of files has taken the place of the one before, which in a new database was never synced.
+    // LevelDB syncs file contents but not directory entries. A crash could otherwise make the store look new, or bring back the previous
+    // manifest, which in a new database was never synced.
     await Promise.all([`${path}/log`, `${path}/log.end`].map((directory) => files.syncDirectory(directory)))
     return { log: log.value, end: end.value }
   }
@@ -114,10 +114,10 @@ async function openDatabases(path: string, files: Files): Promise<Databases> {
 }
 
 /**
- * Whether there is no store yet. LevelDB makes its first list of files without a sync: a crash then leaves a database that cannot be
- * opened. A mark, durable before and gone after, tells such a one, to which nothing was ever saved, from one that was damaged.
+ * Returns whether the store is new. LevelDB does not sync its first manifest, so a crash during creation can leave a database that cannot
+ * be opened. A durable marker file, removed after creation, distinguishes such a database, which holds no data, from a corrupt one.
  */
-async function beginNew(path: string, files: Files): Promise<boolean> {
+async function prepareIfNew(path: string, files: Files): Promise<boolean> {
   const names = (await files.list(path)).filter((name) => !isTemporary(name))
   if (names.includes(UNFINISHED)) {
     for (const database of ['log', 'log.end']) await files.removeTree(`${path}/${database}`)
@@ -135,7 +135,7 @@ class LevelRaftStore implements RaftStore {
   readonly #whenFull: WhenFull
   #databases: Databases
   #state: StateValue = NEW_STATE
-  /** Of every entry behind the base, in order. */
+  /** The links of all entries after the base, in order. */
   #links: Link[] = []
 
   constructor(path: string, files: Files, databases: Databases, whenFull: WhenFull) {
@@ -151,8 +151,9 @@ class LevelRaftStore implements RaftStore {
     const entries = await this.#readEntries()
     const { hardState, base, snapshotIndex, generation = 0 } = this.#state
     const snapshot = await this.#snapshots.read(snapshotIndex)
-    if (snapshotIndex > 0 && snapshot === undefined) throw this.#damaged(`the snapshot of entry ${snapshotIndex} is missing or damaged`)
-    if (base.index > snapshotIndex) throw this.#damaged(`entries up to ${base.index} are gone, and no snapshot stands for them`)
+    if (snapshotIndex > 0 && snapshot === undefined)
+      throw this.#corruptError(`the snapshot of entry ${snapshotIndex} is missing or damaged`)
+    if (base.index > snapshotIndex) throw this.#corruptError(`entries up to ${base.index} were removed, but no snapshot covers them`)
     return { hardState, snapshot, entries, compacted: { index: base.index, term: base.term }, generation }
   }
 
@@ -160,7 +161,7 @@ class LevelRaftStore implements RaftStore {
     const kept = this.#linksBefore(entries[0]?.index)
     let last = kept.at(-1) ?? this.#state.base
     const puts = entries.map((entry) => {
-      invariant(entry.index === last.index + 1, `entry ${entry.index} follows on entry ${last.index}`)
+      invariant(entry.index === last.index + 1, `entry ${entry.index} directly follows entry ${last.index}`)
       const value = chained(encodeEntry(entry), last.crc)
       last = { index: entry.index, term: entry.term, crc: value.readUInt32BE(0) }
       kept.push(last)
@@ -176,18 +177,20 @@ class LevelRaftStore implements RaftStore {
     { compactTo, isForeign }: { readonly compactTo: number; readonly isForeign: boolean },
   ): Promise<void> {
     const { index, term } = snapshot.meta
-    await this.#withRoom(() => this.#snapshots.write(snapshot))
+    await this.#retryWhileFull(() => this.#snapshots.write(snapshot))
     const base = isForeign ? { index, term, crc: 0 } : (this.#links.find((link) => link.index === compactTo) ?? this.#state.base)
     const kept = isForeign ? [] : this.#links.filter((link) => link.index > base.index)
-    const gone = this.#links.slice(0, this.#links.length - kept.length).map((link) => ({ type: 'del' as const, key: keyOf(link.index) }))
-    await this.#commit({ ...this.#state, base, last: kept.at(-1) ?? base, snapshotIndex: index }, gone)
+    const deletions = this.#links
+      .slice(0, this.#links.length - kept.length)
+      .map((link) => ({ type: 'del' as const, key: keyOf(link.index) }))
+    await this.#commit({ ...this.#state, base, last: kept.at(-1) ?? base, snapshotIndex: index }, deletions)
     this.#links = kept
     await this.#snapshots.removeOthers(index)
   }
 
   async reset(generation: number): Promise<void> {
-    const gone = this.#links.map(({ index }) => ({ type: 'del' as const, key: keyOf(index) }))
-    await this.#commit({ ...NEW_STATE, generation }, gone)
+    const deletions = this.#links.map(({ index }) => ({ type: 'del' as const, key: keyOf(index) }))
+    await this.#commit({ ...NEW_STATE, generation }, deletions)
     this.#links = []
     await this.#snapshots.removeOthers(NEW_STATE.snapshotIndex)
   }
@@ -197,8 +200,8 @@ class LevelRaftStore implements RaftStore {
     await Promise.all([log.close(), end.close()])
   }
 
-  /** Does `work`, which may be done more than once, until it finds room. */
-  async #withRoom(work: () => Promise<void>): Promise<void> {
+  /** Runs `work`, which must be idempotent, and retries it while the disk is full. */
+  async #retryWhileFull(work: () => Promise<void>): Promise<void> {
     for (;;) {
       try {
         return await work()
@@ -217,11 +220,11 @@ class LevelRaftStore implements RaftStore {
     )[],
   ): Promise<void> {
     const state = { ...change, save: this.#state.save + 1 }
-    const value = sealed(encodeState(state))
-    let isSuspect = false
-    await this.#withRoom(async () => {
-      if (isSuspect) await this.#openAnew()
-      isSuspect = true
+    const value = withCrc(encodeState(state))
+    let mustReopen = false
+    await this.#retryWhileFull(async () => {
+      if (mustReopen) await this.#reopen()
+      mustReopen = true
       await this.#databases.log.batch([...operations, { type: 'put', key: STATE_KEY, value }], { sync: true })
       await this.#files.flushDrive?.(this.#path)
       await this.#databases.end.put(END_KEY, endOf(state.save, value.readUInt32BE(0)), { sync: true })
@@ -229,19 +232,22 @@ class LevelRaftStore implements RaftStore {
     this.#state = state
   }
 
-  /** Everything that was saved has to be there; of the save that failed all may be, or nothing. */
-  async #openAnew(): Promise<void> {
+  /**
+   * Reopens the databases after a failed write and verifies that all completed saves are present. The failed save may be either complete or
+   * absent.
+   */
+  async #reopen(): Promise<void> {
     await this.close()
     this.#databases = await openDatabases(this.#path, this.#files)
     const [state, links] = [this.#state, this.#links]
     this.#state = await this.#readState()
-    if (this.#state.save < state.save) throw this.#damaged(`it is as it was at save ${this.#state.save}, ${state.save} were made`)
+    if (this.#state.save < state.save) throw this.#corruptError(`it has reverted to save ${this.#state.save} of ${state.save}`)
     await this.#readEntries()
     this.#state = state
     this.#links = links
   }
 
-  /** Copies: a save that fails changes nothing here. */
+  /** Returns a copy, so that a failed save leaves `#links` unchanged. */
   #linksBefore(index: number | undefined): Link[] {
     return index === undefined ? [...this.#links] : this.#links.slice(0, Math.max(0, index - this.#state.base.index - 1))
   }
@@ -250,13 +256,13 @@ class LevelRaftStore implements RaftStore {
     const end = await this.#readEnd()
     const value = await this.#get(this.#databases.log, STATE_KEY)
     if (value === undefined) {
-      if (end !== undefined) throw this.#damaged(`the state is gone, ${end.save} saves were made`)
+      if (end !== undefined) throw this.#corruptError(`its state is missing after ${end.save} saves`)
       return NEW_STATE
     }
-    const state = isSealed(value) ? decodeState(value.subarray(4)) : undefined
-    if (state === undefined) throw this.#damaged('the state is damaged')
+    const state = hasValidCrc(value) ? decodeState(value.subarray(4)) : undefined
+    if (state === undefined) throw this.#corruptError('the state is damaged')
     const isBehind = end !== undefined && (state.save < end.save || (state.save === end.save && value.readUInt32BE(0) !== end.crc))
-    if (isBehind) throw this.#damaged(`it is as it was at save ${state.save}, ${end.save} were made`)
+    if (isBehind) throw this.#corruptError(`it has reverted to save ${state.save} of ${end.save}`)
     return state
   }
 
@@ -268,18 +274,18 @@ class LevelRaftStore implements RaftStore {
       let before = base
       for await (const [key, value] of this.#databases.log.iterator({ gt: keyOf(base.index), lte: keyOf(last.index) })) {
         const index = before.index + 1
-        if (key !== keyOf(index)) throw this.#damaged(`entry ${index} is missing`)
-        const isSound = value.length >= LINK_BYTES && isSealed(value) && value.readUInt32BE(4) === before.crc
-        if (!isSound) throw this.#damaged(`entry ${index} is damaged`)
+        if (key !== keyOf(index)) throw this.#corruptError(`entry ${index} is missing`)
+        const isValid = value.length >= LINK_BYTES && hasValidCrc(value) && value.readUInt32BE(4) === before.crc
+        if (!isValid) throw this.#corruptError(`entry ${index} is damaged`)
         const entry = decodeEntry(value.subarray(LINK_BYTES))
         before = { index, term: entry.term, crc: value.readUInt32BE(0) }
         links.push(before)
         entries.push(entry)
       }
       if (before.index !== last.index || before.crc !== last.crc)
-        throw this.#damaged(`it ends at entry ${before.index}, ${last.index} were written`)
+        throw this.#corruptError(`it ends at entry ${before.index}, ${last.index} were written`)
     } catch (error) {
-      throw TidemarkError.is(error) ? error : this.#damaged(`entry ${base.index + entries.length + 1} cannot be read`, error)
+      throw TidemarkError.is(error) ? error : this.#corruptError(`entry ${base.index + entries.length + 1} cannot be read`, error)
     }
     this.#links = links
     return entries
@@ -288,7 +294,7 @@ class LevelRaftStore implements RaftStore {
   async #readEnd(): Promise<{ readonly save: number; readonly crc: number } | undefined> {
     const value = await this.#get(this.#databases.end, END_KEY)
     if (value === undefined) return undefined
-    if (value.length !== END_BYTES) throw this.#damaged('the record of where it ends is damaged')
+    if (value.length !== END_BYTES) throw this.#corruptError('its end marker (log.end) is damaged')
     return { save: value.readUIntBE(0, 6), crc: value.readUInt32BE(6) }
   }
 
@@ -296,26 +302,26 @@ class LevelRaftStore implements RaftStore {
     try {
       return await database.get(key)
     } catch (error) {
-      throw this.#damaged(`\`${key}\` cannot be read`, error)
+      throw this.#corruptError(`\`${key}\` cannot be read`, error)
     }
   }
 
-  #damaged(what: string, cause?: unknown): TidemarkError {
+  #corruptError(detail: string, cause?: unknown): TidemarkError {
     return new TidemarkError(
       'CORRUPT_LOG',
-      `the quorum state in ${this.#path} cannot be trusted: ${what}. This node must not vote with it: with other controllers alive, remove ${this.#path}, take the node out of the quorum and let it join again; else restore all of ${this.#path} from a backup`,
+      `the quorum state in ${this.#path} cannot be trusted: ${detail}. This node must not vote with it. If other controllers are running, delete ${this.#path}, remove the node from the quorum and let it join again. Otherwise restore all of ${this.#path} from a backup`,
       { cause },
     )
   }
 }
 
-/** Native code, in an optional package: an application that keeps no data on disk does without. */
+/** `level` is an optional native dependency, which applications that keep no data on disk do not need. */
 async function loadLevel(): Promise<typeof import('level')> {
   try {
     return await import('level')
   } catch (cause) {
     const [reason] = String(cause instanceof Error ? cause.message : cause).split('\n')
-    const message = `a node that keeps its data on disk needs the package level, which does not load here (${reason}): run \`npm install level\``
+    const message = `storing data on disk requires the package level, which failed to load (${reason}): run \`npm install level\``
     throw new TidemarkError('DATA_DIR_INVALID', message, { cause })
   }
 }
@@ -336,12 +342,12 @@ async function openDatabase(path: string): Promise<Database> {
 function codeOf(error: unknown): ErrorCode {
   const code = error instanceof Error && 'code' in error ? error.code : undefined
   if (code === 'LEVEL_LOCKED') return 'DATA_DIR_LOCKED'
-  // A node with a full disk is not to be replaced.
+  // Report a full disk as such, so that the node is not mistaken for a corrupt one and replaced.
   if (isFull(error)) return 'DISK_FULL'
   return code === 'LEVEL_CORRUPTION' ? 'CORRUPT_LOG' : 'DATA_DIR_INVALID'
 }
 
-/** LevelDB says it in words only. */
+/** LevelDB has no error code for a full disk, so match the message. */
 function isFull(error: unknown): boolean {
   if (!(error instanceof Error)) return false
   return /No space left on device|Disk quota exceeded|ENOSPC|EDQUOT/.test(error.message) || isFull(error.cause)
@@ -351,15 +357,15 @@ function keyOf(index: number): string {
   return `e${index.toString(16).padStart(16, '0')}`
 }
 
-/** `content` behind its CRC. */
-function sealed(content: Buffer): Buffer {
+/** Prefixes `content` with its CRC. */
+function withCrc(content: Buffer): Buffer {
   const value = Buffer.allocUnsafe(4 + content.length)
   content.copy(value, 4)
   value.writeUInt32BE(crc32c(value, 4), 0)
   return value
 }
 
-function isSealed(value: Buffer): boolean {
+function hasValidCrc(value: Buffer): boolean {
   return value.length >= 4 && crc32c(value, 4) === value.readUInt32BE(0)
 }
 
@@ -367,7 +373,7 @@ function chained(content: Buffer, previousCrc: number): Buffer {
   const linked = Buffer.allocUnsafe(4 + content.length)
   linked.writeUInt32BE(previousCrc, 0)
   content.copy(linked, 4)
-  return sealed(linked)
+  return withCrc(linked)
 }
 
 function endOf(save: number, crc: number): Buffer {
@@ -381,7 +387,7 @@ export function encodeState(state: StateValue): Buffer {
   return Buffer.from(JSON.stringify(state))
 }
 
-/** Undefined when `bytes` are no state that any version has written. */
+/** Returns undefined if `bytes` is not a valid state of any version. */
 export function decodeState(bytes: Buffer): StateValue | undefined {
   let value: unknown
   try {
@@ -391,9 +397,9 @@ export function decodeState(bytes: Buffer): StateValue | undefined {
   }
   const { save, hardState, base, last, snapshotIndex, generation = 0 } = fieldsOf(value)
   const { term, vote, commit } = fieldsOf(hardState)
-  const isSound =
+  const isValid =
     [save, term, vote, commit, snapshotIndex, generation].every(isCount) && isLink(base) && isLink(last) && base.index <= last.index
-  return isSound ? (value as StateValue) : undefined
+  return isValid ? (value as StateValue) : undefined
 }
 
 function isLink(value: unknown): value is Link {

@@ -1,8 +1,8 @@
-/** A `RaftStore` that lasts as long as the object: for nodes in memory, which may be started on it again. */
+/** An in-memory `RaftStore`. An in-memory node can be restarted on the same instance. */
 import type { Entry, HardState, Snapshot } from './raft/messages.ts'
 import type { RaftChange, RaftState, RaftStore } from './raft-store.ts'
 
-const NOTHING: RaftState = {
+const EMPTY_STATE: RaftState = {
   hardState: { term: 0, vote: 0, commit: 0 },
   snapshot: undefined,
   entries: [],
@@ -17,8 +17,8 @@ export class MemoryRaftStore implements RaftStore {
   #compacted: RaftState['compacted']
   #generation: number
 
-  /** `state`: what another store had. */
-  constructor(state: RaftState = NOTHING) {
+  /** `state` is the initial content, such as that of another store. */
+  constructor(state: RaftState = EMPTY_STATE) {
     this.#hardState = state.hardState
     this.#snapshot = state.snapshot
     this.#entries = [...state.entries]
@@ -59,14 +59,14 @@ export class MemoryRaftStore implements RaftStore {
   }
 
   async reset(generation: number): Promise<void> {
-    this.#hardState = NOTHING.hardState
+    this.#hardState = EMPTY_STATE.hardState
     this.#snapshot = undefined
     this.#entries = []
-    this.#compacted = NOTHING.compacted
+    this.#compacted = EMPTY_STATE.compacted
     this.#generation = generation
   }
 
   async close(): Promise<void> {
-    // Nothing to let go of.
+    // There are no resources to release.
   }
 }

@@ -1,11 +1,11 @@
-/** Serves the committed metadata log to other nodes, by long polls. */
+/** Serves the committed metadata log to other nodes through long polls. */
 import type { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { FetchMetadataRequest, FetchMetadataResponse } from '../protocol/gen/tidemark/v1/controller.ts'
 import type { MetadataView } from './metadata-view.ts'
 import { withRegistered } from './quorum-changes.ts'
 import type { RaftLog } from './raft-log.ts'
 
-/** Records in one answer. A batch that has more is sent alone. */
+/** Maximum records per response. A larger batch is sent on its own. */
 const RECORDS_MAX = 20_000
 
 /** Longest time a request is parked. */
@@ -20,7 +20,7 @@ export async function fetchMetadata(
   if (fromOffset >= log.publisher.nextOffset && maxWaitMs > 0)
     await view.waitForVersion(fromOffset, { timeoutMs: Math.min(maxWaitMs, WAIT_MAX_MS), signal })
   const { publisher } = log
-  // The asker has heard of more than this node has.
+  // The requester's metadata is newer than this node's.
   const isAhead = fromOffset > publisher.nextOffset
   const snapshot = isAhead || publisher.reaches(fromOffset) ? undefined : publisher.snapshot()
   const { voters, learners } = log.status.confState

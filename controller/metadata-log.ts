@@ -1,72 +1,77 @@
 /**
- * The metadata log: an agreed sequence of metadata batches. `raft-log.ts` implements it with a quorum of one or more controllers.
+ * The interface of the metadata log, a replicated sequence of metadata batches. `raft-log.ts` implements it with a quorum of one or more
+ * controllers.
  *
- * The offset of a batch is the number of batches before it, the same on every node.
+ * A batch's offset is the number of batches before it, and is the same on every node.
  */
 import type { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataBatch, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { AlterQuorumRequest, DescribeQuorumResponse } from './requests.ts'
 
-/** A follower of the log. When a call throws, the log fails: a node that cannot apply what is committed disagrees with the others. */
+/**
+ * An in-process subscriber to the log. If a method throws, the log fails, because a node that cannot apply a committed batch would diverge
+ * from the others.
+ */
 export interface LogFollower {
-  /** The next batch. */
+  /** Applies the next batch. */
   apply(offset: number, batch: MetadataBatch): void
-  /** Everything so far is replaced by what all batches below `snapshot.version` amount to; that offset comes next. */
+  /** Replaces all state with the snapshot. The next batch has offset `snapshot.version`. */
   load(snapshot: MetadataSnapshot): void
-  /** What the batches so far amount to, if the follower can say. */
+  /** Returns a snapshot of the batches applied so far. */
   takeSnapshot?(): MetadataSnapshot
 }
 
-/** Stops the deliveries; calling it twice does nothing. */
+/** Ends a subscription. Idempotent. */
 export type Unfollow = () => void
 
-/** Which node leads the quorum, and whether this one may propose. */
 export interface Leadership {
-  /** The node that leads the quorum, as this one knows; -1: none, or not known. */
+  /** The quorum leader as known to this node, or -1 if there is none or it is unknown. */
   readonly leaderId: number
-  /** Grows with every election. */
+  /** Increases with every election. */
   readonly epoch: number
-  /** This node leads, and everything that earlier leaders committed has been delivered to its followers. */
+  /** This node is the leader and has delivered every batch committed by earlier leaders to its subscribers. */
   readonly isActive: boolean
 }
 
 export interface MetadataLog {
   /**
-   * Proposes a batch. Resolves with its offset once it is committed and was delivered to every follower of this log object; batches commit
-   * in the order they were proposed. Rejects with `NOT_CONTROLLER` when this node may not propose or was deposed meanwhile,
-   * `LIMIT_EXCEEDED` when the batch is too large, `BUSY` when too many wait, `SHUTTING_DOWN` after `close`, and with `STORAGE_FAILED` when
-   * the log can no longer tell what is committed; the error's `outcome` then says whether this batch may yet turn out to be.
+   * Proposes a batch. Resolves with its offset once it is committed and delivered to every subscriber. Batches commit in proposal order.
+   *
+   * Rejects with `NOT_CONTROLLER` if this node is not the leader or loses leadership, `LIMIT_EXCEEDED` if the batch is too large, `BUSY` if
+   * too many proposals are pending, `SHUTTING_DOWN` after `close`, or `STORAGE_FAILED` if the log has failed. The error's `outcome`
+   * indicates whether the batch may still be committed.
    */
   propose(batch: MetadataBatch): Promise<number>
   /**
-   * Delivers what is committed, in order, each once, without gaps: first what there is from `fromOffset` on, before it
-   * returns (a snapshot first, when the log does not reach back so far), then each batch as it commits.
+   * Delivers committed batches in order, exactly once and without gaps. Existing batches from `fromOffset` are delivered before this
+   * returns, preceded by a snapshot if that offset has been compacted. Later batches are delivered as they commit.
    */
   follow(fromOffset: number, follower: LogFollower): Unfollow
   /** Offset of the last batch known to be committed; -1 while there is none. */
   readonly committedOffset: number
-  /** As it is now: inactive as soon as this node knows that it does not lead any more, or the log has ended. */
+  /** The current leadership. It becomes inactive as soon as this node loses leadership or the log is closed or fails. */
   readonly leadership: Leadership
   /**
-   * Calls `listener` after each change of `leadership`. It may hear of a loss later than `leadership` shows it, when a write is finished.
+   * Calls `listener` after each change of `leadership`. A loss of leadership is reported only after the current write finishes, so the
+   * property may show it earlier.
    */
   onLeadership(listener: (leadership: Leadership) => void): Unfollow
-  /** The error for requests that only the active controller answers. It has that controller's address if it is known. */
+  /** Creates the error for requests that need the active controller. It includes that controller's address if known. */
   notController(): TidemarkError
   /**
-   * Resolves once everything that was committed anywhere before the call has been delivered here. Rejects with
-   * `NOT_CONTROLLER` when this node does not lead or cannot make sure that it still does.
+   * Resolves once every batch committed before the call has been delivered on this node. Rejects with `NOT_CONTROLLER` if this node is not
+   * the leader or cannot confirm its leadership.
    */
   readBarrier(): Promise<void>
-  /** The members of the quorum, as this node knows them. */
+  /** Returns this node's view of the quorum membership. */
   describeQuorum(): DescribeQuorumResponse
   /**
-   * Adds or removes a member; resolves when that is committed. Rejects as `propose` does, and with `BUSY` while a new member has to catch
-   * up.
+   * Adds or removes a member, and resolves when the change is committed. Rejects like `propose`, and with `BUSY` while a new member is
+   * still catching up.
    */
   alterQuorum(request: AlterQuorumRequest): Promise<void>
-  /** Resolves, with the reason, when the log can no longer do its work. Never rejects. */
+  /** Resolves with the error if the log fails permanently. Never rejects. */
   readonly failed: Promise<Error>
-  /** Refuses new proposals, settles those in hand, releases the store. May be called more than once. */
+  /** Rejects new proposals, settles pending ones and closes the store. Idempotent. */
   close(): Promise<void>
 }

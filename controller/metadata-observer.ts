@@ -1,4 +1,4 @@
-/** Follows the metadata log on a node that is no controller: one long poll after the other, of any controller. */
+/** Replicates the metadata log to a node that is not a controller, by long polling any controller. */
 import { formatAddress } from '../protocol/addresses.ts'
 import { fromErrorDetail } from '../protocol/error-wire.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -12,7 +12,7 @@ import type { QuorumVoter } from './requests.ts'
 const POLL_MS = 5000
 const POLL_TIMEOUT_MS = POLL_MS + 3000
 const RETRY_MS = 200
-/** Some five seconds without an answer. Every change of the active controller brings a few failures. */
+/** Corresponds to about five seconds of failures. A few failures are normal during a controller failover. */
 const FAILURES_PER_REPORT = 25
 
 export interface MetadataObserverParts {
@@ -20,9 +20,9 @@ export interface MetadataObserverParts {
   readonly nodeId: number
   readonly view: MetadataView
   readonly channels: () => Promise<PeerChannels>
-  /** Where to ask at first. */
+  /** The initial controller addresses. */
   readonly contacts: readonly PeerAddress[]
-  /** Of the node's data directory; empty while it has been in none. */
+  /** The cluster id in the node's data directory. Empty if it has not joined a cluster yet. */
   readonly clusterId: string
 }
 
@@ -31,12 +31,12 @@ export class MetadataObserver {
   readonly #failed: Deferred<Error> = createDeferred<Error>()
   #voters: readonly QuorumVoter[] = []
   #controllerId = -1
-  #asked = 0
+  #contactIndex = 0
   #failuresInARow = 0
   #isClosed = false
   readonly #abort = new AbortController()
   #wake: Deferred<void> | undefined
-  #pause: Timer | undefined
+  #backoffTimer: Timer | undefined
   readonly #loop: Promise<void>
 
   constructor(parts: MetadataObserverParts) {
@@ -44,12 +44,12 @@ export class MetadataObserver {
     this.#loop = this.#follow()
   }
 
-  /** Resolves, with the reason, when the metadata cannot be followed any more. */
+  /** Resolves with the error if replication fails permanently. */
   get failed(): Promise<Error> {
     return this.#failed.promise
   }
 
-  /** -1: not known. */
+  /** The active controller's node id, or -1 if unknown. */
   get controllerId(): number {
     return this.#controllerId
   }
@@ -58,7 +58,7 @@ export class MetadataObserver {
     return this.#voters
   }
 
-  /** The controllers that answers have named, then those of the start: all of the former may have moved since. */
+  /** The controller addresses from responses, followed by the initial ones in case all of those are outdated. */
   get #contacts(): readonly PeerAddress[] {
     const all = [...this.#voters.filter(({ host }) => host !== ''), ...this.#parts.contacts]
     return [...new Map(all.map((contact) => [formatAddress(contact.host, contact.port), contact])).values()]
@@ -67,7 +67,7 @@ export class MetadataObserver {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#abort.abort()
-    this.#pause?.cancel()
+    this.#backoffTimer?.cancel()
     this.#wake?.resolve()
     await this.#loop
   }
@@ -75,15 +75,16 @@ export class MetadataObserver {
   async #follow(): Promise<void> {
     const { runtime, view } = this.#parts
     while (!this.#isClosed) {
-      const askedAtMs = runtime.clock.monotonic()
+      const sentAtMs = runtime.clock.monotonic()
       const { version } = view.image
       try {
-        this.#take(await this.#poll())
-        // A controller that is cut off from the others answers, and never has anything new.
-        if (this.#controllerId < 0) throw new TidemarkError('UNAVAILABLE', 'a controller knows of none that leads')
-        // With nothing new, a sound controller lets the poll wait. One that answers at once is shutting down, or broken.
-        if (view.image.version === version && runtime.clock.monotonic() - askedAtMs < RETRY_MS)
-          throw new TidemarkError('UNAVAILABLE', 'a controller answers at once and has nothing new')
+        this.#applyResponse(await this.#poll())
+        // A controller that is partitioned from the quorum still responds but never has new batches, so try another.
+        if (this.#controllerId < 0) throw new TidemarkError('UNAVAILABLE', 'the polled controller has no known leader')
+        // A healthy controller parks the poll when it has nothing new. An immediate empty response means that it is shutting down or
+        // broken.
+        if (view.image.version === version && runtime.clock.monotonic() - sentAtMs < RETRY_MS)
+          throw new TidemarkError('UNAVAILABLE', 'the polled controller responded immediately without new metadata')
         this.#failuresInARow = 0
       } catch (error) {
         if (this.#isClosed) return
@@ -96,7 +97,7 @@ export class MetadataObserver {
           const addresses = this.#contacts.map(({ host, port }) => formatAddress(host, port))
           runtime.log.info('cluster.unreached', { addresses, error: TidemarkError.from(error).message })
         }
-        this.#asked++
+        this.#contactIndex++
         await this.#sleep(RETRY_MS * (0.5 + runtime.random.float()))
       }
     }
@@ -106,7 +107,7 @@ export class MetadataObserver {
     const { nodeId, view, clusterId } = this.#parts
     const channels = await this.#parts.channels()
     const contacts = this.#contacts
-    const address = contacts[this.#asked % Math.max(1, contacts.length)]
+    const address = contacts[this.#contactIndex % Math.max(1, contacts.length)]
     if (address === undefined) throw new TidemarkError('UNAVAILABLE', 'no controller is known')
     const request = { clusterId: view.image.clusterId || clusterId, nodeId, fromOffset: view.image.version, maxWaitMs: POLL_MS }
     return (
@@ -114,20 +115,20 @@ export class MetadataObserver {
     ).response
   }
 
-  #take({ error, clusterId, controllerId, snapshot, batches, voters }: FetchMetadataResponse): void {
+  #applyResponse({ error, clusterId, controllerId, snapshot, batches, voters }: FetchMetadataResponse): void {
     if (this.#isClosed) return
     if (error !== undefined) throw fromErrorDetail(error)
     const { view } = this.#parts
-    const ours = view.image.clusterId || this.#parts.clusterId
-    if (ours !== '' && clusterId !== '' && clusterId !== ours)
+    const localClusterId = view.image.clusterId || this.#parts.clusterId
+    if (localClusterId !== '' && clusterId !== '' && clusterId !== localClusterId)
       throw new TidemarkError(
         'INCONSISTENT_CLUSTER_ID',
-        `node ${this.#parts.nodeId} belongs to cluster ${ours}, and this is cluster ${clusterId}`,
+        `node ${this.#parts.nodeId} belongs to cluster ${localClusterId}, but the controller belongs to cluster ${clusterId}`,
       )
     if (snapshot !== undefined && snapshot.version <= view.image.version)
       throw new TidemarkError(
         'UNAVAILABLE',
-        `a controller sends version ${snapshot.version} of the metadata, ${view.image.version} is known`,
+        `a controller sent a snapshot of metadata version ${snapshot.version}, but this node already has version ${view.image.version}`,
       )
     this.#controllerId = controllerId
     this.#voters = voters
@@ -138,7 +139,7 @@ export class MetadataObserver {
   async #sleep(ms: number): Promise<void> {
     const wake = createDeferred<void>()
     this.#wake = wake
-    this.#pause = this.#parts.runtime.timers.after(ms, () => wake.resolve())
+    this.#backoffTimer = this.#parts.runtime.timers.after(ms, () => wake.resolve())
     await wake.promise
   }
 }

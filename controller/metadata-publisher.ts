@@ -1,7 +1,8 @@
 /**
- * Gives committed batches to the followers of the metadata log.
+ * Delivers committed batches to the metadata log's subscribers.
  *
- * Keeps the newest batches, and a snapshot that stands for all before them: a follower that begins further back gets the snapshot first.
+ * It retains the newest batches and a snapshot of the earlier ones. A subscriber that starts before the retained batches receives the
+ * snapshot first.
  */
 import type { MetadataBatch, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { invariant } from '../runtime/invariant.ts'
@@ -9,7 +10,7 @@ import type { LogFollower, Unfollow } from './metadata-log.ts'
 
 export class MetadataPublisher {
   readonly #followers = new Set<LogFollower>()
-  /** Stands for the batches below `#snapshotVersion`. */
+  /** Covers the batches below `#snapshotVersion`. */
   #snapshot: () => MetadataSnapshot
   #snapshotVersion = 0
   #batches: MetadataBatch[] = []
@@ -25,18 +26,18 @@ export class MetadataPublisher {
     return this.#start + this.#batches.length
   }
 
-  /** The number of batches that the newest snapshot stands for. */
+  /** The number of batches that the newest snapshot covers. */
   get snapshotVersion(): number {
     return this.#snapshotVersion
   }
 
-  /** Whether every batch from `fromOffset` on is kept. */
+  /** Whether all batches from `fromOffset` on are retained. */
   reaches(fromOffset: number): boolean {
     return fromOffset >= this.#start && fromOffset <= this.nextOffset
   }
 
   follow(fromOffset: number, { apply, load, takeSnapshot }: LogFollower): Unfollow {
-    // A new object, so that the same follower may follow twice.
+    // Copy the object, so that the same subscriber can be registered twice.
     const follower: LogFollower = takeSnapshot === undefined ? { apply, load } : { apply, load, takeSnapshot }
     let next = fromOffset
     if (!this.reaches(next)) {
@@ -48,9 +49,9 @@ export class MetadataPublisher {
     return () => this.#followers.delete(follower)
   }
 
-  /** At most `maxCount` batches from `fromOffset` on, which has to be within reach. */
+  /** Returns up to `maxCount` batches from `fromOffset`, which must still be retained. */
   batchesFrom(fromOffset: number, maxCount: number): readonly MetadataBatch[] {
-    invariant(this.reaches(fromOffset), 'batches are asked for that are kept')
+    invariant(this.reaches(fromOffset), 'the requested batches are retained')
     return this.#batches.slice(fromOffset - this.#start, fromOffset - this.#start + maxCount)
   }
 
@@ -58,10 +59,10 @@ export class MetadataPublisher {
     return this.#snapshot()
   }
 
-  /** Gives the next batch to every follower, and returns its offset. */
+  /** Delivers the next batch to every subscriber and returns its offset. */
   publish(batch: MetadataBatch): number {
     const offset = this.nextOffset
-    // Noted before the batch is added: a follower that comes meanwhile has the batch from `follow`.
+    // Copy the set first. A subscriber that is added during delivery receives this batch from `follow`.
     const followers = [...this.#followers]
     this.#batches.push(batch)
     for (const follower of followers) {
@@ -70,7 +71,7 @@ export class MetadataPublisher {
     return offset
   }
 
-  /** Every follower starts anew from the snapshot of another node. */
+  /** Resets the publisher and every subscriber to a snapshot. */
   replace(version: number, snapshot: () => MetadataSnapshot): void {
     this.#batches = []
     this.#start = version
@@ -79,19 +80,19 @@ export class MetadataPublisher {
     for (const follower of [...this.#followers]) follower.load(snapshot())
   }
 
-  /** What all batches so far amount to, from a follower that can say; undefined when there is none. */
+  /** Takes a snapshot from the first subscriber that supports it. Returns undefined if none does. */
   takeSnapshot(): MetadataSnapshot | undefined {
     for (const { takeSnapshot } of this.#followers) if (takeSnapshot !== undefined) return takeSnapshot()
     return undefined
   }
 
-  /** Puts `snapshot` in the place of the batches below `version`. The `kept` newest stay, for nodes that are a little behind. */
+  /** Replaces the batches below `version` with `snapshot`, but retains the newest `kept` for nodes that lag slightly. */
   compact(version: number, snapshot: () => MetadataSnapshot, kept: number): void {
     this.#snapshot = snapshot
     this.#snapshotVersion = version
-    const gone = Math.max(0, version - kept - this.#start)
-    this.#batches = this.#batches.slice(gone)
-    this.#start += gone
+    const droppedCount = Math.max(0, version - kept - this.#start)
+    this.#batches = this.#batches.slice(droppedCount)
+    this.#start += droppedCount
   }
 
   clear(): void {

@@ -1,7 +1,4 @@
-/**
- * What a node knows of the cluster: the image as far as it has followed the metadata log, the listeners to its changes, and the requests
- * that wait for one.
- */
+/** A node's view of the cluster metadata: its current image, the change listeners, and the requests waiting for a newer version. */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataBatch, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
 import type { Timers } from '../runtime/runtime.ts'
@@ -11,10 +8,10 @@ import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage } from './metadata/
 import { compareImages, imageFromSnapshot, imageToSnapshot } from './metadata/snapshot.ts'
 import type { LogFollower } from './metadata-log.ts'
 
-/** Requests that may wait for newer metadata. Each is a few hundred bytes, and every change looks at all of them. */
+/** Maximum number of requests waiting for newer metadata. Each uses a few hundred bytes, and every change scans all of them. */
 export const WAITERS_MAX = 10_000
 
-/** Told of every change, in order. Must not throw: the node would have seen half of a change, so its metadata log fails. */
+/** Called for every change, in order. If it throws, the metadata log fails, because the node has applied only part of the change. */
 export type MetadataListener = (image: MetadataImage, delta: MetadataDelta) => void
 
 export class MetadataView implements LogFollower {
@@ -31,15 +28,15 @@ export class MetadataView implements LogFollower {
     return this.#image
   }
 
-  /** Calls `listener` after every change, in order. Returns how to stop. */
+  /** Calls `listener` after every change, in order. Returns a function that unsubscribes. */
   subscribe(listener: MetadataListener): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
 
   /**
-   * Resolves when the image is newer than `version`, after `timeoutMs`, when `signal` aborts or the view closes. Rejects with `BUSY` when
-   * too many wait.
+   * Resolves when the image is newer than `version`, `timeoutMs` elapses, `signal` is aborted, or the view is closed. Rejects with `BUSY`
+   * if too many requests are waiting.
    */
   async waitForVersion(version: number, options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<void> {
     if (this.#isClosed || this.#image.version > version) return
@@ -47,11 +44,11 @@ export class MetadataView implements LogFollower {
   }
 
   apply(offset: number, batch: MetadataBatch): void {
-    this.#become(() => applyBatch(this.#image, offset, batch))
+    this.#update(() => applyBatch(this.#image, offset, batch))
   }
 
   load(snapshot: MetadataSnapshot): void {
-    this.#become(() => {
+    this.#update(() => {
       const image = imageFromSnapshot(snapshot)
       return { image, delta: compareImages(this.#image, image) }
     })
@@ -61,23 +58,26 @@ export class MetadataView implements LogFollower {
     return imageToSnapshot(this.#image)
   }
 
-  /** Releases every request that waits. */
+  /** Releases all waiting requests and removes all listeners. */
   close(): void {
     this.#isClosed = true
     this.#waiters.releaseAll()
     this.#listeners.clear()
   }
 
-  #become(next: () => Applied): void {
-    const { image, delta } = understood(next)
+  #update(next: () => Applied): void {
+    const { image, delta } = applyOrFail(next)
     this.#image = image
     for (const listener of [...this.#listeners]) listener(image, delta)
     this.#waiters.reached(image.version)
   }
 }
 
-/** Throws `DATA_DIR_INVALID` when the metadata cannot be applied. A newer version has written it then, and this one must not add to it. */
-function understood(next: () => Applied): Applied {
+/**
+ * Runs `next`, and throws `DATA_DIR_INVALID` if the metadata cannot be applied. Such metadata was written by a newer version, and this
+ * version must not append to it.
+ */
+function applyOrFail(next: () => Applied): Applied {
   try {
     const applied = next()
     checkFeatureLevel(applied.image)
@@ -90,12 +90,12 @@ function understood(next: () => Applied): Applied {
 }
 
 interface Waiter {
-  /** It waits for an image newer than this. */
+  /** The waiter is released by an image newer than this version. */
   readonly version: number
   readonly release: () => void
 }
 
-/** Requests that wait for newer metadata: the far end of the metadata long poll. */
+/** The parked requests of the metadata long poll. */
 class VersionWaiters {
   readonly #timers: Pick<Timers, 'after'>
   readonly #waiters = new Set<Waiter>()
@@ -105,13 +105,13 @@ class VersionWaiters {
   }
 
   /**
-   * Resolves at the first of: an image newer than `version`, `timeoutMs`, an abort, `releaseAll`. Rejects with `BUSY` when too many wait.
+   * Resolves on an image newer than `version`, the timeout, an abort or `releaseAll`. Rejects with `BUSY` if too many requests are waiting.
    */
   async wait(version: number, options: { readonly timeoutMs: number; readonly signal?: AbortSignal }): Promise<void> {
     const { timeoutMs, signal } = options
     if (signal?.aborted || timeoutMs <= 0) return
     if (this.#waiters.size >= WAITERS_MAX)
-      throw new TidemarkError('BUSY', `${WAITERS_MAX} requests wait for newer metadata already`, { retryAfterMs: 1000 })
+      throw new TidemarkError('BUSY', `${WAITERS_MAX} requests are already waiting for newer metadata`, { retryAfterMs: 1000 })
     await new Promise<void>((resolve) => {
       const release = (): void => {
         this.#waiters.delete(waiter)
@@ -126,7 +126,7 @@ class VersionWaiters {
     })
   }
 
-  /** The image has this version now. */
+  /** Releases the waiters that `version` satisfies. */
   reached(version: number): void {
     for (const waiter of this.#waiters) {
       if (version > waiter.version) waiter.release()

@@ -1,12 +1,12 @@
-/** When the active controller last heard each node, and how far that node had followed the metadata. Kept in memory only. */
+/** Tracks each node's last heartbeat and applied metadata version on the active controller. Kept in memory only. */
 import type { Clock } from '../runtime/runtime.ts'
 import type { MetadataImage } from './metadata/image.ts'
 
 interface Session {
   readonly nodeEpoch: number
-  /** Monotonic. */
-  readonly heardAtMs: number
-  /** Version of the metadata it has applied. */
+  /** Monotonic clock. */
+  readonly renewedAtMs: number
+  /** The metadata version that the node has applied. */
   readonly metadataVersion: number
 }
 
@@ -21,27 +21,27 @@ export class NodeSessions {
   }
 
   /**
-   * This node became the active controller and has heard nobody yet, so every node gets a whole session. The former leader gets half of
-   * one: either it was silent when the others elected, or it has handed over and will be heard at once.
+   * Starts a full session for every node when this node becomes the active controller. The previous leader gets half a session: either it
+   * was already unresponsive during the election, or it transferred leadership and will send a heartbeat promptly.
    */
   restart(image: MetadataImage, lastLeaderId: number): void {
     this.#sessions.clear()
     for (const { nodeId, nodeEpoch } of image.nodes.values()) {
-      const creditMs = nodeId === lastLeaderId ? this.#timeoutMs / 2 : 0
-      this.#sessions.set(nodeId, { nodeEpoch, heardAtMs: this.#clock.monotonic() - creditMs, metadataVersion: 0 })
+      const elapsedMs = nodeId === lastLeaderId ? this.#timeoutMs / 2 : 0
+      this.#sessions.set(nodeId, { nodeEpoch, renewedAtMs: this.#clock.monotonic() - elapsedMs, metadataVersion: 0 })
     }
   }
 
-  heard(nodeId: number, nodeEpoch: number, metadataVersion: number): void {
-    this.#sessions.set(nodeId, { nodeEpoch, heardAtMs: this.#clock.monotonic(), metadataVersion })
+  renew(nodeId: number, nodeEpoch: number, metadataVersion: number): void {
+    this.#sessions.set(nodeId, { nodeEpoch, renewedAtMs: this.#clock.monotonic(), metadataVersion })
   }
 
   isAlive(nodeId: number): boolean {
     const session = this.#sessions.get(nodeId)
-    return session !== undefined && this.#clock.monotonic() - session.heardAtMs <= this.#timeoutMs
+    return session !== undefined && this.#clock.monotonic() - session.renewedAtMs <= this.#timeoutMs
   }
 
-  /** Nodes to fence: they were silent for a session. */
+  /** Returns the unfenced nodes whose sessions have expired. */
   expired(image: MetadataImage): number[] {
     return [...image.nodes.values()].filter(({ nodeId, fenced }) => !fenced && !this.isAlive(nodeId)).map(({ nodeId }) => nodeId)
   }

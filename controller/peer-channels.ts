@@ -1,7 +1,7 @@
-/** Connections to other nodes, one for each address, made when first needed; and calls over them. */
+/** Makes gRPC calls to other nodes over lazily created connections, one per address. */
 import * as grpc from '@grpc/grpc-js'
 import { formatAddress } from '../protocol/addresses.ts'
-import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus, isUnreached } from '../protocol/error-wire.ts'
+import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus, isConnectFailure } from '../protocol/error-wire.ts'
 import { TidemarkError, withOutcome } from '../protocol/errors.ts'
 import { CALLER_HEADER, FORWARDED_HEADER, OUTCOME_TRAILER, VERSION_TRAILER } from '../protocol/forwarding.ts'
 import { CHANNEL_OPTIONS, type Dial, dialGrpc, type GrpcClient } from '../protocol/grpc-dial.ts'
@@ -14,16 +14,16 @@ export interface PeerAddress {
   readonly port: number
 }
 
-export interface UnaryAnswer<Response> {
+export interface UnaryResult<Response> {
   readonly response: Response
-  /** The metadata version that has what the call changed; 0: the answer does not say. */
+  /** The metadata version that includes the call's changes, or 0 if the response has none. */
   readonly version: number
 }
 
 export interface CallOptions {
   readonly timeoutMs: number
   readonly isForwarded?: boolean
-  /** On whose behalf the call is made. The error of such a call has an `outcome` where that is known. */
+  /** The caller on whose behalf the request is made. If set, errors include an `outcome` where it is known. */
   readonly caller?: string
   readonly signal?: AbortSignal
 }
@@ -39,7 +39,7 @@ export class PeerChannels {
     this.#dial = dial
   }
 
-  /** Throws `SHUTTING_DOWN` after `close`: a call on a client that is closed would throw an error without a code. */
+  /** Throws `SHUTTING_DOWN` after `close`, because a call on a closed gRPC client would throw an error without a code. */
   client({ host, port }: PeerAddress): GrpcClient {
     if (this.#isClosed) throw new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
     const address = formatAddress(host, port)
@@ -57,12 +57,12 @@ export class PeerChannels {
     { path, requestSerialize, responseDeserialize }: grpc.MethodDefinition<Request, Response>,
     request: Request,
     { timeoutMs, isForwarded = false, caller, signal }: CallOptions,
-  ): Promise<UnaryAnswer<Response>> {
+  ): Promise<UnaryResult<Response>> {
     const metadata = new grpc.Metadata()
     if (isForwarded) metadata.set(FORWARDED_HEADER, '1')
     if (caller !== undefined) metadata.set(CALLER_HEADER, caller)
     return new Promise((resolve, reject) => {
-      let answer: Response | undefined
+      let received: Response | undefined
       const call = this.client(address).makeUnaryRequest(
         path,
         requestSerialize,
@@ -72,21 +72,21 @@ export class PeerChannels {
         { deadline: this.#clock.now() + timeoutMs },
         (error, response) => {
           signal?.removeEventListener('abort', abort)
-          if (error === null) answer = response
+          if (error === null) received = response
           else reject(caller === undefined ? this.errorOf(error) : withKnownOutcome(this.errorOf(error), error))
         },
       )
       const abort = (): void => call.cancel()
       if (signal?.aborted) abort()
       signal?.addEventListener('abort', abort, { once: true })
-      // The status, which has the version, comes after the answer.
+      // The version is in the trailers, which arrive after the response message.
       call.on('status', ({ metadata: trailers }) => {
-        if (answer !== undefined) resolve({ response: answer, version: Number(trailers.get(VERSION_TRAILER)[0] ?? 0) })
+        if (received !== undefined) resolve({ response: received, version: Number(trailers.get(VERSION_TRAILER)[0] ?? 0) })
       })
     })
   }
 
-  /** The error that another node answered with, or else what became of the call. */
+  /** Returns the error that the peer sent, or one derived from the gRPC status. */
   errorOf(error: grpc.ServiceError): TidemarkError {
     const [detail] = error.metadata?.get(ERROR_TRAILER) ?? []
     return (Buffer.isBuffer(detail) ? decodeErrorDetail(detail) : undefined) ?? errorOfStatus(error.code, error.details, error)
@@ -100,6 +100,6 @@ export class PeerChannels {
 }
 
 function withKnownOutcome(error: TidemarkError, { metadata }: grpc.ServiceError): TidemarkError {
-  const outcome = isUnreached(error) ? 'failed' : metadata?.get(OUTCOME_TRAILER)[0]
+  const outcome = isConnectFailure(error) ? 'failed' : metadata?.get(OUTCOME_TRAILER)[0]
   return outcome === 'failed' || outcome === 'indeterminate' ? withOutcome(error, outcome) : error
 }

@@ -1,13 +1,14 @@
 /**
- * Which nodes hold the replicas of new partitions. Pure.
+ * Assigns the replicas of new partitions to nodes. Pure.
  *
- * Partitions are placed one after the other:
- * - the leader on the node that leads the fewest of them;
- * - each follower on a rack that does not hold the partition yet, and there on the node that holds the fewest replicas;
- * - ties go round a ring, in which neighbours are on different racks.
+ * Partitions are placed one at a time:
  *
- * So the numbers of leaders differ by one at most, and so do those of replicas where no racks are set. Over racks of the same size the
- * numbers of replicas differ by two at most. With racks of different sizes a replica on another rack is worth more than an even load.
+ * - The leader goes to the node that leads the fewest of them.
+ * - Each follower goes to a rack that has no replica of the partition yet, and within it to the node with the fewest replicas.
+ * - Ties are broken round-robin, on a ring of nodes that alternates between racks.
+ *
+ * Leader counts therefore differ by at most one, as do replica counts without racks. With racks of equal size, replica counts differ by at
+ * most two. With racks of unequal size, rack diversity takes priority over even load.
  */
 import { invariant } from '../runtime/invariant.ts'
 
@@ -16,37 +17,45 @@ export interface PlacementNode {
   readonly rack: string
 }
 
-/** A node while partitions are placed on it. */
+/** A node's load during placement. */
 interface Load {
   readonly nodeId: number
   readonly rack: string
-  /** Place in the ring. */
-  readonly seat: number
-  leads: number
-  holds: number
+  readonly ringIndex: number
+  leaderCount: number
+  replicaCount: number
 }
 
 /**
- * The replicas of `partitionCount` partitions, the leader first. `start` shifts the ring, so that the leaders of different topics spread
- * too.
+ * Returns the replicas of `partitionCount` partitions, leader first. `start` rotates the ring, which spreads the leaders of different
+ * topics.
  */
 export function placeReplicas(nodes: readonly PlacementNode[], partitionCount: number, replicas: number, start: number): number[][] {
-  invariant(replicas >= 1 && replicas <= nodes.length, 'there are as many nodes as replicas')
-  const ring = alternateRacks(nodes).map(({ nodeId, rack }, seat): Load => ({ nodeId, rack, seat, leads: 0, holds: 0 }))
+  invariant(replicas >= 1 && replicas <= nodes.length, 'there are at least as many nodes as replicas')
+  const ring = alternateRacks(nodes).map(
+    ({ nodeId, rack }, ringIndex): Load => ({ nodeId, rack, ringIndex, leaderCount: 0, replicaCount: 0 }),
+  )
   return Array.from({ length: partitionCount }, (_, partition) => placePartition(ring, replicas, start + partition))
 }
 
 function placePartition(ring: readonly Load[], replicas: number, start: number): number[] {
-  const turn = (node: Load): number => (node.seat - (start % ring.length) + ring.length) % ring.length
-  const leader = leastOf(ring, (node) => [node.leads, node.holds, turn(node)])
+  const distance = (node: Load): number => (node.ringIndex - (start % ring.length) + ring.length) % ring.length
+  const leader = leastOf(ring, (node) => [node.leaderCount, node.replicaCount, distance(node)])
   const holders = [leader]
   while (holders.length < replicas) {
     const others = ring.filter((node) => !holders.includes(node))
-    // Of nodes that hold equally many replicas, one that leads already: the others will hold one more when they lead.
-    holders.push(leastOf(others, (node) => [holders.filter(({ rack }) => rack === node.rack).length, node.holds, -node.leads, turn(node)]))
+    // Among nodes with equal replica counts, prefer one that already leads: the others will gain a replica when they become leaders.
+    holders.push(
+      leastOf(others, (node) => [
+        holders.filter(({ rack }) => rack === node.rack).length,
+        node.replicaCount,
+        -node.leaderCount,
+        distance(node),
+      ]),
+    )
   }
-  leader.leads++
-  for (const holder of holders) holder.holds++
+  leader.leaderCount++
+  for (const holder of holders) holder.replicaCount++
   return holders.map(({ nodeId }) => nodeId)
 }
 
@@ -61,7 +70,7 @@ function isLess(a: readonly number[], b: readonly number[]): boolean {
   return different >= 0 && (a[different] as number) < (b[different] as number)
 }
 
-/** The nodes in an order that takes one of each rack in turn. */
+/** Orders the nodes round-robin by rack. */
 function alternateRacks(nodes: readonly PlacementNode[]): PlacementNode[] {
   const sorted = [...nodes].sort((a, b) => a.nodeId - b.nodeId)
   const racks = [...Map.groupBy(sorted, (node) => node.rack).values()].sort((a, b) => b.length - a.length)

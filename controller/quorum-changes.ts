@@ -1,4 +1,4 @@
-/** Describes the quorum and changes its members: one at a time, and a new one learns until it has caught up. */
+/** Describes the quorum and changes its membership, one member at a time. A new member is a learner until it has caught up. */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Timers } from '../runtime/runtime.ts'
 import type { FollowerTimes } from './follower-times.ts'
@@ -8,14 +8,13 @@ import type { ConfChange } from './raft/messages.ts'
 import type { Status } from './raft/raw-node.ts'
 import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumMember, QuorumObserver, QuorumVoter } from './requests.ts'
 
-/** How long a call waits for a learner. The next call goes on from there. */
+/** How long one request waits for a learner to catch up. A retry continues waiting. */
 const CATCH_UP_MS = 8000
-const LOOK_EVERY_MS = 20
+const POLL_INTERVAL_MS = 20
 
-/** Entries that a learner may lack when it is made a voter. It gets them with the entry that does so. */
-const BEHIND_MAX = 50
+/** Maximum lag, in entries, at which a learner is promoted. It receives the missing entries together with the promotion. */
+const LEARNER_LAG_MAX = 50
 
-/** The log whose quorum it is. */
 export interface QuorumLog {
   readonly status: Status
   readonly members: QuorumMembers
@@ -41,7 +40,7 @@ export function describeQuorum({ status, members }: QuorumLog, times: FollowerTi
   }
 }
 
-/** The registered nodes outside the quorum that have sent a heartbeat. `times` has the metadata versions that they reported. */
+/** Describes the registered nodes outside the quorum that have sent a heartbeat. `times` holds their reported metadata versions. */
 export function describeObservers(image: MetadataImage, members: readonly QuorumVoter[], times: FollowerTimes): QuorumObserver[] {
   return [...image.nodes.values()].flatMap(({ nodeId, directoryId }) => {
     const version = times.positionOf(nodeId)
@@ -50,7 +49,7 @@ export function describeObservers(image: MetadataImage, members: readonly Quorum
   })
 }
 
-/** `members` with the addresses at which they registered, which are newer than those with which they were let in. */
+/** Returns `members` with their registered addresses, which are more recent than those recorded when they joined the quorum. */
 export function withRegistered<Member extends QuorumVoter>(members: readonly Member[], { nodes }: Pick<MetadataImage, 'nodes'>): Member[] {
   return members.map((member) => {
     const { host, port } = nodes.get(member.nodeId) ?? member
@@ -58,22 +57,20 @@ export function withRegistered<Member extends QuorumVoter>(members: readonly Mem
   })
 }
 
-/** Throws `INVALID_UPDATE_VERSION` when the members were changed after `asOfIndex`. */
+/** Throws `INVALID_UPDATE_VERSION` if the membership changed after `asOfIndex`. */
 function checkMembersUnchanged({ members: { changedIndex } }: QuorumLog, asOfIndex: number | undefined): void {
   if (asOfIndex === undefined || changedIndex <= asOfIndex) return
-  const indexes = `at index ${changedIndex}, the request knows ${asOfIndex}`
+  const indexes = `at index ${changedIndex}, but the request is based on index ${asOfIndex}`
   throw new TidemarkError('INVALID_UPDATE_VERSION', `the quorum was changed ${indexes}`, { outcome: 'failed' })
 }
 
 /**
- * Adds or removes a member. Rejects with `INVALID_REQUEST`, with `INVALID_UPDATE_VERSION` when the members were changed since the asker
- * looked, with the retriable `BUSY` while a new member has yet to catch up, and with `DUPLICATE_NODE` while another process with its id is
- * alive.
+ * Adds or removes a member. Rejects with `INVALID_REQUEST`, `INVALID_UPDATE_VERSION` if the membership changed after `asOfIndex`, the
+ * retriable `BUSY` while a new member is catching up, or `DUPLICATE_NODE` while another process with the same id is alive.
  */
 export async function alterQuorum(log: QuorumLog, timers: Timers, request: AlterQuorumRequest): Promise<void> {
   const { action, nodeId, directoryId, host, port, asOfIndex } = request
-  if (!Number.isInteger(nodeId) || nodeId < 1)
-    throw new TidemarkError('INVALID_REQUEST', `${nodeId} cannot be a controller: ids are from 1 on`)
+  if (!Number.isInteger(nodeId) || nodeId < 1) throw new TidemarkError('INVALID_REQUEST', `invalid controller id ${nodeId}: ids start at 1`)
   checkMembersUnchanged(log, asOfIndex)
   switch (action) {
     case 'remove':
@@ -81,37 +78,37 @@ export async function alterQuorum(log: QuorumLog, timers: Timers, request: Alter
       return
     case 'add':
       if (directoryId === '' || host === '' || port < 1)
-        throw new TidemarkError('INVALID_REQUEST', 'a new controller comes with its directory id, host and port')
+        throw new TidemarkError('INVALID_REQUEST', 'adding a controller requires its directory id, host and port')
       await add(log, timers, { nodeId, directoryId, host, port })
       return
     case undefined:
-      throw new TidemarkError('INVALID_REQUEST', `the request does not say what shall become of controller ${nodeId}`)
+      throw new TidemarkError('INVALID_REQUEST', `the request has no known action for controller ${nodeId}`)
   }
 }
 
 async function add(log: QuorumLog, timers: Timers, member: QuorumVoter): Promise<void> {
   const { nodeId } = member
-  // A member that comes with another disk is not the one that voted. The old one is removed first, once nothing is heard of it.
+  // A member with a different directory id is a different voter. Remove the old one first, provided that it is not alive.
   if (isMember(log, nodeId) && log.members.directoryOf(nodeId) !== member.directoryId) {
-    refuseWhileAlive(log, member)
+    checkNotAlive(log, member)
     await log.changeMembers('remove', member)
   }
   if (log.status.confState.voters.includes(nodeId)) return
   if (!isMember(log, nodeId)) await log.changeMembers('addLearner', member)
-  for (let waitedMs = 0; !hasCaughtUp(log.status, nodeId); waitedMs += LOOK_EVERY_MS) {
+  for (let waitedMs = 0; !hasCaughtUp(log.status, nodeId); waitedMs += POLL_INTERVAL_MS) {
     if (waitedMs >= CATCH_UP_MS)
-      throw new TidemarkError('BUSY', `node ${nodeId} learns, and has yet to catch up with the quorum`, { retryAfterMs: 500 })
-    await new Promise<void>((resolve) => timers.after(LOOK_EVERY_MS, resolve))
+      throw new TidemarkError('BUSY', `node ${nodeId} is a learner and has not caught up with the quorum yet`, { retryAfterMs: 500 })
+    await new Promise<void>((resolve) => timers.after(POLL_INTERVAL_MS, resolve))
   }
   await log.changeMembers('addVoter', member)
 }
 
-/** Of two processes with one id, the one that votes keeps its place. */
-function refuseWhileAlive({ status: { id, peers }, members }: QuorumLog, { nodeId, directoryId }: QuorumVoter): void {
+/** If two processes have the same node id, the existing member takes precedence. */
+function checkNotAlive({ status: { id, peers }, members }: QuorumLog, { nodeId, directoryId }: QuorumVoter): void {
   if (nodeId !== id && peers.find((peer) => peer.id === nodeId)?.isAlive !== true) return
   throw new TidemarkError(
     'DUPLICATE_NODE',
-    `controller ${nodeId} is alive with the data directory ${members.directoryOf(nodeId)}, another process comes with ${directoryId}`,
+    `controller ${nodeId} is still alive with data directory ${members.directoryOf(nodeId)}, so another process cannot join with ${directoryId}`,
   )
 }
 
@@ -121,5 +118,5 @@ function isMember({ status: { confState } }: QuorumLog, nodeId: number): boolean
 
 function hasCaughtUp({ peers, lastIndex }: Status, nodeId: number): boolean {
   const peer = peers.find(({ id }) => id === nodeId)
-  return peer !== undefined && peer.isAlive && peer.match > 0 && peer.match >= lastIndex - BEHIND_MAX
+  return peer !== undefined && peer.isAlive && peer.match > 0 && peer.match >= lastIndex - LEARNER_LAG_MAX
 }

@@ -1,4 +1,4 @@
-/** What the Raft core speaks of, as bytes: for the store, and for the messages among controllers. */
+/** Serializes Raft entries, messages and snapshots for the store and the network. */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
 import {
@@ -53,21 +53,21 @@ export function decodeEntry(bytes: Uint8Array): Entry {
   }
 }
 
-/** A message without its snapshot, which is sent in pieces, and without its sender. */
+/** Converts a message without its sender fields and its snapshot, which is sent in chunks. */
 export function messageToWire(message: Message): Omit<QuorumMessage, keyof QuorumSender | 'snapshot' | 'snapshotBytes'> {
   const { type, from, to, term, logTerm, index, commit, entries, reject, rejectHint, context } = message
   const number = TYPE_NUMBERS[type]
   return { type: number, from, to, term, logTerm, index, commit, entries: entries.map(entryToWire), reject, rejectHint, context }
 }
 
-/** Throws `INVALID_REQUEST` when this version does not know the message. `snapshot`: all pieces together. */
+/** `snapshot` is the reassembled snapshot, if any. Throws `INVALID_REQUEST` for a message that is malformed or unknown to this version. */
 export function messageFromWire(wire: QuorumMessage, snapshot: Buffer | undefined): Message {
   const { from, to, term, logTerm, index, commit, reject, rejectHint, context } = wire
   const type = TYPES.get(wire.type)
-  if (type === undefined) throw new TidemarkError('INVALID_REQUEST', `a message of the quorum has the type ${wire.type}`)
+  if (type === undefined) throw new TidemarkError('INVALID_REQUEST', `unknown quorum message type ${wire.type}`)
   const entries = wire.entries.map(entryFromWire)
   if (entries.some((entry, at) => entry.index !== index + 1 + at))
-    throw new TidemarkError('INVALID_REQUEST', `entries behind ${index} do not follow on each other`)
+    throw new TidemarkError('INVALID_REQUEST', `the entries after index ${index} are not consecutive`)
   return {
     type,
     from,
@@ -92,7 +92,7 @@ export function snapshotFromBytes(data: Uint8Array): Snapshot {
 
 type WholeSnapshot = QuorumSnapshot & { readonly metadata: MetadataSnapshot }
 
-/** Throws `CORRUPT_LOG`, also for a snapshot without metadata: a follower would take everything it knows for removed. */
+/** Throws `CORRUPT_LOG`. A snapshot without metadata is also rejected, because loading it would remove all metadata from the node. */
 export function decodeSnapshot(data: Uint8Array): WholeSnapshot {
   try {
     const { metadata, ...snapshot } = QuorumSnapshot.decode(data)
@@ -100,10 +100,10 @@ export function decodeSnapshot(data: Uint8Array): WholeSnapshot {
   } catch (error) {
     throw new TidemarkError('CORRUPT_LOG', 'a snapshot of the metadata cannot be read', { cause: error })
   }
-  throw new TidemarkError('CORRUPT_LOG', 'a snapshot of the metadata has none in it')
+  throw new TidemarkError('CORRUPT_LOG', 'a metadata snapshot contains no metadata')
 }
 
-/** A change of the quorum. The core passes the address and the disk of the member through as `context`. */
+/** Builds a membership change. The member's address and directory id travel in `context`, which is opaque to the core. */
 export function changeOf(type: ConfChange['type'], voter: QuorumVoter): ConfChange {
   return { type, nodeId: voter.nodeId, context: Voter.encode(voter).finish() }
 }
@@ -135,7 +135,8 @@ function changeToWire(change: ConfChange): QuorumChange {
 
 function changeFromWire({ type, voter }: QuorumChange): ConfChange {
   const known = CHANGE_TYPES.get(type)
-  if (known === undefined || voter === undefined) throw new TidemarkError('INVALID_REQUEST', `a change of the quorum has the type ${type}`)
+  if (known === undefined || voter === undefined)
+    throw new TidemarkError('INVALID_REQUEST', `invalid quorum membership change of type ${type}`)
   return changeOf(known, voter)
 }
 

@@ -1,8 +1,8 @@
 /**
- * Where the members of the quorum are, and on which disk each of them votes.
+ * The address and directory id of each quorum member.
  *
- * A vote is a promise kept on a disk. A controller that comes back with an empty disk has forgotten its promises, and is not listened to
- * until it was removed from the quorum and let in again.
+ * A vote is valid only with the disk that stores it. A controller that returns with an empty disk has lost its votes, so its messages are
+ * rejected until it is removed from the quorum and added again.
  */
 import { voterOf } from './quorum-codec.ts'
 import type { ConfChange } from './raft/messages.ts'
@@ -13,7 +13,10 @@ export class QuorumMembers {
   readonly #contacts: ReadonlyMap<number, QuorumVoter>
   #changedIndex = 0
 
-  /** `contacts`: where this start was told that controllers are, for those that the log does not name yet, or names with an old address. */
+  /**
+   * `contacts` holds the configured controller addresses, used for controllers that the log does not list yet or lists with an outdated
+   * address.
+   */
   constructor(contacts: readonly QuorumVoter[]) {
     this.#contacts = new Map(contacts.map((contact) => [contact.nodeId, { ...contact, directoryId: '' }]))
   }
@@ -32,26 +35,26 @@ export class QuorumMembers {
     return nodeIds.map((nodeId) => this.get(nodeId) ?? { nodeId, directoryId: '', host: '', port: 0 })
   }
 
-  /** The disk with which `nodeId` votes; empty: it is no member, as far as this node knows. */
+  /** Returns the member's directory id, or an empty string if `nodeId` is not a known member. */
   directoryOf(nodeId: number): string {
     return this.#members.get(nodeId)?.directoryId ?? ''
   }
 
   /**
-   * Whether `nodeId` may speak from the disk `directoryId`. One that is no member may, because this node may not have heard yet that it
-   * became one.
+   * Whether to accept messages from `nodeId` with this directory id. Non-members are accepted, because this node may not have received the
+   * entry that added them.
    */
   admits(nodeId: number, directoryId: string): boolean {
     const known = this.directoryOf(nodeId)
     return known === '' || known === directoryId
   }
 
-  /** The index of the last entry that changed the members, or of a snapshot that may have the change in it. */
+  /** The index of the last membership change, or of a snapshot that may include it. */
   get changedIndex(): number {
     return this.#changedIndex
   }
 
-  /** Takes the members of a snapshot, which has everything up to `index`. */
+  /** Replaces the members with those of the snapshot at `index`. */
   replaceAll(members: readonly QuorumVoter[], index = 0): void {
     this.#changedIndex = index
     this.#members.clear()

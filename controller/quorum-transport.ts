@@ -1,38 +1,38 @@
-/** What the Raft driver needs of the network: messages from one controller to another. */
+/** The network interface through which the Raft driver exchanges messages with other controllers. */
 import type { Message } from './raft/messages.ts'
 import type { QuorumVoter } from './requests.ts'
 
-/** The sender of a message, as every message names it. */
+/** The sender fields that every message carries. */
 export interface QuorumSender {
-  /** Empty while the cluster has no name. */
+  /** Empty until the cluster id has been assigned. */
   readonly clusterId: string
   readonly directoryId: string
-  /** How often the sender's directory was started, and by which run of the process; 0: not counted. */
+  /** The start count of the sender's data directory, or 0 if it is not tracked. `incarnationId` identifies the process. */
   readonly starts: number
   readonly incarnationId: string
-  /** The disk that the sender believes the receiver votes with; empty: not known. */
+  /** The directory id that the sender expects the receiver to have. Empty if unknown. */
   readonly toDirectoryId: string
-  /** Where the sender is reached; empty: it does not know. */
+  /** The sender's address. Empty if the sender does not know it. */
   readonly host: string
   readonly port: number
-  /** Of the quorum that the sender belongs to, see `RaftState`. */
+  /** The generation of the sender's quorum. See `RaftState`. */
   readonly generation: number
 }
 
 export interface QuorumTransport {
-  /** Sends when it can, and never waits. Messages may be lost; those to one node keep their order. */
+  /** Sends without blocking. Messages may be lost, but those to the same node stay in order. */
   send(to: QuorumVoter, message: Message, sender: QuorumSender): void
   close(): Promise<void>
 }
 
-/** What a transport tells the driver that opened it. */
+/** The driver's callbacks for a transport. */
 export interface QuorumReceiver {
-  /** Throws a `TidemarkError` when the sender must not be listened to. */
+  /** Throws a `TidemarkError` if the sender is rejected. */
   receive(message: Message, sender: QuorumSender): void
   /** A message to `nodeId` was lost. */
   unreachable(nodeId: number): void
-  /** The connection to `nodeId` broke, and messages under way are lost. `refusal`: the node does not listen to this one, and why. */
-  disconnected(nodeId: number, refusal?: Error): void
+  /** The connection to `nodeId` broke, and messages in flight are lost. `rejection` is set if that node rejected this one. */
+  disconnected(nodeId: number, rejection?: Error): void
   snapshotSent(nodeId: number, isDelivered: boolean): void
 }
 

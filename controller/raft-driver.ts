@@ -1,12 +1,13 @@
 /**
- * Drives the Raft core of one controller: gives it time, messages and proposals, and does what it asks for.
+ * Drives one controller's Raft core: feeds it ticks, messages and proposals, and performs the I/O that it requests.
  *
  * ```
- * input ──> core ──ready──> send what may leave ─> write, synced ─> send what promises that ─> apply, publish ─> advance
- *  tick, message, proposal  └───────────────────────── again, until the core has nothing to do ───────────────────────┘
+ * input ──> core ──ready──> send messages ─> write and fsync ─> send messagesAfterPersist ─> apply, publish ─> advance
+ *  tick, message, proposal  └────────────────────────── repeat until the core has no more work ─────────────────────┘
  * ```
- * One `Ready` at a time; inputs come in meanwhile. A write that fails ends the driver, and the node with it: nobody knows what is on
- * the disk then, and a controller must not vote by guess.
+ *
+ * One `Ready` is processed at a time, and inputs are accepted meanwhile. A failed write stops the driver and the node, because a controller
+ * must not vote when its state on disk is unknown.
  */
 import { type ErrorCode, TidemarkError } from '../protocol/errors.ts'
 import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
@@ -34,75 +35,76 @@ const LIMITS = {
   maxInflightBytes: 16 * MiB,
 }
 
-/** Batches, or bytes of entries, between two snapshots. So much is replayed at a start, and kept in memory. */
+/** A snapshot is taken after this many batches or bytes. They bound startup replay and memory use. */
 export const SNAPSHOT_EVERY = 5000
 export const SNAPSHOT_EVERY_BYTES: number = 16 * MiB
 
 /**
- * Entries that stay behind a snapshot, for followers that are a little behind: a part of those between two snapshots, or a few when they
- * are large.
+ * Entries retained after a snapshot for followers that lag slightly: a fraction of the snapshot interval, or a small fixed number if the
+ * entries are large.
  */
-const ENTRIES_KEPT_PART = 0.2
+const ENTRIES_KEPT_RATIO = 0.2
 const LARGE_ENTRIES_KEPT = 10
 
-/** Batches after which a snapshot that could not be written is tried again. */
+/** Number of batches after which a failed snapshot is retried. */
 const SNAPSHOT_RETRY_AFTER = 10
 
 /**
- * A leader whose connection broke has this many heartbeats to be heard again, and up to one more by chance, so that two followers do not
- * ask for votes at once.
+ * Heartbeat intervals that a follower waits before campaigning after its connection to the leader breaks. Up to one more is added as
+ * jitter, so that followers do not campaign simultaneously.
  */
 const LOST_LEADER_HEARTBEATS = 1
 
-/** Errors that end a controller whose disk is sound. Any other error is taken for one of the disk. */
-const REFUSALS: ReadonlySet<ErrorCode> = new Set(['DATA_DIR_INVALID', 'DATA_DIR_OUTDATED', 'QUORUM_REPLACED'])
+/** Fatal errors that are reported unchanged. Any other error is reported as `STORAGE_FAILED`. */
+const NON_STORAGE_ERRORS: ReadonlySet<ErrorCode> = new Set(['DATA_DIR_INVALID', 'DATA_DIR_OUTDATED', 'QUORUM_REPLACED'])
 
 const LEADER_MESSAGES: ReadonlySet<MessageType> = new Set(['append', 'heartbeat', 'snapshot'])
-const ANSWERS: ReadonlySet<MessageType> = new Set(['voteResponse', 'preVoteResponse', 'appendResponse', 'heartbeatResponse'])
+const RESPONSE_TYPES: ReadonlySet<MessageType> = new Set(['voteResponse', 'preVoteResponse', 'appendResponse', 'heartbeatResponse'])
 
 export interface RaftDriverOptions {
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
   readonly nodeId: number
-  /** Of the disk that `store` is on. */
+  /** The id of the data directory that contains `store`. */
   readonly directoryId: string
-  /** This start of the disk; undefined: starts are not counted. */
+  /** The directory's start count and this process's incarnation id. Undefined if starts are not tracked. */
   readonly run?: Pick<QuorumSender, 'starts' | 'incarnationId'>
-  /** Whether the disk of controller `nodeId` is an earlier image of itself, as far as is known. */
+  /** Whether the sender's data directory is known to be an outdated copy. */
   readonly isOlderDisk?: (nodeId: number, sender: QuorumSender) => boolean
-  /** Of the cluster that the node belongs to; empty while it does not know. */
+  /** Returns the node's cluster id, or an empty string while it is unknown. */
   readonly clusterId: () => string
   readonly store: RaftStore
   readonly openTransport: OpenQuorumTransport
   /**
-   * Called when a controller of another cluster takes this node, the only voter of its own cluster, for a member whose disk is not here.
+   * Called when this node is the only voter of its cluster, and a controller of another cluster addresses it as a member with a different
+   * directory id.
    */
   readonly claimed?: (sender: QuorumSender) => void
   /**
-   * The voters that the cluster begins with, the same on each of them. Ignored when the store has something. Empty: the node joins a
+   * The initial voters, which must be identical on each of them. Ignored if the store is not empty. Empty if the node joins an existing
    * cluster.
    */
   readonly firstVoters: readonly QuorumVoter[]
   /**
-   * Where the controllers of a running cluster are, for a node that joins and has to answer them. Asked when the store has no snapshot,
-   * which would say it.
+   * Returns the controllers' addresses, which a joining node needs in order to respond to them. Called only if the store has no snapshot
+   * that lists them.
    */
   readonly contacts?: () => Promise<readonly QuorumVoter[]>
-  /** Where a node, this one included, says that it is reached: newer than what the entries of the quorum say. */
+  /** Returns the advertised address of a node, including this one. It is more recent than the address in the membership entries. */
   readonly addressOf?: (nodeId: number) => { readonly host: string; readonly port: number } | undefined
-  /** Without a leader for this long, up to twice as long by chance, a voter asks for votes. */
+  /** A voter campaigns after a random time between one and two election timeouts without a leader. */
   readonly electionTimeoutMs: number
   readonly heartbeatIntervalMs: number
   /** Batches between two snapshots; default `SNAPSHOT_EVERY`. */
   readonly snapshotEvery?: number
 }
 
-/** What a driver tells the log that it moves. */
+/** The driver's callbacks to its `RaftLog`. */
 export interface RaftDriverEvents {
-  /** `offset`: of the newest batch published. */
+  /** An entry was applied. `offset` is that of the newest published batch. */
   applied(entry: Entry, offset: number): void
-  /** A `Ready` is done. `appliedIndex`: of the newest entry applied. */
+  /** A `Ready` was processed. `appliedIndex` is that of the newest applied entry. */
   advanced(readStates: readonly ReadState[], appliedIndex: number): void
-  /** The driver does nothing any more, because of `error`. */
+  /** The driver stopped permanently because of `error`. */
   driverFailed(error: TidemarkError): void
 }
 
@@ -118,23 +120,23 @@ export class RaftDriver implements QuorumReceiver {
   readonly #bootstrap: Bootstrap
   #events: RaftDriverEvents = { applied() {}, advanced() {}, driverFailed() {} }
   #ticks: Timer | undefined
-  /** Runs while a lost leader has time to be heard again. */
+  /** Delays the campaign after the connection to the leader breaks. */
   #lostLeader: Timer | undefined
   #appliedIndex = 0
   #appliedTerm = 0
-  /** Of the entries applied since the last snapshot. */
+  /** Size of the entries applied since the last snapshot. */
   #bytesSinceSnapshot = 0
-  /** Below this offset no snapshot is made: the last attempt failed. */
+  /** After a failed snapshot, the next attempt waits until this offset. */
   #snapshotNotBefore = 0
   /** See `RaftState`. */
   #generation: number
-  /** Resolves when the store has forgotten a quorum that was replaced. */
-  #forgetting: Promise<void> | undefined
+  /** Resolves when the store has been reset after the quorum was replaced. */
+  #resetting: Promise<void> | undefined
   #working: Promise<void> | undefined
-  /** Why nothing is done any more. */
+  /** Set once the driver is closed or has failed. */
   #end: TidemarkError | undefined
 
-  /** `storage` has what the store had, see `openRaftLog`. */
+  /** `storage` holds the state loaded from the store. See `openRaftLog`. */
   constructor(options: RaftDriverOptions, storage: MemoryStorage, members: QuorumMembers, generation: number) {
     const { electionTimeoutMs, heartbeatIntervalMs, nodeId, runtime } = options
     this.#options = options
@@ -169,26 +171,29 @@ export class RaftDriver implements QuorumReceiver {
     return this.#appliedTerm
   }
 
-  /** From here on time passes. */
+  /** Starts the tick timer. */
   start(events: RaftDriverEvents): void {
     const { heartbeatIntervalMs, runtime } = this.#options
     this.#events = events
     this.#ticks = runtime.timers.every(heartbeatIntervalMs, () => {
-      this.#lookForVoters()
+      this.#pollBootstrap()
       this.input(() => this.raw.tick())
     })
-    this.#lookForVoters()
+    this.#pollBootstrap()
   }
 
-  /** Gives the core something to do, and returns what `give` returns; undefined once the driver has ended. */
-  input<Result>(give: () => Result): Result | undefined {
+  /**
+   * Runs `action`, which feeds an input to the core, and processes the resulting work. Returns its result, or undefined if the driver has
+   * stopped.
+   */
+  input<Result>(action: () => Result): Result | undefined {
     if (this.#end !== undefined) return undefined
     try {
-      const result = give()
+      const result = action()
       this.#work()
       return result
     } catch (error) {
-      // The core throws when its rules are broken. Nothing that it says can be relied on then.
+      // The core throws when an invariant is violated, after which its state cannot be trusted.
       this.#fail(error)
       return undefined
     }
@@ -199,20 +204,20 @@ export class RaftDriver implements QuorumReceiver {
     const { toDirectoryId } = sender
     if (message.to === nodeId && this.#isClaimed(sender)) this.#options.claimed?.(sender)
     this.#checkSender(message, sender)
-    if (sender.generation > this.#generation && !this.#comesInto(sender.generation)) return
+    if (sender.generation > this.#generation && !this.#adoptGeneration(sender.generation)) return
     if (toDirectoryId !== '' && toDirectoryId !== directoryId) {
-      this.#takenForOtherDisk(toDirectoryId)
+      this.#handleDirectoryMismatch(toDirectoryId)
       return
     }
-    this.addresses.heard(message.from, sender)
-    if (this.#bootstrap.hear(message, sender.directoryId)) this.#lookForVoters()
+    this.addresses.recordSender(message.from, sender)
+    if (this.#bootstrap.handleResponse(message, sender.directoryId)) this.#pollBootstrap()
     const end = this.#storage.lastIndex()
-    // With a heartbeat a leader commits no more than this node has acknowledged.
+    // A heartbeat commits only entries that this node has acknowledged, so a higher commit index means that the node has lost data.
     if (message.type === 'heartbeat' && message.commit > end)
       this.#fail(
         new TidemarkError(
           'DATA_DIR_OUTDATED',
-          `controller ${nodeId} has acknowledged entry ${message.commit} with the data directory ${directoryId}, and what is there ends at entry ${end}`,
+          `controller ${nodeId} acknowledged entry ${message.commit} with data directory ${directoryId}, but the log in that directory ends at entry ${end}`,
         ),
       )
     else this.input(() => this.raw.step(message))
@@ -223,10 +228,10 @@ export class RaftDriver implements QuorumReceiver {
     this.input(() => this.raw.reportUnreachable(nodeId))
   }
 
-  disconnected(nodeId: number, refusal?: Error): void {
-    if (refusal !== undefined) this.#options.runtime.log.warn('quorum.refused', { nodeId, error: refusal })
-    if (TidemarkError.is(refusal) && refusal.code === 'QUORUM_REPLACED') this.#comesInto(this.#generation + 1)
-    this.addresses.lost(nodeId)
+  disconnected(nodeId: number, rejection?: Error): void {
+    if (rejection !== undefined) this.#options.runtime.log.warn('quorum.refused', { nodeId, error: rejection })
+    if (TidemarkError.is(rejection) && rejection.code === 'QUORUM_REPLACED') this.#adoptGeneration(this.#generation + 1)
+    this.addresses.markUnreachable(nodeId)
     this.unreachable(nodeId)
     const { leader, role } = this.raw.status()
     if (role === 'follower' && leader === nodeId) this.#loseLeader()
@@ -240,7 +245,7 @@ export class RaftDriver implements QuorumReceiver {
     const { role, peers, lastIndex } = this.raw.status()
     const peer = peers.find(({ id }) => id === nodeId)
     if (role !== 'leader') this.followerTimes.clear()
-    else if (peer !== undefined) this.followerTimes.heard(nodeId, peer.match, lastIndex)
+    else if (peer !== undefined) this.followerTimes.recordContact(nodeId, peer.match, lastIndex)
   }
 
   async close(): Promise<void> {
@@ -248,21 +253,21 @@ export class RaftDriver implements QuorumReceiver {
     this.#ticks?.cancel()
     this.#lostLeader?.cancel()
     await this.#working
-    await this.#forgetting
+    await this.#resetting
     await this.#transport.close()
     await this.#options.store.close()
   }
 
-  #lookForVoters(): void {
-    this.input(() => this.#send(this.#bootstrap.look()))
+  #pollBootstrap(): void {
+    this.input(() => this.#send(this.#bootstrap.poll()))
   }
 
   /**
-   * The connection to the leader broke, so its process is probably gone. This follower asks whether the others think so too, without
+   * Handles a broken connection to the leader, which usually means that its process has exited. The follower starts a pre-vote without
    * waiting for the election timeout.
    *
-   * Nothing depends on whether that is right. A leader that is alive is heard again before the timer ends, or the others, which hear it,
-   * refuse a pre-vote, which changes nothing.
+   * A false alarm is harmless. Either the leader's next heartbeat arrives before the timer fires, or the other voters, which still receive
+   * heartbeats, reject the pre-vote.
    */
   #loseLeader(): void {
     const { heartbeatIntervalMs, runtime } = this.#options
@@ -277,7 +282,7 @@ export class RaftDriver implements QuorumReceiver {
     if (this.#end !== undefined || !this.raw.hasReady()) return
     this.#working ??= this.#drain().finally(() => {
       this.#working = undefined
-      // Inputs may have come after the last look.
+      // Inputs may have arrived since the last `hasReady` check.
       this.#work()
     })
   }
@@ -285,7 +290,7 @@ export class RaftDriver implements QuorumReceiver {
   async #drain(): Promise<void> {
     try {
       while (this.#end === undefined && this.raw.hasReady()) {
-        await this.#take(this.raw.ready())
+        await this.#processReady(this.raw.ready())
         if (this.#isSnapshotDue) await this.#snapshot()
       }
     } catch (error) {
@@ -293,7 +298,7 @@ export class RaftDriver implements QuorumReceiver {
     }
   }
 
-  async #take(ready: Ready): Promise<void> {
+  async #processReady(ready: Ready): Promise<void> {
     this.#send(ready.messages)
     await this.#persist(ready)
     this.#send(ready.messagesAfterPersist)
@@ -301,10 +306,10 @@ export class RaftDriver implements QuorumReceiver {
     let isMembershipNew = false
     for (const entry of ready.committedEntries) isMembershipNew = this.#apply(entry) || isMembershipNew
     this.raw.advance()
-    // A snapshot that no leader has sent is the first one of a cluster, which this node begins and leads.
+    // A snapshot that did not come from a leader is the bootstrap snapshot, so this node is the founder and starts the first election.
     if (ready.snapshot !== undefined && this.raw.status().leader === NO_NODE) this.raw.campaign()
     this.#events.advanced(ready.readStates, this.#appliedIndex)
-    // A new member must find itself in the snapshot that it is sent.
+    // The snapshot sent to a new member must list that member.
     if (isMembershipNew) await this.#snapshot()
   }
 
@@ -315,13 +320,13 @@ export class RaftDriver implements QuorumReceiver {
       this.#storage.applySnapshot(snapshot)
     }
     const current = hardState ?? this.#storage.initialState().hardState
-    // The commit index alone need not be written: it is found out again.
+    // A change to the commit index alone need not be persisted, because it is learned again after a restart.
     if (mustSync) await store.save({ hardState: current, entries, generation: this.#generation })
     this.#storage.append(entries)
     this.#storage.setHardState(current)
   }
 
-  /** True when the members changed. */
+  /** Returns true if the entry changed the membership. */
   #apply(entry: Entry): boolean {
     invariant(entry.index === this.#appliedIndex + 1, `entry ${this.#appliedIndex + 1} is applied next, not ${entry.index}`)
     this.#appliedIndex = entry.index
@@ -333,7 +338,7 @@ export class RaftDriver implements QuorumReceiver {
       this.#events.applied(entry, this.publisher.nextOffset - 1)
       return true
     }
-    // An empty entry begins a term, and nobody has proposed it.
+    // An empty entry marks the start of a leader's term and has no proposer.
     if (entry.data.length > 0) this.#events.applied(entry, this.publisher.publish(MetadataBatch.decode(entry.data)))
     return false
   }
@@ -358,8 +363,8 @@ export class RaftDriver implements QuorumReceiver {
   }
 
   /**
-   * Puts a snapshot in the place of the applied entries, but for the newest. While no file can be opened the entries stay, and it is tried
-   * again later.
+   * Takes a snapshot and compacts all but the newest applied entries. If no file descriptor is available, it keeps the entries and retries
+   * later.
    */
   async #snapshot(): Promise<void> {
     const metadata = this.publisher.takeSnapshot()
@@ -371,7 +376,7 @@ export class RaftDriver implements QuorumReceiver {
     const data = QuorumSnapshot.encode({ index: this.#appliedIndex, term, voters, learners, metadata }).finish()
     const snapshot = this.#storage.createSnapshot(this.#appliedIndex, confState, data)
     const isLarge = this.#bytesSinceSnapshot >= SNAPSHOT_EVERY_BYTES
-    const keptCount = isLarge ? LARGE_ENTRIES_KEPT : Math.ceil(this.#snapshotEvery * ENTRIES_KEPT_PART)
+    const keptCount = isLarge ? LARGE_ENTRIES_KEPT : Math.ceil(this.#snapshotEvery * ENTRIES_KEPT_RATIO)
     const compactTo = Math.max(this.#storage.firstIndex() - 1, this.#appliedIndex - keptCount)
     try {
       await this.#options.store.saveSnapshot(snapshot, { compactTo, isForeign: false })
@@ -406,46 +411,50 @@ export class RaftDriver implements QuorumReceiver {
   }
 
   /**
-   * Throws when the sender must not be listened to: `INVALID_REQUEST` when the message is for another node, `INCONSISTENT_CLUSTER_ID`,
-   * `QUORUM_REPLACED`, and `DATA_DIR_INVALID` when what the sender has promised is not on the disk that it speaks from.
+   * Validates the sender. Throws `INVALID_REQUEST` if the message is for another node, `INCONSISTENT_CLUSTER_ID`, `QUORUM_REPLACED`, or
+   * `DATA_DIR_INVALID` if the sender's directory is not the one that stores its votes or is an outdated copy.
    *
-   * A leader of this cluster may speak from any disk. The majority that has elected it knows the disk, and only the leader can send the
-   * entries from which this node learns of it.
+   * A leader of this cluster is accepted with any directory id. The majority that elected it has accepted that directory, and only the
+   * leader can send the entries that record it.
    */
   #checkSender({ from, to, type }: Message, sender: QuorumSender): void {
     const { nodeId, isOlderDisk } = this.#options
     const clusterId = this.#options.clusterId()
-    // A node that has moved may have had this address before. The sender has to look for it elsewhere.
+    // The intended node may previously have had this address. The error makes the sender try another one.
     if (to !== nodeId) throw new TidemarkError('INVALID_REQUEST', `a message for node ${to} reached node ${nodeId}`)
     if (sender.clusterId !== '' && clusterId !== '' && sender.clusterId !== clusterId)
-      throw new TidemarkError('INCONSISTENT_CLUSTER_ID', `node ${from} is of cluster ${sender.clusterId}, node ${nodeId} of ${clusterId}`)
+      throw new TidemarkError(
+        'INCONSISTENT_CLUSTER_ID',
+        `node ${from} belongs to cluster ${sender.clusterId}, but node ${nodeId} belongs to cluster ${clusterId}`,
+      )
     if (sender.generation < this.#generation) throw quorumReplaced(from)
     const isLeading = LEADER_MESSAGES.has(type) && clusterId !== '' && sender.clusterId === clusterId
     if (!this.members.admits(from, sender.directoryId) && !isLeading)
       throw new TidemarkError(
         'DATA_DIR_INVALID',
-        `controller ${from} votes with the data directory ${this.members.directoryOf(from)} and comes with ${sender.directoryId}; start it with the former, or with \`join\` to be let in with the latter`,
+        `controller ${from} is a voter with data directory ${this.members.directoryOf(from)} but connected with ${sender.directoryId}; start it with the original directory, or with \`join\` to add it with the new one`,
       )
     if (isOlderDisk?.(from, sender) === true)
       throw new TidemarkError(
         'DATA_DIR_INVALID',
-        `the data directory of controller ${from} is an older image of itself: what it promised since is not in it`,
+        `the data directory of controller ${from} is an outdated copy: it lacks the controller's later votes and acknowledged entries`,
       )
   }
 
   /**
-   * The quorum was made anew, as `generation`. True when this node goes on with it, because it has yet to be let in.
+   * Handles a newer quorum generation, created by quorum recovery. Returns true if this node adopts it, which is the case if it is not a
+   * member yet.
    *
-   * A member of the former quorum ends. It forgets that quorum first: other members of it that come back must not find a majority.
+   * A member of the old quorum resets its store and stops, so that other returning members cannot form a majority with it.
    */
-  #comesInto(generation: number): boolean {
+  #adoptGeneration(generation: number): boolean {
     if (this.#storage.snapshot().meta.index === 0) {
       this.#generation = generation
       return true
     }
     if (this.#end !== undefined) return false
     this.#fail(quorumReplaced(this.nodeId))
-    this.#forgetting = Promise.resolve(this.#working)
+    this.#resetting = Promise.resolve(this.#working)
       .then(() => this.#options.store.reset(generation))
       .catch((error: unknown) => this.#options.runtime.log.error('quorum.not-given-up', { error: TidemarkError.from(error) }))
     return false
@@ -459,81 +468,81 @@ export class RaftDriver implements QuorumReceiver {
   }
 
   /**
-   * The quorum knows this controller by the disk `expected`. That is fine for one that joins and waits to be let in, or whose admission the
-   * sender has not heard of.
+   * Handles a message addressed to a different directory id, `expected`. This is fatal unless the node is waiting to join, or the sender
+   * has not yet received the entry that added this directory.
    */
-  #takenForOtherDisk(expected: string): void {
+  #handleDirectoryMismatch(expected: string): void {
     const { nodeId, directoryId, firstVoters } = this.#options
     if (firstVoters.length === 0 || this.members.directoryOf(nodeId) === directoryId) return
     this.#fail(
       new TidemarkError(
         'DATA_DIR_INVALID',
-        `controller ${nodeId} voted with the data directory ${expected}, and this is ${directoryId}: what it promised is not here. Bring the old directory back, or start with \`join\` instead of \`voters\` to be let in anew`,
+        `controller ${nodeId} voted with data directory ${expected}, but is running with ${directoryId}, which lacks its votes. Restore the original directory, or start with \`join\` instead of \`voters\` to rejoin the quorum`,
       ),
     )
   }
 
   #fail(cause: unknown): void {
     const message = `the metadata log failed: ${cause instanceof Error ? cause.message : String(cause)}`
-    const isRefusal = TidemarkError.is(cause) && REFUSALS.has(cause.code)
-    this.#end ??= isRefusal ? cause : new TidemarkError('STORAGE_FAILED', message, { cause, outcome: 'failed' })
+    const isNonStorageError = TidemarkError.is(cause) && NON_STORAGE_ERRORS.has(cause.code)
+    this.#end ??= isNonStorageError ? cause : new TidemarkError('STORAGE_FAILED', message, { cause, outcome: 'failed' })
     this.#ticks?.cancel()
     this.#events.driverFailed(this.#end)
   }
 }
 
-/** The quorum in which controller `nodeId` voted is not there any more. */
+/** The error for a controller whose quorum was replaced by quorum recovery. */
 export function quorumReplaced(nodeId: number): TidemarkError {
   return new TidemarkError(
     'QUORUM_REPLACED',
-    `the quorum was made anew without controller ${nodeId}, which was lost: start it again with \`join\`, and it is let in`,
+    `the quorum was recovered without controller ${nodeId}: restart it with \`join\` to add it again`,
   )
 }
 
 /**
- * Where messages to other controllers go.
+ * Chooses the address for each message to another controller.
  *
- * An answer goes to where the question came from. This node's log may lack the entry that lets the asker in, or says where and on which
- * disk it is now; if the answer were lost for that, the entry would never come.
+ * A response goes to the address that the request came from. This node's log may lack the entry that adds the requester or updates its
+ * address or directory id, and without the response that entry would never be replicated here.
  *
- * Controllers may move while this one is away, all of them at once. So each says where it is with every message, and one that is not
- * reached there is tried in turns where it registered and where the configuration of this start has it.
+ * All controllers may change their addresses while this one is down, so every message carries its sender's address. If that address is
+ * unreachable, the registered and the configured address are tried alternately.
  */
 export class MemberAddresses {
   readonly #members: QuorumMembers
   readonly #addressOf: RaftDriverOptions['addressOf']
-  /** Where each controller last spoke from, until it is not reached there. */
-  readonly #askers = new Map<number, QuorumVoter>()
-  /** Controllers that are tried where the configuration has them. */
-  readonly #sought = new Set<number>()
+  /** The sender address of each controller's last message, kept until it is unreachable. */
+  readonly #senders = new Map<number, QuorumVoter>()
+  /** Controllers for which the configured address is currently being tried. */
+  readonly #usingConfigured = new Set<number>()
 
   constructor(members: QuorumMembers, addressOf: RaftDriverOptions['addressOf']) {
     this.#members = members
     this.#addressOf = addressOf
   }
 
-  /** Where a controller is, as far as this node knows. */
+  /** Returns a controller's registered address, or else its address as a member. */
   of(nodeId: number): QuorumVoter | undefined {
     const member = this.#members.get(nodeId)
     return member && { ...member, ...this.#addressOf?.(nodeId) }
   }
 
-  /** A message came from controller `nodeId`, which may not know itself where it is reached. */
-  heard(nodeId: number, { host, port, directoryId }: QuorumSender): void {
-    if (host !== '') this.#askers.set(nodeId, { nodeId, host, port, directoryId })
+  /** Records the address of a message's sender, if the message carries one. */
+  recordSender(nodeId: number, { host, port, directoryId }: QuorumSender): void {
+    if (host !== '') this.#senders.set(nodeId, { nodeId, host, port, directoryId })
   }
 
-  /** Controller `nodeId` is not reached where the last message to it went. */
-  lost(nodeId: number): void {
-    if (this.#askers.delete(nodeId)) return
-    if (!this.#sought.delete(nodeId)) this.#sought.add(nodeId)
+  /** Switches to the controller's next candidate address after a connection failure. */
+  markUnreachable(nodeId: number): void {
+    if (this.#senders.delete(nodeId)) return
+    if (!this.#usingConfigured.delete(nodeId)) this.#usingConfigured.add(nodeId)
   }
 
   receiverOf({ to, type }: Message): QuorumVoter | undefined {
-    const asker = this.#askers.get(to)
-    // From another disk speaks another process. It is answered, and asked nothing.
-    if (asker !== undefined && (ANSWERS.has(type) || asker.directoryId === this.#members.directoryOf(to))) return asker
+    const sender = this.#senders.get(to)
+    // A different directory id means a different process. It receives responses but no requests.
+    if (sender !== undefined && (RESPONSE_TYPES.has(type) || sender.directoryId === this.#members.directoryOf(to))) return sender
     const member = this.of(to)
-    return member && { ...member, ...(this.#sought.has(to) && this.#members.configuredAddress(to)) }
+    return member && { ...member, ...(this.#usingConfigured.has(to) && this.#members.configuredAddress(to)) }
   }
 }

@@ -1,6 +1,5 @@
 /**
- * The metadata log of a quorum of one or more controllers: what was agreed on, which node leads, and the proposals and reads that
- * wait. `raft-driver.ts` moves it.
+ * The Raft implementation of `MetadataLog`. It tracks leadership and the pending proposals and reads; `raft-driver.ts` runs the Raft core.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
@@ -19,39 +18,39 @@ import { MemoryStorage } from './raft/storage.ts'
 import { quorumReplaced, RaftDriver, type RaftDriverEvents, type RaftDriverOptions } from './raft-driver.ts'
 import type { AlterQuorumRequest, DescribeQuorumResponse, QuorumVoter } from './requests.ts'
 
-/** Of one batch. The largest that a controller makes, a topic with 10,000 partitions, has less than 2 MiB. */
+/** Maximum size of a metadata batch. Creating a topic with 10,000 partitions, the largest case, takes less than 2 MiB. */
 export const BATCH_BYTES_MAX = 16 * 1024 * 1024
 
-/** Proposals that may wait to be committed. */
+/** Maximum number of uncommitted proposals. */
 export const PROPOSALS_MAX = 1024
 
-/** Reads that may wait. */
+/** Maximum number of pending read barriers. */
 const READS_MAX = 1024
 
-/** Soon after its start, before any election timeout, a node looks whether it can lead: by chance within this part of the timeout. */
-const FIRST_CAMPAIGN_PART = 0.4
+/** After startup, a node without a known leader campaigns early, at a random time within this fraction of the election timeout. */
+const FIRST_CAMPAIGN_RATIO = 0.4
 
 /**
- * Goes on where the store ends. The log owns the store from here on, and closes it also when it cannot be opened. Nothing moves before
+ * Opens the log from the store's state. The log takes ownership of the store and closes it even if opening fails. The log is idle until
  * `start`.
  */
 export async function openRaftLog(options: RaftDriverOptions): Promise<RaftLog> {
   const { store, firstVoters, nodeId } = options
   try {
     const { snapshot, compacted, entries, hardState, generation } = await store.load()
-    // This controller was told that its quorum was replaced, and has forgotten it. With first voters it would begin another cluster.
+    // The store was reset because its quorum was replaced. With initial voters configured, this node would bootstrap a second cluster.
     if (generation > 0 && snapshot === undefined && firstVoters.length > 0) throw quorumReplaced(nodeId)
     const storage = new MemoryStorage()
     if (snapshot !== undefined) {
       storage.applySnapshot(snapshot, compacted)
       storage.append(entries)
     }
-    // The commit index is not synced for its own sake. What the snapshot has is committed.
+    // The stored commit index may be stale, but everything in the snapshot is committed.
     storage.setHardState({ ...hardState, commit: Math.max(hardState.commit, snapshot?.meta.index ?? 0) })
     const contacts = snapshot === undefined ? ((await options.contacts?.()) ?? []) : []
     return new RaftLog(options, new RaftDriver(options, storage, new QuorumMembers([...contacts, ...firstVoters]), generation))
   } catch (error) {
-    // The caller needs to know why the log cannot be opened, not why the store cannot be closed.
+    // Report the original error rather than a failure to close.
     await store.close().catch(() => {})
     throw error
   }
@@ -64,10 +63,10 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   readonly #reads: ReadBarriers
   readonly #listeners = new Set<(leadership: Leadership) => void>()
   readonly #failed: Deferred<Error> = createDeferred<Error>()
-  /** As of the last write that is finished. */
+  /** The leadership as of the last completed write. */
   #leadership: Leadership = { leaderId: -1, epoch: 0, isActive: false }
   #firstCampaign: Timer | undefined
-  /** Why nothing more is accepted. */
+  /** Set once the log is closed or has failed. */
   #end: TidemarkError | undefined
   #closing: Promise<void> | undefined
 
@@ -79,17 +78,17 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     this.#reads = new ReadBarriers(runtime.timers, `${nodeId}-${runtime.random.bytes(8).toString('hex')}`, 2 * electionTimeoutMs)
   }
 
-  /** From here on time passes. */
+  /** Starts the driver and schedules the first campaign. */
   start(): void {
     const { electionTimeoutMs, nodeId, runtime } = this.#options
     this.#driver.start(this)
     const { voters } = this.status.confState
-    const look = (): void => this.#lookForLeadership()
-    if (voters.length === 1 && voters[0] === nodeId) look()
-    else this.#firstCampaign = runtime.timers.after(electionTimeoutMs * FIRST_CAMPAIGN_PART * runtime.random.float(), look)
+    const campaign = (): void => this.#campaignIfLeaderless()
+    if (voters.length === 1 && voters[0] === nodeId) campaign()
+    else this.#firstCampaign = runtime.timers.after(electionTimeoutMs * FIRST_CAMPAIGN_RATIO * runtime.random.float(), campaign)
   }
 
-  /** Takes the messages of other controllers. */
+  /** Receives messages from other controllers. */
   get receiver(): QuorumReceiver {
     return this.#driver
   }
@@ -117,8 +116,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
 
   get leadership(): Leadership {
     const { isActive, epoch } = this.#leadership
-    // `#leadership` changes only between two writes. Another leader may be elected during a long one, and after a failed one it never
-    // changes again.
+    // `#leadership` is updated only between writes. It can be stale during a slow write, and is never updated after a failed one.
     if (!isActive || (this.#end === undefined && this.#leads(epoch))) return this.#leadership
     return { leaderId: -1, epoch, isActive: false }
   }
@@ -130,11 +128,14 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
 
   async propose(batch: MetadataBatch): Promise<number> {
     if (this.#proposals.count >= PROPOSALS_MAX)
-      throw new TidemarkError('BUSY', `${PROPOSALS_MAX} metadata batches wait already`, { retryAfterMs: 500, outcome: 'failed' })
+      throw new TidemarkError('BUSY', `${PROPOSALS_MAX} metadata batches are already waiting to be committed`, {
+        retryAfterMs: 500,
+        outcome: 'failed',
+      })
     const data = Buffer.from(MetadataBatch.encode(batch).finish())
     if (data.length > BATCH_BYTES_MAX)
-      throw new TidemarkError('LIMIT_EXCEEDED', `a metadata batch of ${data.length} bytes, at most ${BATCH_BYTES_MAX} are allowed`)
-    invariant(data.length > 0, 'a metadata batch says something')
+      throw new TidemarkError('LIMIT_EXCEEDED', `a metadata batch of ${data.length} bytes exceeds the limit of ${BATCH_BYTES_MAX}`)
+    invariant(data.length > 0, 'a metadata batch is not empty')
     return this.#propose(() => this.#driver.raw.propose(data))
   }
 
@@ -151,8 +152,8 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     return alterQuorum(this, this.#options.runtime.timers, request)
   }
 
-  /** Hands leadership over to another voter. Resolves once this node does not lead any more, or after an election timeout. */
-  async handOver(nodeId: number): Promise<void> {
+  /** Transfers leadership to another voter. Resolves once this node is no longer the leader, or after an election timeout. */
+  async transferLeadership(nodeId: number): Promise<void> {
     const { promise, resolve } = createDeferred<void>()
     const stop = this.onLeadership(({ isActive }) => {
       if (!isActive) resolve()
@@ -177,14 +178,13 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     return this.#driver.publisher.follow(fromOffset, follower)
   }
 
-  /** The answer of a controller that is not active. It says where the active one is, if that is known. */
   notController(): TidemarkError {
     const { leaderId, epoch } = this.#leadership
     const leader = leaderId === this.#options.nodeId ? undefined : this.#driver.addresses.of(leaderId)
     return new TidemarkError(
       'NOT_CONTROLLER',
       leader === undefined
-        ? `node ${this.#options.nodeId} is not the active controller, and knows of none`
+        ? `node ${this.#options.nodeId} is not the active controller, and no active controller is known`
         : `node ${leaderId} is the active controller`,
       {
         outcome: 'failed',
@@ -203,7 +203,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   }
 
   advanced(readStates: readonly ReadState[], appliedIndex: number): void {
-    for (const { index, context } of readStates) this.#reads.answered(context, index)
+    for (const { index, context } of readStates) this.#reads.confirmed(context, index)
     this.#reads.applied(appliedIndex)
     this.#noteLeadership()
   }
@@ -230,30 +230,30 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
     return role === 'leader' && term === epoch
   }
 
-  #lookForLeadership(): void {
+  #campaignIfLeaderless(): void {
     if (this.#leadership.leaderId < 0) this.#driver.input(() => this.#driver.raw.campaign())
   }
 
   async #propose(propose: () => ProposeResult): Promise<number> {
     if (this.#end !== undefined) throw this.#end
     const result = this.#driver.input(propose)
-    // The driver has ended in this call.
+    // The driver stopped during this call.
     if (result === undefined) throw this.#end ?? new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
-    if (!result.ok) throw this.#refusal(result.reason)
+    if (!result.ok) throw this.#proposalError(result.reason)
     return this.#proposals.add(result.index, result.term)
   }
 
-  #refusal(reason: Extract<ProposeResult, { ok: false }>['reason']): TidemarkError {
+  #proposalError(reason: Extract<ProposeResult, { ok: false }>['reason']): TidemarkError {
     switch (reason) {
       case 'not-leader':
       case 'removed':
       case 'transferring':
         return this.notController()
       case 'too-much-uncommitted':
-        return new TidemarkError('BUSY', 'too much metadata waits to be committed', { retryAfterMs: 500, outcome: 'failed' })
+        return new TidemarkError('BUSY', 'too much metadata is waiting to be committed', { retryAfterMs: 500, outcome: 'failed' })
       case 'pending-conf-change':
       case 'no-commit-in-term':
-        return new TidemarkError('BUSY', 'another change of the quorum is under way', { retryAfterMs: 500, outcome: 'failed' })
+        return new TidemarkError('BUSY', 'another quorum membership change is in progress', { retryAfterMs: 500, outcome: 'failed' })
       case 'last-voter':
         return new TidemarkError('INVALID_REQUEST', 'the last voter cannot leave the quorum', { outcome: 'failed' })
     }
@@ -261,7 +261,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
 
   #noteLeadership(): void {
     const { leader, role, term } = this.status
-    // Once an entry of its own term is applied, so is everything that earlier leaders committed.
+    // Once an entry of the current term is applied, so are all entries committed by earlier leaders.
     const isActive = role === 'leader' && this.#driver.appliedTerm === term
     const leaderId = leader === 0 ? -1 : leader
     const before = this.#leadership
@@ -276,7 +276,7 @@ export class RaftLog implements MetadataLog, RaftDriverEvents {
   }
 }
 
-/** Proposals that wait for their entry to be committed, by its index. */
+/** Proposals waiting to be committed, by entry index. */
 class PendingProposals {
   readonly #waiting = new Map<number, { readonly term: number; readonly decided: Deferred<number> }>()
 
@@ -284,16 +284,16 @@ class PendingProposals {
     return this.#waiting.size
   }
 
-  /** Resolves with the offset that `applied` is given. */
+  /** Resolves with the offset passed to `applied`. */
   add(index: number, term: number): Promise<number> {
     const decided = createDeferred<number>()
-    // A proposal of an earlier term at this index was replaced by this one.
+    // This proposal overwrites any proposal of an earlier term at the same index.
     this.#waiting.get(index)?.decided.reject(notCommitted())
     this.#waiting.set(index, { term, decided })
     return decided.promise
   }
 
-  /** The entry at `index` was applied, and is of `term`. */
+  /** Settles the proposal at `index`. It was committed only if the applied entry has the same term. */
   applied(index: number, term: number, offset: number): void {
     const waiting = this.#waiting.get(index)
     if (waiting === undefined) return
@@ -315,11 +315,11 @@ function notCommitted(): TidemarkError {
 interface WaitingRead {
   readonly done: Deferred<void>
   readonly timeout: Timer
-  /** The entry that has to be applied first; undefined until the quorum has answered. */
+  /** The index that must be applied first. Undefined until the quorum has confirmed the read. */
   index: number | undefined
 }
 
-/** Reads that wait until this node has applied everything that was committed when they were asked. */
+/** Reads that wait until this node has applied every entry committed before they were requested. */
 class ReadBarriers {
   readonly #timers: Timers
   readonly #prefix: string
@@ -327,18 +327,19 @@ class ReadBarriers {
   readonly #waiting = new Map<string, WaitingRead>()
   #count = 0
 
-  /** `prefix`: of this log object alone, so that an answer to an earlier one is not taken for one of its own. */
+  /** `prefix` must be unique to this log instance, so that responses to an earlier instance's reads are not mistaken for its own. */
   constructor(timers: Timers, prefix: string, timeoutMs: number) {
     this.#timers = timers
     this.#prefix = prefix
     this.#timeoutMs = timeoutMs
   }
 
-  /** `context` names the read to the quorum. Rejects with `onTimeout()` when the quorum does not answer in time. */
+  /** Registers a read, identified in Raft by `context`. It rejects with `onTimeout()` if it does not complete in time. */
   add(onTimeout: () => TidemarkError): { readonly isDone: Promise<void>; readonly context: string } {
     const context = `${this.#prefix}-${++this.#count}`
     const done = createDeferred<void>()
-    if (this.#waiting.size >= READS_MAX) done.reject(new TidemarkError('BUSY', `${READS_MAX} reads wait already`, { retryAfterMs: 100 }))
+    if (this.#waiting.size >= READS_MAX)
+      done.reject(new TidemarkError('BUSY', `${READS_MAX} metadata reads are already waiting`, { retryAfterMs: 100 }))
     else {
       const timeout = this.#timers.after(this.#timeoutMs, () => this.reject(context, onTimeout()))
       this.#waiting.set(context, { done, timeout, index: undefined })
@@ -346,13 +347,13 @@ class ReadBarriers {
     return { isDone: done.promise, context }
   }
 
-  /** The quorum has confirmed the leader: everything committed before the read is at `index` or below. */
-  answered(context: string, index: number): void {
+  /** Records that the quorum confirmed the read. All entries committed before it are at or below `index`. */
+  confirmed(context: string, index: number): void {
     const waiting = this.#waiting.get(context)
     if (waiting !== undefined) waiting.index = index
   }
 
-  /** This node has applied the entries up to `index`. */
+  /** Completes the confirmed reads whose index is at most `index`. */
   applied(index: number): void {
     for (const [context, { index: needed, done, timeout }] of this.#waiting) {
       if (needed === undefined || needed > index) continue

@@ -1,4 +1,4 @@
-/** Where a controller keeps what Raft must not forget. One log owns the store, and makes one call at a time. */
+/** The interface of a controller's durable Raft storage. A store has a single owner, which makes one call at a time. */
 import type { Entry, HardState, Snapshot } from './raft/messages.ts'
 
 export interface RaftState {
@@ -9,36 +9,30 @@ export interface RaftState {
   readonly entries: readonly Entry[]
   /** The entry just before the first of `entries`. */
   readonly compacted: { readonly index: number; readonly term: number }
-  /** How often the quorum was made anew by `recoverQuorum`, as far as this controller knows. */
+  /** The number of times `recoverQuorum` has replaced the quorum, as known to this controller. */
   readonly generation: number
 }
 
 export interface RaftChange {
   readonly hardState: HardState
-  /** Replace the stored entries from the first of these on. */
+  /** These replace all stored entries from the first one's index on. */
   readonly entries: readonly Entry[]
-  /** Undefined: as it was. */
+  /** Unchanged if undefined. */
   readonly generation?: number
 }
 
 export interface RaftStore {
-  /** Called before anything else. Throws `CORRUPT_LOG` when the store cannot show that it has everything that was saved. */
+  /** Must be called first. Throws `CORRUPT_LOG` if the store cannot verify that it contains everything that was saved. */
   load(): Promise<RaftState>
-  /**
-   * Saves all or nothing, durably when it resolves. After a rejection nobody knows what the store has, and it must not be used any more.
-   */
+  /** Saves atomically and durably. After a rejection the store's state is unknown, and it must not be used again. */
   save(change: RaftChange): Promise<void>
   /**
-   * Keeps `snapshot` instead of all older ones, and removes the entries up to and with `compactTo`. `isForeign`: the snapshot came from
-   * another node, and every entry is removed. After a rejection with `EMFILE` or `ENFILE` the store is as before, and this may be called
-   * again.
+   * Stores `snapshot` in place of older ones and removes the entries up to and including `compactTo`. If `isForeign`, the snapshot came
+   * from another node and all entries are removed. After `EMFILE` or `ENFILE`, the store is unchanged and the call may be retried.
    */
   saveSnapshot(snapshot: Snapshot, options: { readonly compactTo: number; readonly isForeign: boolean }): Promise<void>
-  /**
-   * Forgets everything, as durably as `save`. The store is then that of a controller that waits to be let into a quorum of `generation` or
-   * a later one.
-   */
+  /** Durably clears the store, leaving it ready to join a quorum of `generation` or later. */
   reset(generation: number): Promise<void>
-  /** May be called more than once. */
+  /** Idempotent. */
   close(): Promise<void>
 }

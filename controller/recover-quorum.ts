@@ -1,9 +1,9 @@
 /**
- * Makes a new quorum from one controller that is left, when a majority was lost for good. It votes alone from then on, with everything on
- * its disk: entries that it does not know to be committed may have been.
+ * Creates a new quorum from one surviving controller after a majority has been permanently lost. The survivor becomes the only voter and
+ * keeps all its entries, because those not known to be committed may have been.
  *
- * The lost controllers may have gone on without it for a while, and may come back. So terms, epochs, versions and producer ids go on from
- * far ahead, and none of them stands for two things. The quorum is of a new generation, which turns away members of earlier ones.
+ * The lost controllers may have made progress without it, and may return. Terms, epochs, versions and producer ids therefore skip far
+ * ahead, so that no value is reused. The quorum gets a new generation, and rejects members of earlier ones.
  */
 import { QuorumSnapshot } from '../protocol/gen/tidemark/v1/quorum.ts'
 import type { MetadataRecord, MetadataSnapshot } from '../protocol/gen/tidemark/v1/metadata.ts'
@@ -16,11 +16,12 @@ import type { RaftState, RaftStore } from './raft-store.ts'
 import type { QuorumVoter } from './requests.ts'
 import { readQuorum, type StoredQuorum } from './stored-quorum.ts'
 
-/** How far ahead: more than any controller is behind the others. Epochs have room for two thousand times as many. */
+/** How far counters skip ahead: more than any controller can lag. The range of epochs allows about 2,000 recoveries. */
 export const AHEAD = 1_000_000
 
 /**
- * Makes `self` the only voter of the quorum in `store`. If it is interrupted, the controller votes with nobody, and it can be done again.
+ * Makes `self` the only voter of the quorum in `store`. If interrupted, the controller cannot form a quorum with the old members, and
+ * recovery can be repeated.
  */
 export async function recoverQuorum(
   store: RaftStore,
@@ -29,22 +30,22 @@ export async function recoverQuorum(
   self: QuorumVoter,
 ): Promise<void> {
   const { hardState, generation, entries } = state
-  const agreed = readQuorum({ ...state, entries: entries.filter((entry) => entry.index <= hardState.commit) })?.image
+  const committed = readQuorum({ ...state, entries: entries.filter((entry) => entry.index <= hardState.commit) })?.image
   const index = lastIndex + AHEAD
   const term = hardState.term + AHEAD
-  const metadata = aheadOf(leftTo(stillComplete(image, agreed, self.nodeId), self.nodeId))
+  const metadata = skipAhead(fenceOthers(restoreEligibility(image, committed, self.nodeId), self.nodeId))
   const snapshot = snapshotFromBytes(QuorumSnapshot.encode({ index, term, voters: [self], learners: [], metadata }).finish())
-  // The new generation comes first: from here on this controller listens to none of the lost ones.
+  // Persist the new generation first, so that this controller rejects the lost ones from here on.
   await store.save({ hardState, entries: [], generation: generation + 1 })
   await store.saveSnapshot(snapshot, { compactTo: index, isForeign: true })
   await store.save({ hardState: { term, vote: 0, commit: index }, entries: [] })
 }
 
 /**
- * Nobody else is there until it says so. Were the lost ones taken for alive, this node, which registers as it starts, would leave every ISR
- * to them, and no partition have a leader.
+ * Fences all other nodes until they send a heartbeat. If they counted as alive, this node would leave every ISR to them when it registers
+ * at startup, and no partition would have a working leader.
  */
-function leftTo(image: MetadataImage, nodeId: number): MetadataImage {
+function fenceOthers(image: MetadataImage, nodeId: number): MetadataImage {
   const records = fenceNodes(
     image,
     [...image.nodes.keys()].filter((id) => id !== nodeId),
@@ -53,14 +54,14 @@ function leftTo(image: MetadataImage, nodeId: number): MetadataImage {
 }
 
 /**
- * A node that is stopped gives what it leads to the others, and asks to be out of every ISR. Where they were gone by then nobody has agreed
- * to that: its copies are as complete as they were.
+ * Restores the survivor's ELR membership where it left the ISR only in uncommitted entries. That happens when it attempts a controlled
+ * shutdown after the other controllers are lost. Its replicas are still complete.
  */
-function stillComplete(image: MetadataImage, agreed: MetadataImage | undefined, nodeId: number): MetadataImage {
+function restoreEligibility(image: MetadataImage, committed: MetadataImage | undefined, nodeId: number): MetadataImage {
   const isComplete = ({ isr, elr }: PartitionMetadata): boolean => isr.includes(nodeId) || elr.includes(nodeId)
   const records = [...image.topics.values()].flatMap(({ name, topicId, partitions }) =>
     partitions.flatMap((partition, number) => {
-      const before = agreed?.topics.get(name)
+      const before = committed?.topics.get(name)
       const was = before?.topicId === topicId ? before.partitions[number] : undefined
       if (was === undefined || !isComplete(was) || isComplete(partition) || !partition.replicas.includes(nodeId)) return []
       const value = { ...partition, elr: [...partition.elr, nodeId], partitionEpoch: partition.partitionEpoch + 1 }
@@ -70,12 +71,12 @@ function stillComplete(image: MetadataImage, agreed: MetadataImage | undefined, 
   return records.length === 0 ? image : applyBatch(image, image.version, { records }).image
 }
 
-function aheadOf(image: MetadataImage): MetadataSnapshot {
+function skipAhead(image: MetadataImage): MetadataSnapshot {
   const { version, records } = imageToSnapshot({ ...image, nextProducerId: image.nextProducerId + AHEAD * 1000 })
-  return { version: version + AHEAD, records: records.map(ahead) }
+  return { version: version + AHEAD, records: records.map(skipEpochsAhead) }
 }
 
-function ahead({ record }: MetadataRecord): MetadataRecord {
+function skipEpochsAhead({ record }: MetadataRecord): MetadataRecord {
   if (record?.$case !== 'partition') return { record }
   const { leaderEpoch, partitionEpoch } = record.value
   return {

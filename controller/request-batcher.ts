@@ -1,8 +1,8 @@
 /**
- * Requests of clients that wait at the same time share one turn and one batch, so that many requests cost one write.
+ * Group commit for client requests: requests that are waiting at the same time are decided in one queue turn and written as one batch.
  *
- * Each is decided with the changes of those before it in place. A refused request costs the others nothing; when the batch is not
- * committed, all of them fail.
+ * Each request sees the changes of those before it. A rejected request does not affect the others, but all of them fail if the batch is not
+ * committed.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { MetadataRecord } from '../protocol/gen/tidemark/v1/metadata.ts'
@@ -11,29 +11,29 @@ import { applyBatch } from './metadata/apply.ts'
 import type { Decision } from './metadata/decision.ts'
 import type { MetadataImage } from './metadata/image.ts'
 
-/** Records in a shared batch, a few megabytes. A request that makes more has a batch of its own. */
+/** Maximum records in a shared batch (a few megabytes). A request that produces more gets its own batch. */
 const SHARED_RECORDS_MAX = 10_000
 
-interface Asked {
+interface PendingRequest {
   readonly decide: (image: MetadataImage) => Decision<unknown>
-  /** Aborted when the caller has given up. */
+  /** Aborted when the caller cancels the request. */
   readonly signal: AbortSignal | undefined
-  readonly answer: Deferred<unknown>
-  /** How many turns were over when the request came. */
+  readonly result: Deferred<unknown>
+  /** The number of completed turns when the request arrived. */
   readonly sinceTurn: number
 }
 
 export interface RequestBatcherParts {
   readonly image: () => MetadataImage
-  /** Rejects unless this node still leads. Only a controller that leads may refuse a request. */
+  /** Rejects unless this node is still the leader. Only a confirmed leader may reject a request. */
   readonly readBarrier: () => Promise<void>
   readonly commit: (records: readonly MetadataRecord[]) => Promise<void>
 }
 
 export class RequestBatcher {
   readonly #parts: RequestBatcherParts
-  /** Requests without an answer, the oldest first. */
-  #asked: Asked[] = []
+  /** Undecided requests, oldest first. */
+  #pending: PendingRequest[] = []
   #turnCount = 0
 
   constructor(parts: RequestBatcherParts) {
@@ -41,53 +41,53 @@ export class RequestBatcher {
   }
 
   /**
-   * Adds a request. The caller runs what is returned in the request's turn. It resolves with the answer, which an earlier turn may have
-   * brought already.
+   * Adds a request and returns a function to run in the request's queue turn. That function resolves with the response, which an earlier
+   * turn may already have produced.
    */
   add<Response>(decide: (image: MetadataImage) => Decision<Response>, signal: AbortSignal | undefined): () => Promise<Response> {
-    const asked = { decide, signal, answer: createDeferred<unknown>(), sinceTurn: this.#turnCount }
-    // The rejection reaches the client in the request's turn.
-    asked.answer.promise.catch(() => {})
-    this.#asked.push(asked)
+    const request = { decide, signal, result: createDeferred<unknown>(), sinceTurn: this.#turnCount }
+    // Avoid an unhandled rejection. The client receives the error in the request's own turn.
+    request.result.promise.catch(() => {})
+    this.#pending.push(request)
     return async () => {
-      if (this.#asked.includes(asked)) await this.#decide()
-      return (await asked.answer.promise) as Response
+      if (this.#pending.includes(request)) await this.#decide()
+      return (await request.result.promise) as Response
     }
   }
 
   async #decide(): Promise<void> {
     const { image, readBarrier, commit } = this.#parts
     const { version } = image()
-    const settled: { readonly asked: Asked; readonly tell: () => void }[] = []
+    const settled: { readonly request: PendingRequest; readonly settle: () => void }[] = []
     const records: MetadataRecord[] = []
-    let isRefused = false
-    let present = image()
-    // The first request goes alone and at once. Others gather while it is written.
-    const waiting = this.#asked[0]?.sinceTurn === this.#turnCount ? this.#asked.slice(0, 1) : this.#asked
-    for (const asked of waiting) {
-      const { decide, signal, answer } = asked
+    let hasRejection = false
+    let draft = image()
+    // A request that arrives while the batcher is idle is committed immediately, on its own. Others accumulate during that write.
+    const waiting = this.#pending[0]?.sinceTurn === this.#turnCount ? this.#pending.slice(0, 1) : this.#pending
+    for (const request of waiting) {
+      const { decide, signal, result } = request
       try {
-        // The client has given up, and others wait.
+        // Skip a request that its client has cancelled.
         if (signal?.aborted) throw new TidemarkError('CANCELLED', undefined, { outcome: 'failed' })
-        const { records: own, response } = decide(present)
+        const { records: own, response } = decide(draft)
         if (records.length > 0 && records.length + own.length > SHARED_RECORDS_MAX) break
-        // Applied before it is proposed: a decision that contradicts the image is a bug, and costs one request instead of the log. The
-        // requests share a version.
-        if (own.length > 0) present = { ...applyBatch(present, version, { records: [...own] }).image, version }
+        // Dry run. A decision that contradicts the image is a bug, and must fail this request rather than corrupt the log. The version is
+        // reset because all requests share one batch.
+        if (own.length > 0) draft = { ...applyBatch(draft, version, { records: [...own] }).image, version }
         for (const record of own) records.push(record)
-        settled.push({ asked, tell: () => answer.resolve(response) })
-      } catch (refusal) {
-        isRefused = true
-        settled.push({ asked, tell: () => answer.reject(refusal) })
+        settled.push({ request, settle: () => result.resolve(response) })
+      } catch (rejection) {
+        hasRejection = true
+        settled.push({ request, settle: () => result.reject(rejection) })
       }
     }
-    this.#asked = this.#asked.slice(settled.length)
+    this.#pending = this.#pending.slice(settled.length)
     try {
-      if (isRefused) await readBarrier()
+      if (hasRejection) await readBarrier()
       if (records.length > 0) await commit(records)
-      for (const { tell } of settled) tell()
+      for (const { settle } of settled) settle()
     } catch (error) {
-      for (const { asked } of settled) asked.answer.reject(error)
+      for (const { request } of settled) request.result.reject(error)
     } finally {
       this.#turnCount++
     }

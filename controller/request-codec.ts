@@ -1,8 +1,8 @@
 /**
- * The calls of `requests.ts` in the form of the wire, for both ends: the node that passes a request on to the active controller, and the
- * services that answer it.
+ * Converts the requests and responses of `requests.ts` to and from their protobuf types. It is used both by nodes that forward requests and
+ * by the services that handle them.
  *
- * Where both forms have the same fields, a value is passed on as it is, and not copied.
+ * Values that have the same shape in both forms are passed through without copying.
  */
 import type { MethodDefinition } from '@grpc/grpc-js'
 import { fromErrorDetail, toErrorDetail } from '../protocol/error-wire.ts'
@@ -36,13 +36,13 @@ export function methodOf<Call extends ControllerCall>(call: Call): MethodDefinit
   return METHODS[call] as unknown as MethodDefinition<WireRequestOf<Call>, WireResponseOf<Call>>
 }
 
-/** What a service needs to answer `call`, from what answers it in our own types. */
+/** Wraps a handler that uses the internal types as a gRPC handler for `call`. */
 export function served<Call extends ControllerCall>(
   call: Call,
-  answer: (request: RequestOf<Call>) => Promise<ResponseOf<Call>>,
+  handle: (request: RequestOf<Call>) => Promise<ResponseOf<Call>>,
 ): (request: WireRequestOf<Call>) => Promise<WireResponseOf<Call>> {
   const { decodeRequest, encodeResponse }: Codec<Call> = CODECS[call]
-  return async (request) => encodeResponse(await answer(decodeRequest(request)))
+  return async (request) => encodeResponse(await handle(decodeRequest(request)))
 }
 
 export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
@@ -50,43 +50,43 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
     encodeRequest: same,
     decodeRequest: same,
     encodeResponse: (response) => ({ error: undefined, ...response }),
-    decodeResponse: unlessRefused,
+    decodeResponse: throwIfError,
   },
   heartbeat: {
     encodeRequest: same,
     decodeRequest: same,
     encodeResponse: (response) => ({ error: undefined, ...response }),
-    decodeResponse: unlessRefused,
+    decodeResponse: throwIfError,
   },
   alterPartitions: {
     encodeRequest: same,
     decodeRequest: same,
     encodeResponse: ({ partitions }) => ({ error: undefined, partitions: partitions.map(encodeEntry) }),
-    decodeResponse: (response) => ({ partitions: unlessRefused(response).partitions.map(decodeEntry) }),
+    decodeResponse: (response) => ({ partitions: throwIfError(response).partitions.map(decodeEntry) }),
   },
   distrustReplicas: {
     encodeRequest: same,
     decodeRequest: same,
     encodeResponse: ({ replicas }) => ({ error: undefined, replicas: replicas.map(encodeEntry) }),
-    decodeResponse: (response) => ({ replicas: unlessRefused(response).replicas.map(decodeEntry) }),
+    decodeResponse: (response) => ({ replicas: throwIfError(response).replicas.map(decodeEntry) }),
   },
   allocateProducerIds: {
     encodeRequest: same,
     decodeRequest: same,
     encodeResponse: (response) => ({ error: undefined, ...response }),
-    decodeResponse: unlessRefused,
+    decodeResponse: throwIfError,
   },
   alterAccess: {
     encodeRequest: ({ records, removedUsers }) => ({ records: [...records], removedUsers: [...removedUsers] }),
     decodeRequest: ({ records, removedUsers }) => ({ records, removedUsers }),
     encodeResponse: () => ({ error: undefined }),
-    decodeResponse: unlessRefused,
+    decodeResponse: throwIfError,
   },
   alterPush: {
     encodeRequest: (request) => request,
     decodeRequest: (request) => request,
     encodeResponse: () => ({ error: undefined }),
-    decodeResponse: unlessRefused,
+    decodeResponse: throwIfError,
   },
   raiseFeatureLevel: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: () => ({}) },
   readMetadataVersion: { encodeRequest: same, decodeRequest: same, encodeResponse: same, decodeResponse: same },
@@ -215,14 +215,14 @@ export const CODECS: { readonly [Call in ControllerCall]: Codec<Call> } = {
   },
 }
 
-/** Protobuf's types let arrays be changed. Whoever encodes a message changes none. */
-type Changeable<Value> = { -readonly [Key in keyof Value]: Changeable<Value[Key]> }
+/** The generated protobuf types have mutable arrays, although encoding never modifies them. */
+type Mutable<Value> = { -readonly [Key in keyof Value]: Mutable<Value[Key]> }
 
-function same<Value>(value: Value): Changeable<Value> {
-  return value as Changeable<Value>
+function same<Value>(value: Value): Mutable<Value> {
+  return value as Mutable<Value>
 }
 
-function unlessRefused<Response extends { readonly error: ErrorDetail | undefined }>({
+function throwIfError<Response extends { readonly error: ErrorDetail | undefined }>({
   error,
   ...response
 }: Response): Omit<Response, 'error'> {
@@ -258,7 +258,7 @@ function decodeTopicResults({ topics }: WireResponseOf<'deleteTopics'>): TopicRe
   return { topics: topics.map(decodeEntry) }
 }
 
-/** What an undefined name becomes where 0 has a meaning: a number without a name. */
+/** The wire value for an undefined name in enums where 0 is a valid value. */
 const UNKNOWN = -1 as number
 
 const SCOPES = { topic: ConfigScope.TOPIC, node: ConfigScope.NODE, group: ConfigScope.GROUP, cluster: ConfigScope.CLUSTER }
@@ -266,7 +266,7 @@ const ELECTION_TYPES = { preferred: ElectionType.PREFERRED, unclean: ElectionTyp
 const NODE_ACTIONS = { drain: NodeAction.DRAIN, undrain: NodeAction.UNDRAIN, remove: NodeAction.REMOVE }
 const QUORUM_ACTIONS = { add: QuorumAction.ADD, remove: QuorumAction.REMOVE }
 
-/** Undefined for a number that this version has no name for. */
+/** Returns undefined for an enum value unknown to this version. */
 function decodeName<Name extends string>(values: Readonly<Record<Name, number>>, value: number): Name | undefined {
   return (Object.keys(values) as Name[]).find((name) => values[name] === value)
 }

@@ -1,47 +1,47 @@
 /**
- * The queue before the active controller: one request at a time, those of nodes and of the controller itself before those of clients.
+ * The active controller's request queue. It runs one request at a time, and prioritizes node requests and periodic tasks over client
+ * requests.
  *
- * A node that waits too long to be heard looks dead. If nodes waited behind clients, a rush of clients would take the cluster apart.
+ * Without that priority, a burst of client requests could delay heartbeats until nodes appear dead.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { createDeferred } from '../runtime/deferred.ts'
 
-/** Requests that may wait in each line. At a few milliseconds each, the last one waits about a second. */
+/** Capacity of each queue. At a few milliseconds per request, the last one waits about a second. */
 export const WAITING_MAX = 256
 
-/** One request in this many is a client's, however many nodes wait: what a client asks for may be what ends the rush of nodes. */
+/** One turn in this many goes to a client, to prevent starvation. A client's request may be what resolves the overload. */
 const CLIENTS_EVERY = 8
 
-/** Who asks. */
-export type Line = 'nodes' | 'clients'
+export type RequestSource = 'nodes' | 'clients'
 
 type Turn = () => Promise<void>
 
 export class RequestQueue {
-  readonly #waiting: Record<Line, Turn[]> = { nodes: [], clients: [] }
-  /** Resolves when every request so far had its turn; never rejects. */
+  readonly #waiting: Record<RequestSource, Turn[]> = { nodes: [], clients: [] }
+  /** Resolves when all requests queued so far have run. Never rejects. */
   #last: Promise<void> = Promise.resolve()
   #count = 0
 
-  /** Throws `BUSY` when too many requests wait in `line`. */
-  checkRoom(line: Line): void {
-    const { length } = this.#waiting[line]
+  /** Throws `BUSY` if the queue for `source` is full. */
+  checkCapacity(source: RequestSource): void {
+    const { length } = this.#waiting[source]
     if (length >= WAITING_MAX)
-      throw new TidemarkError('BUSY', `${length} metadata changes wait already`, { retryAfterMs: 500, outcome: 'failed' })
+      throw new TidemarkError('BUSY', `${length} metadata changes are already queued`, { retryAfterMs: 500, outcome: 'failed' })
   }
 
-  /** Runs `work` when its turn has come, and settles as it does. Rejects with `BUSY` when too many requests wait in `line`. */
-  async take<Result>(line: Line, work: () => Promise<Result>): Promise<Result> {
-    this.checkRoom(line)
-    const waiting = this.#waiting[line]
+  /** Queues `work` and returns its result. Rejects with `BUSY` if the queue for `source` is full. */
+  async enqueue<Result>(source: RequestSource, work: () => Promise<Result>): Promise<Result> {
+    this.checkCapacity(source)
+    const waiting = this.#waiting[source]
     const { promise, resolve, reject } = createDeferred<Result>()
     waiting.push(() => work().then(resolve, reject))
-    // There are as many turns as requests. Each turn goes to the request that is first by then, not to the one that is added here.
+    // Each request adds one turn, but the turn runs whichever request has priority by then, not necessarily this one.
     this.#last = this.#last.then(() => this.#next()?.())
     return promise
   }
 
-  /** Resolves when every request that waits by now had its turn. */
+  /** Resolves when all currently queued requests have run. */
   done(): Promise<void> {
     return this.#last
   }

@@ -1,29 +1,29 @@
 /**
- * What can be asked of the active controller, and what it answers. `request-codec.ts` has the same in the form of the wire.
+ * The active controller's request and response types. `request-codec.ts` converts them to and from protobuf.
  *
- * A call that fails as a whole rejects. Where a request has several entries, each succeeds or fails on its own: one that fails
- * has an `error` in the answer. Answers list the entries in the order of the request.
+ * A call rejects if it fails as a whole. The entries of a request succeed or fail individually, and a failed entry has an `error` in the
+ * response. Responses list entries in request order.
  */
 import type { TidemarkError } from '../protocol/errors.ts'
 import type { AccessRecord, PartitionRecord, StoredSubscription } from '../protocol/gen/tidemark/v1/metadata.ts'
 
 export interface ControllerCalls {
-  /** A node came up. The answer has the epoch of this run of it. */
+  /** Registers a starting node and returns its new node epoch. */
   registerNode(request: RegisterNodeRequest): Promise<RegisterNodeResponse>
-  /** A sign of life. A node that is silent for the session timeout is fenced. */
+  /** Renews a node's session. A node is fenced if it sends no heartbeat within the session timeout. */
   heartbeat(request: HeartbeatRequest): Promise<HeartbeatResponse>
-  /** Leaders change the in-sync replicas of their partitions. */
+  /** Changes the ISRs of partitions, at their leader's request. */
   alterPartitions(request: AlterPartitionsRequest): Promise<AlterPartitionsResponse>
-  /** Copies that are damaged or lack records leave ISR and ELR until they have caught up with the leader again. */
+  /** Removes corrupt or incomplete replicas from the ISR and ELR until they have caught up with the leader. */
   distrustReplicas(request: DistrustReplicasRequest): Promise<DistrustReplicasResponse>
-  /** Producer ids that nobody had before. */
+  /** Allocates a block of unused producer ids. */
   allocateProducerIds(request: NodeRun): Promise<ProducerIdBlock>
-  /** Everything that was decided before the call is in this version of the metadata. */
+  /** Returns a metadata version that includes every change committed before the call. */
   readMetadataVersion(request: Empty): Promise<{ readonly metadataVersion: number }>
 
-  /** Changes who may come in and what they may do. */
+  /** Changes credentials, tokens, ACLs and quotas. */
   alterAccess(request: AlterAccessRequest, signal?: AbortSignal): Promise<Empty>
-  /** Makes, changes or removes a push subscription. */
+  /** Creates, updates or deletes a webhook. */
   alterPush(request: AlterPushRequest, signal?: AbortSignal): Promise<Empty>
   /** Raises the feature level of the cluster, if every registered node supports the level. */
   raiseFeatureLevel(request: { readonly level: number }, signal?: AbortSignal): Promise<Empty>
@@ -32,15 +32,15 @@ export interface ControllerCalls {
   growTopics(request: GrowTopicsRequest, signal?: AbortSignal): Promise<TopicResults>
   alterConfigs(request: AlterConfigsRequest, signal?: AbortSignal): Promise<AlterConfigsResponse>
   electLeaders(request: ElectLeadersRequest, signal?: AbortSignal): Promise<ElectLeadersResponse>
-  /** Moves replicas to other nodes, or gives up doing so. Answered when the moves have begun. */
+  /** Starts or cancels partition reassignments. Responds once they have started. */
   reassign(request: ReassignRequest, signal?: AbortSignal): Promise<ReassignResponse>
-  /** The moves under way. */
+  /** Lists the reassignments in progress. */
   listReassignments(request: Empty, signal?: AbortSignal): Promise<ListReassignmentsResponse>
-  /** Drains, undrains and removes nodes. Answered when it is decided; a drain goes on for as long as its moves take. */
+  /** Drains, undrains or removes nodes. Responds once the change is committed; a drain continues until its reassignments finish. */
   alterNodes(request: AlterNodesRequest, signal?: AbortSignal): Promise<AlterNodesResponse>
-  /** The quorum of controllers as its leader knows it. */
+  /** Returns the leader's view of the controller quorum. */
   describeQuorum(request: Empty): Promise<DescribeQuorumResponse>
-  /** Answered when the change is committed. */
+  /** Adds or removes a controller. Responds once the change is committed. */
   alterQuorum(request: AlterQuorumRequest): Promise<AlterQuorumResponse>
 }
 
@@ -50,52 +50,55 @@ export type ResponseOf<Call extends ControllerCall> = Awaited<ReturnType<Control
 
 export type Empty = Readonly<Record<string, never>>
 
-/** Some requests name the metadata version their sender knows, because a request that was given up may arrive after others. */
+/** Guards against a timed-out request that arrives after later ones. */
 interface AsOf {
-  /** What was changed after this version is refused with `INVALID_UPDATE_VERSION`. Undefined or 0: it does not matter. */
+  /**
+   * The sender's metadata version. The request fails with `INVALID_UPDATE_VERSION` if its target has changed since. Undefined or 0 skips
+   * the check.
+   */
   readonly asOfVersion?: number | undefined
 }
 
 interface MayValidate {
-  /** Checks everything and changes nothing. */
+  /** Validates the request without applying it. */
   readonly validateOnly: boolean
 }
 
-/** What became of one entry of a request. */
+/** The result of one entry of a request. */
 interface Outcome {
   readonly error: TidemarkError | undefined
 }
 
-// What nodes ask.
+// Requests from nodes.
 
-/** A node, and which run of it. */
+/** Identifies one incarnation of a node. */
 export interface NodeRun {
-  /** Empty: the node has not been in a cluster yet. */
+  /** Empty if the node has not joined a cluster yet. */
   readonly clusterId: string
   readonly nodeId: number
   readonly nodeEpoch: number
 }
 
 export interface RegisterNodeRequest {
-  /** Empty: the node has not been in a cluster yet. */
+  /** Empty if the node has not joined a cluster yet. */
   readonly clusterId: string
   readonly nodeId: number
-  /** One per start of the process. */
+  /** Unique per process start. */
   readonly incarnationId: string
-  /** One per data directory. */
+  /** Unique per data directory. */
   readonly directoryId: string
   readonly host: string
   readonly port: number
-  /** Where the node is reached from elsewhere, as `host:port`. */
+  /** Additional advertised addresses, as `host:port`. */
   readonly alternatives: readonly string[]
   readonly rack: string
   readonly version: string
   readonly roles: readonly string[]
-  /** The node epoch under which the data directory was closed cleanly; 0 after an unclean stop. */
+  /** The node epoch at the last clean shutdown, or 0 after an unclean shutdown. */
   readonly cleanShutdownEpoch: number
-  /** How often the data directory was started, this time included; 0: not counted. */
+  /** The data directory's start count, including this start. 0 if not tracked. */
   readonly starts: number
-  /** The directory that this one was an older image of, before it became a directory of its own; empty: none. */
+  /** The previous directory id, if this directory was found to be an outdated copy and got a new id. Otherwise empty. */
   readonly imageOf: string
 }
 
@@ -105,33 +108,33 @@ export interface RegisterNodeResponse {
 }
 
 export interface HeartbeatRequest extends NodeRun {
-  /** How far the node has applied the metadata. It is unfenced once its own registration is among it. */
+  /** The metadata version that the node has applied. The node is unfenced once this includes its own registration. */
   readonly metadataVersion: number
-  /** The node cannot lead: its partitions are not open yet, or its disk failed. */
+  /** The node cannot lead, because its partitions are not open yet or its disk has failed. */
   readonly wantFence: boolean
-  /** The node wants to stop. */
+  /** The node requests a controlled shutdown. */
   readonly wantShutdown: boolean
-  /** What the node's full disk lacks to take records again; undefined: there is room. */
+  /** Bytes that must be freed before the node accepts appends again. Undefined if its disk is not full. */
   readonly diskMissingBytes?: number | undefined
-  /** The node's wall clock when it sent this, in milliseconds since 1970; undefined: a node of an older version. */
+  /** The node's wall-clock time when sending, in milliseconds since the Unix epoch. Older versions do not send it. */
   readonly clockMs?: number | undefined
 }
 
 export interface HeartbeatResponse {
   readonly fenced: boolean
-  /** The node leads nothing any more, and all others know it. */
+  /** The node no longer leads any partition, and all other unfenced nodes have applied that change. */
   readonly mayShutDown: boolean
-  /** Of the controller when it answered. */
+  /** The controller's metadata version when it responded. */
   readonly metadataVersion: number
   readonly time: ClusterTime | undefined
 }
 
-/** The time by the clocks of more than half of the nodes, in milliseconds since 1970: no single clock that is wrong moves it. */
+/** The median of a majority of the nodes' clocks, in milliseconds since the Unix epoch. One wrong clock does not affect it. */
 export interface ClusterTime {
   readonly atLeastMs: number
-  /** Later than `atLeastMs` only where an even number of clocks disagree. */
+  /** Greater than `atLeastMs` only if the number of clocks is even and the middle two differ. */
   readonly atMostMs: number
-  /** Nodes that have told their time. */
+  /** The number of nodes that have reported their clocks. */
   readonly clockCount: number
 }
 
@@ -144,13 +147,13 @@ export interface AlterPartition {
   readonly partition: number
   readonly leaderEpoch: number
   readonly partitionEpoch: number
-  /** The in-sync replicas that the leader wants, itself among them. */
+  /** The proposed ISR, including the leader. */
   readonly isr: readonly ReplicaState[]
 }
 
 export interface ReplicaState {
   readonly nodeId: number
-  /** The run in which the replica fetched; 0: not checked, the replica was in sync before and stays. */
+  /** The node epoch with which the replica fetched. 0 skips the check, for a replica that is already in the ISR. */
   readonly nodeEpoch: number
 }
 
@@ -161,7 +164,7 @@ export interface AlterPartitionsResponse {
 export interface AlterPartitionResult extends Outcome {
   readonly topicId: string
   readonly partition: number
-  /** As it is now committed; undefined with an error. */
+  /** The committed partition state. Undefined on error. */
   readonly state: PartitionRecord | undefined
 }
 
@@ -172,9 +175,9 @@ export interface DistrustReplicasRequest extends NodeRun {
 export interface DistrustedReplica {
   readonly topicId: string
   readonly partition: number
-  /** The node that has the copy: the sender, or another whose leader the sender is. */
+  /** The node that hosts the replica: the sender itself, or a follower of the sender. */
   readonly replicaId: number
-  /** The epoch in which the sender leads. Of the sender's own copies: the latest it knows. */
+  /** The sender's leader epoch or, for the sender's own replica, the latest leader epoch that it has seen. */
   readonly leaderEpoch: number
 }
 
@@ -193,18 +196,18 @@ export interface ProducerIdBlock {
   readonly nextProducerId: number
 }
 
-/** All of it happens or nothing. */
+/** Applied atomically. */
 export interface AlterAccessRequest {
   readonly records: readonly AccessRecord[]
-  /** Users of whom nothing stays: credentials, tokens, rules, quotas. */
+  /** Users to delete, with all their credentials, tokens, ACLs and quotas. */
   readonly removedUsers: readonly string[]
 }
 
 export interface AlterPushRequest {
   readonly name: string
-  /** What the change was worked out from; undefined: there was none. */
+  /** The expected current state, or undefined if the webhook must not exist yet. */
   readonly before: StoredSubscription | undefined
-  /** Undefined: it is removed. */
+  /** The new state, or undefined to delete the webhook. */
   readonly after: StoredSubscription | undefined
 }
 
@@ -216,12 +219,12 @@ export interface CreateTopicsRequest extends MayValidate, AsOf {
 
 export interface CreateTopic {
   readonly name: string
-  /** Undefined: the cluster's default. */
+  /** Defaults to the cluster's setting. */
   readonly partitions?: number | undefined
-  /** Undefined: the cluster's default. */
+  /** Defaults to the cluster's setting. */
   readonly replicas?: number | undefined
   readonly configs: Readonly<Record<string, string>>
-  /** Nodes for the replicas of each partition, the preferred leader first. Undefined: the controller chooses. */
+  /** The replica assignment of each partition, preferred leader first. If undefined, the controller assigns the replicas. */
   readonly places?: readonly (readonly number[])[] | undefined
 }
 
@@ -229,7 +232,7 @@ export interface CreateTopicsResponse {
   readonly topics: readonly CreateTopicResult[]
 }
 
-/** The topic as it was created. With an error there is only the name. */
+/** The created topic. On error, only `name` is set. */
 export interface CreateTopicResult extends Outcome {
   readonly name: string
   readonly topicId?: string | undefined
@@ -247,9 +250,9 @@ export interface GrowTopicsRequest extends MayValidate, AsOf {
 
 export interface GrowTopic {
   readonly name: string
-  /** How many there shall be in all. */
+  /** The new total partition count. */
   readonly partitions: number
-  /** Nodes for the replicas of each new partition, the preferred leader first. Undefined: the controller chooses. */
+  /** The replica assignment of each new partition, preferred leader first. If undefined, the controller assigns the replicas. */
   readonly places?: readonly (readonly number[])[] | undefined
 }
 
@@ -263,7 +266,7 @@ export interface TopicResult extends Outcome {
 
 /** A topic or a group by its name, or a node by its id in decimal. */
 export interface ConfigResource {
-  /** Undefined: a scope that this version does not know. */
+  /** Undefined for a scope unknown to this version. */
   readonly scope: 'topic' | 'node' | 'group' | 'cluster' | undefined
   readonly name: string
 }
@@ -272,11 +275,11 @@ export interface AlterConfigsRequest extends MayValidate, AsOf {
   readonly resources: readonly AlterConfig[]
 }
 
-/** The changes of one resource: all of them are made or none. */
+/** The changes to one resource, applied atomically. */
 export interface AlterConfig {
   readonly resource: ConfigResource | undefined
   readonly set: Readonly<Record<string, string>>
-  /** Settings that go back to their default. */
+  /** Settings to reset to their defaults. */
   readonly reset: readonly string[]
 }
 
@@ -292,30 +295,30 @@ export interface AlterConfigResult extends Outcome {
 
 export interface ElectLeadersRequest extends AsOf {
   /**
-   * - `preferred`: the first replica, if it is in sync and does not lead already.
-   * - `unclean`: only where no replica in sync or eligible is left, one that may lack records.
-   * - undefined: a type that this version does not know.
+   * - `preferred`: elects the first replica, if it is in sync and not already the leader.
+   * - `unclean`: elects a replica that may lack records, only if no in-sync or eligible replica is available.
+   * - undefined: a type unknown to this version.
    */
   readonly type: 'preferred' | 'unclean' | undefined
-  /** Empty: every partition that needs it. */
+  /** If empty, all partitions that need an election. */
   readonly topics: readonly TopicPartitions[]
 }
 
 export interface TopicPartitions {
   readonly topic: string
-  /** Empty: all of them. */
+  /** If empty, all partitions of the topic. */
   readonly partitions: readonly number[]
 }
 
 export interface ElectLeadersResponse {
-  /** Partitions whose leader changed, and those that were named and whose leader could not change. */
+  /** The partitions whose leader changed, plus explicitly requested ones whose election failed. */
   readonly partitions: readonly ElectLeaderResult[]
 }
 
 export interface ElectLeaderResult extends Outcome {
   readonly topic: string
   readonly partition: number
-  /** -1: none. */
+  /** -1 if there is no leader. */
   readonly leader: number
 }
 
@@ -326,9 +329,9 @@ export interface ReassignRequest extends AsOf {
 export interface ReassignPartition {
   readonly topic: string
   readonly partition: number
-  /** The preferred leader first. Empty: gives up the move under way and goes back to where the replicas were. */
+  /** The target replicas, preferred leader first. An empty list cancels the reassignment in progress and restores the original replicas. */
   readonly replicas: readonly number[]
-  /** Limits the copying of the new replicas. 0 removes the limit. Undefined: a move in progress keeps its limit. */
+  /** Throttles replication to the new replicas. 0 removes the throttle. If undefined, a reassignment in progress keeps its throttle. */
   readonly throttleBytesPerSecond?: number | undefined
 }
 
@@ -352,7 +355,7 @@ export interface Reassignment {
   readonly adding: readonly number[]
   readonly removing: readonly number[]
   readonly isr: readonly number[]
-  /** The lowest throttle on a replica that is still being copied. Undefined: none. */
+  /** The lowest throttle among the replicas still being copied, if any. */
   readonly throttleBytesPerSecond?: number | undefined
 }
 
@@ -363,13 +366,15 @@ export interface AlterNodesRequest extends AsOf {
 export interface AlterNode {
   readonly nodeId: number
   /**
-   * - `drain`: moves all its replicas to other nodes; it gets no new ones.
-   * - `undrain`: lets it get replicas again.
-   * - `remove`: forgets it; it must be stopped and hold no replica.
-   * - undefined: the request does not say, or in a way that this version does not know.
+   * - `drain`: reassigns all of the node's replicas to other nodes and assigns it no new ones.
+   * - `undrain`: allows the node to host replicas again.
+   * - `remove`: unregisters the node, which must be stopped and host no replicas.
+   * - undefined: the action is missing or unknown to this version.
    */
   readonly action: 'drain' | 'undrain' | 'remove' | undefined
-  /** Limits the moves that drain the node or fill it again. 0 removes the limit. Undefined: a repeated action keeps its limit. */
+  /**
+   * Throttles the reassignments that drain or refill the node. 0 removes the throttle. If undefined, a repeated action keeps its throttle.
+   */
   readonly throttleBytesPerSecond?: number | undefined
 }
 
@@ -381,22 +386,22 @@ export interface AlterNodeResult extends Outcome {
   readonly nodeId: number
 }
 
-// The quorum of controllers.
+// The controller quorum.
 
 export interface DescribeQuorumResponse {
-  /** -1: none at the moment. */
+  /** -1 if there is currently no leader. */
   readonly leaderId: number
   readonly term: number
-  /** The Raft index up to which entries are committed. */
+  /** The Raft commit index. */
   readonly committedIndex: number
   readonly members: readonly QuorumMember[]
-  /** Empty unless the active controller answers. */
+  /** Empty unless the response is from the active controller. */
   readonly observers: readonly QuorumObserver[]
 }
 
-/** Undefined: it has not happened in the leader's term, or the answering node is not the leader. */
+/** An age is undefined if the event has not occurred in the leader's term, or if the responding node is not the leader. */
 export interface FollowerAges {
-  /** Time since the leader last heard from the node. */
+  /** Time since the leader last received a message from the node. */
   readonly contactAgeMs?: number | undefined
   /** Time since the node last had the leader's whole log. */
   readonly caughtUpAgeMs?: number | undefined
@@ -410,36 +415,39 @@ export interface QuorumObserver extends FollowerAges {
   readonly lag: number
 }
 
-/** A controller of the quorum: where it is reached, and the disk with which it votes. */
+/** A quorum member's address and directory id. */
 export interface QuorumVoter {
   readonly nodeId: number
-  /** Empty: not known yet. */
+  /** Empty if not yet known. */
   readonly directoryId: string
   readonly host: string
   readonly port: number
 }
 
 export interface QuorumMember extends QuorumVoter, FollowerAges {
-  /** False: it learns, and does not vote. */
+  /** False for a learner. */
   readonly voter: boolean
-  /** Entries it has durably, as the leader knows; 0 when another node answers. */
+  /** The highest index known to be durable on the member. 0 if the responding node is not the leader. */
   readonly matchIndex: number
-  /** False: the leader has not heard of it for an election timeout. */
+  /** False if the leader has received no message from the member for an election timeout. */
   readonly alive: boolean
 }
 
-/** To remove a controller its id is enough. */
+/** Removing a controller requires only `nodeId`. */
 export interface AlterQuorumRequest extends QuorumVoter {
-  /** Undefined: the request does not say, or in a way that this version does not know. */
+  /** Undefined if the action is missing or unknown to this version. */
   readonly action: 'add' | 'remove' | undefined
   /**
-   * The `committedIndex` that the sender knows: refused with `INVALID_UPDATE_VERSION` when the members were changed after it. Undefined: it
-   * does not matter.
+   * The `committedIndex` that the sender last saw. The request fails with `INVALID_UPDATE_VERSION` if the membership has changed since.
+   * Undefined skips the check.
    */
   readonly asOfIndex?: number | undefined
 }
 
 export interface AlterQuorumResponse {
-  /** `INVALID_UPDATE_VERSION`: who asks has to look again. Every other error rejects the call, and the same request may be sent again. */
+  /**
+   * Only `INVALID_UPDATE_VERSION`, after which the caller must describe the quorum again. Other errors reject the call, and the same
+   * request may be retried.
+   */
   readonly error: TidemarkError | undefined
 }

@@ -1,4 +1,4 @@
-/** Snapshots of the metadata as files: `<index>-<term>.snapshot`, a CRC-32C and an encoded `QuorumSnapshot`. */
+/** Stores metadata snapshots as `<index>-<term>.snapshot` files, each a CRC-32C followed by an encoded `QuorumSnapshot`. */
 import { crc32c } from '../protocol/crc32c.ts'
 import { readSmallFile, writeFileAtomic } from '../runtime/atomic-file.ts'
 import type { Files } from '../runtime/runtime.ts'
@@ -24,7 +24,7 @@ export class SnapshotFiles {
     await writeFileAtomic(this.#files, this.#directory, `${meta.index}-${meta.term}.snapshot`, content)
   }
 
-  /** The snapshot of entry `index`; undefined when there is none, or none that is whole. */
+  /** Returns the snapshot at `index`, or undefined if it is missing or corrupt. */
   async read(index: number): Promise<Snapshot | undefined> {
     const name = (await this.#names()).find((candidate) => indexOf(candidate) === index)
     const content = name === undefined ? undefined : await readSmallFile(this.#files, `${this.#directory}/${name}`)

@@ -1,4 +1,4 @@
-/** Reads the store of a controller that does not run: the members of its quorum, and the metadata. Pure. */
+/** Reconstructs the quorum membership and the metadata from a stopped controller's store. Pure. */
 import { MetadataBatch } from '../protocol/gen/tidemark/v1/metadata.ts'
 import { applyBatch } from './metadata/apply.ts'
 import { EMPTY_IMAGE, type MetadataImage } from './metadata/image.ts'
@@ -10,16 +10,16 @@ import type { RaftState } from './raft-store.ts'
 import type { QuorumVoter } from './requests.ts'
 
 export interface StoredQuorum {
-  /** Of the newest entry, committed or not. */
+  /** The index of the newest entry, committed or not. */
   readonly lastIndex: number
   readonly lastTerm: number
   readonly voters: readonly QuorumVoter[]
   readonly learners: readonly QuorumVoter[]
-  /** With every entry applied, committed or not. */
+  /** The image with all entries applied, committed or not. */
   readonly image: MetadataImage
 }
 
-/** Undefined when the store has no snapshot: the controller was not let into a quorum yet. Throws `CORRUPT_LOG`. */
+/** Returns undefined if the store has no snapshot, meaning that the controller has not joined a quorum. Throws `CORRUPT_LOG`. */
 export function readQuorum({ snapshot, entries }: RaftState): StoredQuorum | undefined {
   if (snapshot === undefined) return undefined
   const { voters, learners, metadata } = decodeSnapshot(snapshot.data)

@@ -1,8 +1,8 @@
-/** The rules a batch must meet before a log takes it, from a producer or from a leader. */
+/** Validates batches from producers and leaders before they are appended to a log. */
 import {
   AT,
   BATCH_HEADER_BYTES,
-  isChecksumRight,
+  isChecksumValid,
   readBaseOffset,
   readBaseSequence,
   readBatchSize,
@@ -15,7 +15,7 @@ import {
   validateProducedBatch,
 } from '../protocol/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
-import { isoOf, spanOf, unitMistake } from '../protocol/times.ts'
+import { isoOf, formatTimeSpan, timestampUnitProblem } from '../protocol/times.ts'
 import { isCompacted, type TopicConfig } from '../protocol/topic-config.ts'
 import { formatDuration } from '../protocol/units.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
@@ -28,7 +28,7 @@ interface CheckParts {
   readonly decompressor: AppendDecompressor
 }
 
-/** Checks a batch from a producer. Throws `RECORD_TOO_LARGE`, or what is wrong with the batch itself. */
+/** Validates a produced batch. Throws `RECORD_TOO_LARGE`, `INVALID_TIMESTAMP`, or the error for a malformed batch. */
 export function checkBatch(batch: Buffer, topic: string, config: TopicConfig, { time, decompressor }: CheckParts): void {
   const { maxMessageBytes, maxDecompressedBytes, timestampType } = config
   if (batch.length > maxMessageBytes) {
@@ -51,17 +51,18 @@ export function checkBatch(batch: Buffer, topic: string, config: TopicConfig, { 
 
 /** Throws `INVALID_TIMESTAMP` for a timestamp that is not in milliseconds, or outside the range that the topic accepts. */
 export function checkTimestamp(timestampMs: number, topic: string, config: TopicConfig, time: SharedTime): void {
-  const mistake = unitMistake(timestampMs)
+  const mistake = timestampUnitProblem(timestampMs)
   if (mistake !== undefined) throw new TidemarkError('INVALID_TIMESTAMP', mistake, { outcome: 'failed' })
   checkNotTooOld(timestampMs, topic, config, time)
   checkNotTooNew(timestampMs, topic, config, time)
 }
 
-/** Throws `INVALID_TIMESTAMP` if the header has a timestamp in seconds or microseconds. Leaves a damaged batch to `checkBatch`. */
+/** Throws `INVALID_TIMESTAMP` if the header has a timestamp in seconds or microseconds. Corrupt batches are left to `checkBatch`. */
 export function checkTimestampUnit(batch: Buffer): void {
   if (batch.length < BATCH_HEADER_BYTES) return
-  const mistake = unitMistake(readRoundedInt64(batch, AT.baseTimestamp)) ?? unitMistake(readRoundedInt64(batch, AT.maxTimestamp))
-  if (mistake !== undefined && readBatchSize(batch) === batch.length && isChecksumRight(batch))
+  const mistake =
+    timestampUnitProblem(readRoundedInt64(batch, AT.baseTimestamp)) ?? timestampUnitProblem(readRoundedInt64(batch, AT.maxTimestamp))
+  if (mistake !== undefined && readBatchSize(batch) === batch.length && isChecksumValid(batch))
     throw new TidemarkError('INVALID_TIMESTAMP', mistake, { outcome: 'failed' })
 }
 
@@ -71,7 +72,7 @@ function checkNotTooOld(earliestMs: number, topic: string, { timestampBeforeMaxM
   if (earliestMs >= nowMs - timestampBeforeMaxMs) return
   throw new TidemarkError(
     'INVALID_TIMESTAMP',
-    `timestamp ${isoOf(earliestMs)} is ${spanOf(nowMs - earliestMs)} old, and ${topic} accepts at most ${formatDuration(timestampBeforeMaxMs)} (message.timestamp.before.max.ms)`,
+    `timestamp ${isoOf(earliestMs)} is ${formatTimeSpan(nowMs - earliestMs)} old, and ${topic} accepts at most ${formatDuration(timestampBeforeMaxMs)} (message.timestamp.before.max.ms)`,
     { outcome: 'failed' },
   )
 }
@@ -79,55 +80,62 @@ function checkNotTooOld(earliestMs: number, topic: string, { timestampBeforeMaxM
 function checkNotTooNew(latestMs: number, topic: string, { timestampAfterMaxMs }: TopicConfig, time: SharedTime): void {
   const nowMs = time.atMost()
   if (latestMs <= nowMs + timestampAfterMaxMs) return
-  const [here, whose] = time.isShared
-    ? ['the clocks of the cluster', "the producer's clock is off"]
-    : ['the clock of the node', "either the producer's clock is off or the node's"]
+  const [clock, cause] = time.isShared
+    ? ["the cluster's time", "the producer's clock is wrong"]
+    : ["the node's clock", "the producer's or the node's clock is wrong"]
   throw new TidemarkError(
     'INVALID_TIMESTAMP',
-    `timestamp ${isoOf(latestMs)} is ${spanOf(latestMs - nowMs)} ahead of ${here} (${isoOf(nowMs)}), and ${topic} takes at most ${formatDuration(timestampAfterMaxMs)} (message.timestamp.after.max.ms): ${whose}, or the record was given a time to come`,
+    `timestamp ${isoOf(latestMs)} is ${formatTimeSpan(latestMs - nowMs)} ahead of ${clock} (${isoOf(nowMs)}), and ${topic} accepts at most ${formatDuration(timestampAfterMaxMs)} (message.timestamp.after.max.ms): ${cause}, or the record was given a future timestamp`,
     { outcome: 'failed' },
   )
 }
 
-/** Undefined for a producer without idempotence. */
+/** Returns the batch's producer id, epoch and sequence range, or undefined if the producer is not idempotent. */
 export function producerOf(batch: Buffer): ProducerBatch | undefined {
   const producerId = readProducerId(batch)
   if (producerId < 0) return undefined
-  // The offsets say how many sequences the batch had: compaction removes records, but no offsets.
+  // Derive the count from the offsets: compaction removes records but preserves the batch's offset range.
   const recordCount = readLastOffsetDelta(batch) + 1
   return { producerId, epoch: readProducerEpoch(batch), baseSequence: readBaseSequence(batch), recordCount }
 }
 
-/** The end of a follower's log, and what its leader says of the batches that follow. */
-export interface FollowedEnd {
+/** The state against which a follower validates the next replicated batch. */
+export interface FollowerLogEnd {
   readonly endOffset: number
   readonly latestEpoch: number
-  /** Offsets may be missing below this one in the leader's log. */
+  /** The leader's log may have compaction gaps below this offset. */
   readonly sparseBelow: number
-  /** Of the leader that sends. */
+  /** The epoch of the leader that sent the batch. */
   readonly leaderEpoch: number
 }
 
-/** Checks a batch from a leader: whole, and following on the end of the log. Throws `CORRUPT_BATCH`, `OFFSET_OUT_OF_RANGE`. */
-export function checkFollows(
+/** Checks that a batch from the leader is intact and continues the log. Throws `CORRUPT_BATCH` or `OFFSET_OUT_OF_RANGE`. */
+export function checkReplicatedBatch(
   batch: Buffer,
-  where: string,
-  { endOffset, latestEpoch, sparseBelow, leaderEpoch }: FollowedEnd,
+  partitionName: string,
+  { endOffset, latestEpoch, sparseBelow, leaderEpoch }: FollowerLogEnd,
 ): { readonly baseOffset: number; readonly epoch: number } {
-  // A flipped bit must not spread to this replica.
-  if (!isChecksumRight(batch)) throw new TidemarkError('CORRUPT_BATCH', `a batch of ${where} came from its leader with a wrong checksum`)
+  // Corruption on the leader or in transit must not spread to this replica.
+  if (!isChecksumValid(batch))
+    throw new TidemarkError('CORRUPT_BATCH', `a batch of ${partitionName} received from the leader has a wrong checksum`)
   const baseOffset = readBaseOffset(batch)
   const epoch = readLeaderEpoch(batch)
   // The checksum does not cover the epoch.
   if (epoch > leaderEpoch)
-    throw new TidemarkError('CORRUPT_BATCH', `a batch of ${where} came from its leader of epoch ${leaderEpoch} with epoch ${epoch}`)
-  // Nor does it cover the base offset. A wrong one must not make the log end where it began, or at a number that has no successor.
+    throw new TidemarkError(
+      'CORRUPT_BATCH',
+      `a batch of ${partitionName} received from the leader has epoch ${epoch}, above the leader's epoch ${leaderEpoch}`,
+    )
+  // The checksum does not cover the base offset either. The log end offset must advance and remain a safe integer.
   const nextOffset = baseOffset + readLastOffsetDelta(batch) + 1
   if (nextOffset <= baseOffset || !Number.isSafeInteger(nextOffset))
-    throw new TidemarkError('CORRUPT_BATCH', `a batch of ${where} came from its leader with the offsets ${baseOffset} to ${nextOffset - 1}`)
+    throw new TidemarkError(
+      'CORRUPT_BATCH',
+      `a batch of ${partitionName} received from the leader has invalid offsets ${baseOffset} to ${nextOffset - 1}`,
+    )
   if (follows(baseOffset, endOffset, sparseBelow) && epoch >= latestEpoch) return { baseOffset, epoch }
   throw new TidemarkError(
     'OFFSET_OUT_OF_RANGE',
-    `${where} ends at offset ${endOffset} in epoch ${latestEpoch}, a batch of offset ${baseOffset} and epoch ${epoch} does not follow`,
+    `cannot append a batch with offset ${baseOffset} and epoch ${epoch}: ${partitionName} ends at offset ${endOffset} in epoch ${latestEpoch}`,
   )
 }

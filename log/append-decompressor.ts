@@ -1,8 +1,8 @@
 /**
  * Decompresses produced batches so that their records can be validated.
  *
- * This is synchronous, because the order of appends is the order of offsets. A few KiB can expand to many MiB, so the work in one turn of
- * the event loop is bounded: otherwise one request could block heartbeats until the node is fenced.
+ * Decompression is synchronous because offsets are assigned in append order. A few KiB can expand to many MiB, so the work per event loop
+ * iteration is bounded. Otherwise one request could block heartbeats until the node is fenced.
  */
 import { BATCH_HEADER_BYTES, codecOf, readAttributes } from '../protocol/batch-header.ts'
 import { compressionOfNumber } from '../protocol/compression.ts'
@@ -15,20 +15,20 @@ const RETRY_AFTER_MS = 10
 
 export class AppendDecompressor {
   readonly #timers: Pick<Timers, 'nextTurn'>
-  /** Bytes decompressed in this turn. Undefined: no batch yet. */
+  /** Bytes decompressed in this event loop iteration. Undefined before its first batch. */
   #turnBytes: number | undefined
 
   constructor(timers: Pick<Timers, 'nextTurn'>) {
     this.#timers = timers
   }
 
-  /** The records of a compressed batch. Throws `RECORD_TOO_LARGE` beyond `maxBytes`, `CORRUPT_BATCH`, or `BUSY`. */
+  /** Returns the decompressed records. Throws `RECORD_TOO_LARGE` if they exceed `maxBytes`, `CORRUPT_BATCH`, or `BUSY`. */
   recordsOf(batch: Buffer, topic: string, maxBytes: number): Buffer {
     if (this.#turnBytes === undefined) this.#timers.nextTurn(() => (this.#turnBytes = undefined))
     const usedBytes = this.#turnBytes ?? 0
     if (usedBytes >= TURN_BYTES_MAX)
       throw new TidemarkError('BUSY', 'the node is busy decompressing other batches', { retryAfterMs: RETRY_AFTER_MS, outcome: 'failed' })
-    // A failed attempt may have cost this much.
+    // Charge the maximum up front, because a failed attempt may decompress that much.
     this.#turnBytes = usedBytes + maxBytes
     const compression = compressionOfNumber(codecOf(readAttributes(batch)))
     try {

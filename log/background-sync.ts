@@ -1,19 +1,21 @@
 /**
- * Syncs the logs of a data directory that do not sync after every write, and makes checkpoints of all logs that are written to. One timer
- * each serves all logs; none runs while nothing is written.
+ * Runs the periodic fsyncs and checkpoints of a data directory. All logs share one fsync timer and one checkpoint timer, and neither runs
+ * while the logs are idle.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Runtime, Timer } from '../runtime/runtime.ts'
-import { inGroups } from './data-dir-files.ts'
+import { forEachConcurrently } from './data-dir-files.ts'
 import type { PartitionLog } from './partition-log.ts'
 
 /** A log without `fsync` durability is synced this long after a write. */
 const FLUSH_AFTER_MS = 1000
 
-/** A log that is written to gets a checkpoint this often. Damage before the checkpoint is told from a torn tail, damage after it is not. */
+/**
+ * Checkpoint interval for a log that is being written. Recovery can distinguish corruption from a torn write only before the checkpoint.
+ */
 const CHECKPOINT_EVERY_MS = 60_000
 
-/** Logs that are synced at the same time: few, because the disk is first of all for producers who wait. */
+/** Concurrent background fsyncs. Kept low so that they do not delay the fsyncs that producers are waiting for. */
 const CONCURRENCY = 4
 
 export class BackgroundSync {
@@ -29,7 +31,7 @@ export class BackgroundSync {
     this.#runtime = runtime
   }
 
-  /** A log was written to. */
+  /** Schedules an fsync, if needed, and a checkpoint after a write. */
   readonly noteDirty = (log: PartitionLog): void => {
     if (this.#isClosed) return
     if (log.config.durability !== 'fsync') {
@@ -54,12 +56,12 @@ export class BackgroundSync {
   #flushNow(): void {
     const due = [...this.#toFlush]
     this.#toFlush.clear()
-    // Only up to the written offset: unwritten batches may be waiting for a file, and the other logs must not wait for that. Failures are
-    // reported by `DirectoryHealth`.
-    void inGroups(due, CONCURRENCY, (log) => log.flush(log.writtenOffset).catch(() => {}))
+    // Flush only up to the written offset: queued batches may be waiting for a file handle, which must not delay other logs.
+    // `DirectoryHealth` reports failures.
+    void forEachConcurrently(due, CONCURRENCY, (log) => log.flush(log.writtenOffset).catch(() => {}))
   }
 
-  /** Resolves when no checkpoint is under way. */
+  /** Resolves when no checkpoint is in progress. */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#flushTimer?.cancel()
@@ -70,7 +72,7 @@ export class BackgroundSync {
   #checkpointNow(): void {
     const due = [...this.#toCheckpoint]
     this.#toCheckpoint.clear()
-    this.#checkpointing = this.#checkpointing.then(() => inGroups(due, CONCURRENCY, (log) => this.#checkpoint(log)))
+    this.#checkpointing = this.#checkpointing.then(() => forEachConcurrently(due, CONCURRENCY, (log) => this.#checkpoint(log)))
   }
 
   async #checkpoint(log: PartitionLog): Promise<void> {

@@ -1,6 +1,6 @@
 /**
- * What compaction leaves of a batch: the newest record of each key, records without a key, and records without a value (tombstones) until
- * their time has come. The batch keeps its offsets, sequence, leader epoch and codec.
+ * Compacts a single batch. It retains the newest record of each key, records without a key, and tombstones whose delete horizon has not
+ * passed. The batch keeps its offsets, sequence number, leader epoch and codec.
  */
 import {
   BATCH_HEADER_BYTES,
@@ -16,11 +16,11 @@ import {
 } from '../protocol/batch-header.ts'
 import { readDeleteHorizon, withoutRecords, withRecords } from '../protocol/batch-rewrite.ts'
 import {
-  compressAside,
+  compressAsync,
   type CompressionName,
   compressionOfNumber,
   DECOMPRESSED_BYTES_MAX_DEFAULT,
-  decompressAside,
+  decompressAsync,
   loadCodec,
 } from '../protocol/compression.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -31,13 +31,13 @@ import { BATCH_BYTES_MAX } from './batch-walk.ts'
 import type { CompactionPace } from './compaction-pace.ts'
 import type { KeyOffsets } from './key-offsets.ts'
 
-/** The clock is read once for so many records. */
-export const LOOK_EVERY = 256
+/** Number of records between two checks of whether to yield to the event loop. */
+export const YIELD_CHECK_RECORDS = 256
 
-/** A log is not compacted again earlier than this because of tombstones that had to stay. */
-const LOOK_AGAIN_MS = 60_000
+/** Minimum delay before expired tombstones that could not be removed trigger another compaction. */
+const TOMBSTONE_RECHECK_MS = 60_000
 
-/** A record grows by at most so many bytes when its timestamp counts from another time. */
+/** Maximum growth of a record when its timestamp delta is rebased. */
 const GROWTH_MAX = 16
 
 /**
@@ -49,36 +49,36 @@ const INLINE_INPUT_BYTES_MAX = 16 * 1024
 /** A small input that decompresses to more than this is decompressed again on the thread pool. */
 const INLINE_OUTPUT_BYTES_MAX = 256 * 1024
 
-/** The errors of a batch whose checksum is right and whose records cannot be read all the same. */
+/** Error codes of a batch that has a valid checksum but undecodable records. */
 const UNREADABLE: ReadonlySet<string> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED', 'UNSUPPORTED_COMPRESSION'])
 
 export interface CleaningRules {
-  /** The newest offset of each key that has a record between where the last pass ended and `endOffset`. */
+  /** The newest offset of each key between the end of the previous pass and `endOffset`. */
   readonly keys: KeyOffsets
-  /** Records at or beyond this offset stay. */
+  /** Records at or above this offset are retained. */
   readonly endOffset: number
-  /** Tombstones at or beyond this offset stay, even when their time has come. */
-  readonly tombstonesStayFrom: number
-  /** The time that tombstones are compared with. */
+  /** Tombstones at or above this offset are retained even after their delete horizon. */
+  readonly retainTombstonesFrom: number
+  /** The current time, for comparison with delete horizons. */
   readonly nowMs: number
-  /** When tombstones may go that this pass sees for the first time. */
+  /** The delete horizon for tombstones that do not have one yet. */
   readonly newHorizonMs: number
   readonly deleteRetentionMs: number
   readonly pace: CompactionPace
   readonly signal: AbortSignal
-  /** Whether the batch stays even when none of its records does. */
+  /** Whether the batch must be retained even if all its records are removed. */
   isNeeded(batch: Buffer): boolean
 }
 
 export interface CleaningCounts {
   removedCount: number
-  /** When the last of the remaining tombstones may go; 0: none remains. */
+  /** The latest time at which a retained tombstone becomes removable, or 0 if there is none. */
   tombstonesUntilMs: number
-  /** Batches that nobody can read. They stay as they are. */
+  /** Batches that could not be decoded. They are retained unchanged. */
   unreadableCount: number
 }
 
-/** Returns the batch itself when all of it stays, undefined when nothing does. */
+/** Returns the compacted batch: the same buffer if nothing changed, or undefined if the whole batch is removed. */
 export async function cleanBatch(batch: Buffer, rules: CleaningRules, counts: CleaningCounts): Promise<Buffer | undefined> {
   if (readBaseOffset(batch) >= rules.endOffset || isControl(readAttributes(batch))) return batch
   const recordCount = readRecordCount(batch)
@@ -88,32 +88,33 @@ export async function cleanBatch(batch: Buffer, rules: CleaningRules, counts: Cl
     counts.unreadableCount++
     return batch
   }
-  const kept = await choose(batch, plain, rules)
+  const kept = await selectRetained(batch, plain, rules)
   counts.removedCount += recordCount - kept.count
   if (kept.count === 0) return rules.isNeeded(batch) ? withoutRecords(batch) : undefined
   const horizonMs = readDeleteHorizon(batch)
-  // This pass has not removed what a tombstone at or beyond the end deletes. Its time begins with a pass that reaches beyond the batch.
-  const isFirstSight = kept.hasTombstone && horizonMs === undefined && readLastOffset(batch) < rules.endOffset
-  if (kept.count === recordCount && !isFirstSight) {
+  // Set the delete horizon only if the pass covers the whole batch. Records deleted by a tombstone at or above `endOffset` have not been
+  // removed yet.
+  const needsHorizon = kept.hasTombstone && horizonMs === undefined && readLastOffset(batch) < rules.endOffset
+  if (kept.count === recordCount && !needsHorizon) {
     noteTombstones(batch, kept, rules, counts)
     return batch
   }
-  const cleaned = await rebuild(batch, plain, kept, isFirstSight ? rules.newHorizonMs : undefined)
+  const cleaned = await rebuild(batch, plain, kept, needsHorizon ? rules.newHorizonMs : undefined)
   noteTombstones(cleaned, kept, rules, counts)
   return cleaned
 }
 
-/** The bytes that hold the records of a batch, decompressed. Undefined when nobody can read them. */
+/** Returns the buffer that holds the batch's uncompressed records, or undefined if they cannot be decoded. */
 export async function readPlain(batch: Buffer, pace: CompactionPace, signal: AbortSignal): Promise<Buffer | undefined> {
   try {
     const codec = codecOf(readAttributes(batch))
     const packed = batch.subarray(BATCH_HEADER_BYTES)
     const plain = codec === 0 ? batch : await decompress(compressionOfNumber(codec), packed)
     const record = new RecordCursor(batch, plain)
-    for (let index = 1; record.next(); index++) if (index % LOOK_EVERY === 0 && pace.isTurnOver) await pace.pause(signal)
+    for (let index = 1; record.next(); index++) if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(signal)
     return plain
   } catch (error) {
-    // The node does not look into compressed batches, so a producer may have sent anything under a right checksum.
+    // A valid checksum does not prove that the records are decodable: the batch may have been stored without being decompressed.
     if (TidemarkError.is(error) && UNREADABLE.has(error.code)) return undefined
     throw error
   }
@@ -122,32 +123,32 @@ export async function readPlain(batch: Buffer, pace: CompactionPace, signal: Abo
 async function decompress(name: CompressionName, packed: Buffer): Promise<Buffer> {
   const plain =
     packed.length <= INLINE_INPUT_BYTES_MAX ? decompressIfSmall(await loadCodec(name), packed, INLINE_OUTPUT_BYTES_MAX) : undefined
-  return plain ?? decompressAside(name, packed, DECOMPRESSED_BYTES_MAX_DEFAULT)
+  return plain ?? decompressAsync(name, packed, DECOMPRESSED_BYTES_MAX_DEFAULT)
 }
 
 async function compress(name: CompressionName, plain: Buffer): Promise<Buffer> {
-  return plain.length <= INLINE_INPUT_BYTES_MAX ? (await loadCodec(name)).compress(plain) : compressAside(name, plain)
+  return plain.length <= INLINE_INPUT_BYTES_MAX ? (await loadCodec(name)).compress(plain) : compressAsync(name, plain)
 }
 
-/** The records of a batch that stay. */
-interface Kept {
+/** The records of a batch that compaction retains. */
+interface RetainedRecords {
   readonly count: number
-  /** Begin and end of each run of neighbours among them, by position. */
+  /** Start and end positions of each run of adjacent retained records. */
   readonly runs: readonly number[]
   readonly maxTimestamp: number
   readonly hasTombstone: boolean
 }
 
-function noteTombstones(batch: Buffer, { hasTombstone }: Kept, rules: CleaningRules, counts: CleaningCounts): void {
+function noteTombstones(batch: Buffer, { hasTombstone }: RetainedRecords, rules: CleaningRules, counts: CleaningCounts): void {
   const horizonMs = hasTombstone ? readDeleteHorizon(batch) : undefined
   if (horizonMs === undefined) return
-  // A tombstone that had to stay although its time has come is looked at again, but not all the time.
-  const againMs = horizonMs > rules.nowMs ? horizonMs : rules.nowMs + Math.max(rules.deleteRetentionMs, LOOK_AGAIN_MS)
-  counts.tombstonesUntilMs = Math.max(counts.tombstonesUntilMs, againMs)
+  // An expired tombstone that could not be removed is checked again after a delay.
+  const recheckMs = horizonMs > rules.nowMs ? horizonMs : rules.nowMs + Math.max(rules.deleteRetentionMs, TOMBSTONE_RECHECK_MS)
+  counts.tombstonesUntilMs = Math.max(counts.tombstonesUntilMs, recheckMs)
 }
 
-async function choose(batch: Buffer, plain: Buffer, rules: CleaningRules): Promise<Kept> {
-  const { pace, signal, nowMs, tombstonesStayFrom } = rules
+async function selectRetained(batch: Buffer, plain: Buffer, rules: CleaningRules): Promise<RetainedRecords> {
+  const { pace, signal, nowMs, retainTombstonesFrom: tombstonesStayFrom } = rules
   const baseOffset = readBaseOffset(batch)
   const baseTimestamp = readBaseTimestamp(batch)
   const areTombstonesDue = nowMs >= (readDeleteHorizon(batch) ?? Number.POSITIVE_INFINITY)
@@ -158,7 +159,7 @@ async function choose(batch: Buffer, plain: Buffer, rules: CleaningRules): Promi
   let hasTombstone = false
   let maxTimestamp = -1
   for (let index = 1; record.next(); index++) {
-    if (index % LOOK_EVERY === 0 && pace.isTurnOver) await pace.pause(signal)
+    if (index % YIELD_CHECK_RECORDS === 0 && pace.shouldYield) await pace.pause(signal)
     const isTombstone = !record.hasValue && record.keyStart >= 0
     if (isSuperseded(record, plain, baseOffset, rules) || (isTombstone && record.offsetDelta < dueBelow)) continue
     count++
@@ -176,17 +177,21 @@ function isSuperseded(record: RecordCursor, plain: Buffer, baseOffset: number, {
   return keys.newestOf(plain, record.keyStart, record.keyEnd) > offset
 }
 
-/** Makes the batch of the kept records. With `horizonMs` it is marked with that delete horizon. */
-async function rebuild(batch: Buffer, plain: Buffer, kept: Kept, horizonMs: number | undefined): Promise<Buffer> {
+/** Builds a batch from the retained records, with `horizonMs` as its delete horizon if given. */
+async function rebuild(batch: Buffer, plain: Buffer, kept: RetainedRecords, horizonMs: number | undefined): Promise<Buffer> {
   const codec = codecOf(readAttributes(batch))
-  const records = horizonMs === undefined ? joinRuns(plain, kept.runs) : retime(batch, plain, kept, horizonMs)
+  const records = horizonMs === undefined ? joinRuns(plain, kept.runs) : rebaseTimestamps(batch, plain, kept, horizonMs)
   const packed = codec === 0 ? records : await compress(compressionOfNumber(codec), records)
   const { count: recordCount, maxTimestamp } = kept
   if (BATCH_HEADER_BYTES + packed.length <= BATCH_BYTES_MAX)
     return withRecords(batch, { records: packed, recordCount, maxTimestamp, deleteHorizonMs: horizonMs })
-  // No reader would take so large a batch. Without a horizon the timestamps stay as they were, and so do the tombstones, for ever.
+  // Readers would reject a batch this large. Retry without a delete horizon: the timestamps are then unchanged, but the tombstones never
+  // expire.
   if (horizonMs !== undefined) return rebuild(batch, plain, kept, undefined)
-  throw new TidemarkError('LIMIT_EXCEEDED', `a batch compresses to ${packed.length} bytes, more than the ${batch.length} it had`)
+  throw new TidemarkError(
+    'LIMIT_EXCEEDED',
+    `a compacted batch compresses to ${packed.length} bytes, which exceeds the batch size limit (the original has ${batch.length} bytes)`,
+  )
 }
 
 function joinRuns(plain: Buffer, runs: readonly number[]): Buffer {
@@ -195,8 +200,8 @@ function joinRuns(plain: Buffer, runs: readonly number[]): Buffer {
   return Buffer.concat(pieces)
 }
 
-/** The kept records, with timestamps that count from `horizonMs`. */
-function retime(batch: Buffer, plain: Buffer, { runs, count }: Kept, horizonMs: number): Buffer {
+/** Returns the retained records with their timestamp deltas rebased to `horizonMs`. */
+function rebaseTimestamps(batch: Buffer, plain: Buffer, { runs, count }: RetainedRecords, horizonMs: number): Buffer {
   const shift = readBaseTimestamp(batch) - horizonMs
   const record = new RecordCursor(batch, plain)
   const out = Buffer.allocUnsafeSlow(plain.length + count * GROWTH_MAX)

@@ -1,8 +1,8 @@
-/** Follows the batches that lie back to back in a segment. No length, offset or checksum is trusted before it is checked. */
+/** Iterates over the batches in a segment file. Lengths, offsets and checksums are validated before they are used. */
 import {
   BATCH_HEADER_BYTES,
   batchSizeAt,
-  isChecksumRight,
+  isChecksumValid,
   readBaseOffset,
   readLastOffset,
   readLastOffsetDelta,
@@ -11,28 +11,27 @@ import { TOPIC_SETTINGS } from '../protocol/topic-config.ts'
 import type { FileHandle } from '../runtime/runtime.ts'
 import { isUnreadable } from './directory-health.ts'
 
-/** A batch that claims more than any topic accepts is damage. */
+/** The largest batch that any topic can accept. A larger length field indicates corruption. */
 export const BATCH_BYTES_MAX: number = largestBatchBytes()
 
-/** How much of a file is read at once. */
 const CHUNK_BYTES = 1024 * 1024
 
 const MAGIC_AT = 16
 const MAGIC = 2
 
-/** A place in a segment where no batch can be. */
+/** A position in a segment that does not hold a valid batch. */
 export interface Damage {
   readonly position: number
   readonly what: string
-  /** A batch in the format of another version, whole by its checksum. No crash leaves that. */
+  /** The batch has a valid checksum but an unsupported format version, so it is not the result of a crash. */
   readonly isOtherFormat?: boolean
-  /** The disk does not give the bytes back. What is there may be sound. */
+  /** The read failed with an I/O error. The data itself may be intact. */
   readonly isUnreadable?: boolean
 }
 
 /**
- * One step of a walk over a chunk. `batch`: a whole batch, with its size. `short`: the batch needs `neededBytes`, more than the chunk has
- * left. `damaged`: there is no batch.
+ * The result of parsing one batch in a chunk. `batch`: a complete batch. `short`: the batch needs `neededBytes`, more than remain in the
+ * chunk. `damaged`: there is no valid batch.
  */
 export type Step =
   | { readonly kind: 'batch'; readonly sizeBytes: number }
@@ -40,11 +39,11 @@ export type Step =
   | ({ readonly kind: 'damaged' } & Omit<Damage, 'position'>)
 
 /**
- * Checks the batch at `at`. `fileBytesLeft` is what the file has from there on, `nextOffset` the least offset that may come. The header is
- * checked as soon as the chunk has it, the checksum (with `checkCrc`) when the batch is whole.
+ * Validates the batch at `at`. `fileBytesLeft` is the rest of the file from there, and `nextOffset` is the lowest valid base offset. The
+ * header is validated as soon as the chunk contains it, and the checksum (if `checkCrc`) once the batch is complete.
  */
 export function stepAt(chunk: Buffer, at: number, fileBytesLeft: number, nextOffset: number, checkCrc: boolean): Step {
-  if (fileBytesLeft < BATCH_HEADER_BYTES) return { kind: 'damaged', what: `${fileBytesLeft} bytes are no batch` }
+  if (fileBytesLeft < BATCH_HEADER_BYTES) return { kind: 'damaged', what: `${fileBytesLeft} bytes are too few for a batch header` }
   if (chunk.length - at < BATCH_HEADER_BYTES) return { kind: 'short', neededBytes: BATCH_HEADER_BYTES }
   try {
     const sizeBytes = batchSizeAt(chunk, at, chunk.length, BATCH_BYTES_MAX) as number
@@ -53,13 +52,13 @@ export function stepAt(chunk: Buffer, at: number, fileBytesLeft: number, nextOff
     if (chunk[at + MAGIC_AT] !== MAGIC) {
       if (!isWhole) return { kind: 'short', neededBytes: sizeBytes }
       const what = `record format ${chunk[at + MAGIC_AT]} instead of ${MAGIC}`
-      return { kind: 'damaged', what, isOtherFormat: isChecksumRight(chunk, at) }
+      return { kind: 'damaged', what, isOtherFormat: isChecksumValid(chunk, at) }
     }
     const baseOffset = readBaseOffset(chunk, at)
     if (baseOffset < nextOffset || readLastOffsetDelta(chunk, at) < 0)
       return { kind: 'damaged', what: `offsets ${baseOffset} to ${readLastOffset(chunk, at)} where ${nextOffset} or more is expected` }
     if (!isWhole) return { kind: 'short', neededBytes: sizeBytes }
-    if (checkCrc && !isChecksumRight(chunk, at))
+    if (checkCrc && !isChecksumValid(chunk, at))
       return { kind: 'damaged', what: `the checksum of the batch at offset ${baseOffset} is wrong` }
     return { kind: 'batch', sizeBytes }
   } catch (error) {
@@ -67,30 +66,29 @@ export function stepAt(chunk: Buffer, at: number, fileBytesLeft: number, nextOff
   }
 }
 
-/** Whether a batch may begin at `offset` where `expected` comes next. Below `sparseBelow` offsets may be missing. */
+/** Whether a batch may start at `offset` when the previous one ended just before `expected`. Gaps are allowed below `sparseBelow`. */
 export function follows(offset: number, expected: number, sparseBelow: number): boolean {
   return offset === expected || (offset > expected && offset <= sparseBelow)
 }
 
-/** What a reader wants. */
-export interface Wanted {
-  /** The first batch is the one that holds this offset, or the next one when the offset is missing. */
+export interface ReadRange {
+  /** The read starts at the batch that contains this offset, or at the next batch if the offset is in a gap. */
   readonly offset: number
-  /** One batch is returned even when it is larger. */
+  /** The first batch is returned even if it is larger. */
   readonly maxBytes: number
-  /** No batch reaches this offset. */
+  /** Only batches that end below this offset are returned. */
   readonly endOffset: number
-  /** Offsets may be missing below this one. */
+  /** Compaction gaps are allowed below this offset. */
   readonly sparseBelow: number
-  /** Whether the checksums of the returned batches are compared. */
+  /** Whether to verify the checksums of the returned batches. */
   readonly checkCrc: boolean
 }
 
 /**
- * What was found at `position` of the file. `none`: the first batch that is not too old begins there, at offset `firstOffset`, and reaches
- * too far; at the end of the file there is no such batch, and no `firstOffset`.
+ * The result of a read, at file position `position`. `none` means that the first matching batch, which starts at `firstOffset`, reaches
+ * `endOffset`. At the end of the file there is no such batch, and `firstOffset` is undefined.
  */
-export type Found =
+export type ReadResult =
   | {
       readonly kind: 'batches'
       readonly batches: Buffer
@@ -101,19 +99,21 @@ export type Found =
   | { readonly kind: 'none'; readonly position: number; readonly firstOffset: number | undefined }
   | ({ readonly kind: 'damage' } & Damage)
 
-/** What one chunk had. `more`: nothing yet. The search goes on at `position`, with a chunk of at least `neededBytes`. */
-export type Cut = Found | { readonly kind: 'more'; readonly position: number; readonly neededBytes: number; readonly nextOffset: number }
+/** The result of searching one chunk. `more`: continue at `position` with a chunk of at least `neededBytes`. */
+export type ChunkResult =
+  | ReadResult
+  | { readonly kind: 'more'; readonly position: number; readonly neededBytes: number; readonly nextOffset: number }
 
-/** Cuts the wanted batches out of a chunk that begins with a batch. */
-export function cutBatches(chunk: Buffer, position: number, fileBytes: number, firstOffset: number, wanted: Wanted): Cut {
+/** Extracts the requested batches from a chunk that starts at a batch boundary. */
+export function extractBatches(chunk: Buffer, position: number, fileBytes: number, firstOffset: number, range: ReadRange): ChunkResult {
   let nextOffset = firstOffset
   let start = -1
-  let unwantedOffset: number | undefined
+  let excludedOffset: number | undefined
   let at = 0
   while (position + at < fileBytes) {
-    const step = wantedStepAt(chunk, at, fileBytes - position - at, nextOffset, wanted)
+    const step = readStepAt(chunk, at, fileBytes - position - at, nextOffset, range)
     if (step.kind === 'damaged') {
-      // The batches before the damage are sound. A read that begins at the damage reports it.
+      // Return the valid batches before the corruption. The next read starts at the corruption and reports it.
       if (start >= 0) break
       return { kind: 'damage', position: position + at, what: step.what }
     }
@@ -121,45 +121,45 @@ export function cutBatches(chunk: Buffer, position: number, fileBytes: number, f
       if (start >= 0) break
       return { kind: 'more', position: position + at, neededBytes: step.neededBytes, nextOffset }
     }
-    // An offset is missing where none may be. A read that begins there reports it.
-    if (start >= 0 && !follows(readBaseOffset(chunk, at), nextOffset, wanted.sparseBelow)) break
+    // Stop at an illegal offset gap. The next read starts there and reports it.
+    if (start >= 0 && !follows(readBaseOffset(chunk, at), nextOffset, range.sparseBelow)) break
     const lastOffset = readLastOffset(chunk, at)
-    if (lastOffset >= wanted.endOffset) {
-      unwantedOffset = readBaseOffset(chunk, at)
+    if (lastOffset >= range.endOffset) {
+      excludedOffset = readBaseOffset(chunk, at)
       break
     }
-    if (start >= 0 && at + step.sizeBytes - start > wanted.maxBytes) break
-    if (start < 0 && lastOffset >= wanted.offset) start = at
+    if (start >= 0 && at + step.sizeBytes - start > range.maxBytes) break
+    if (start < 0 && lastOffset >= range.offset) start = at
     nextOffset = lastOffset + 1
     at += step.sizeBytes
-    // The chunk ends with a batch, so the header of the next one is asked for.
+    // The chunk ends at a batch boundary, so request the next header.
     if (at === chunk.length && start < 0 && position + at < fileBytes)
       return { kind: 'more', position: position + at, neededBytes: BATCH_HEADER_BYTES, nextOffset }
     if (at === chunk.length) break
   }
-  if (start < 0) return { kind: 'none', position: position + at, firstOffset: unwantedOffset }
+  if (start < 0) return { kind: 'none', position: position + at, firstOffset: excludedOffset }
   const batches = chunk.subarray(start, at)
   return { kind: 'batches', batches, position: position + start, firstOffset: readBaseOffset(batches), nextOffset }
 }
 
-/** Like `stepAt`, but compares only the checksums of wanted batches, not of those that are passed on the way. */
-function wantedStepAt(chunk: Buffer, at: number, fileBytesLeft: number, nextOffset: number, { offset, checkCrc }: Wanted): Step {
+/** Like `stepAt`, but does not verify the checksums of batches before the requested offset. */
+function readStepAt(chunk: Buffer, at: number, fileBytesLeft: number, nextOffset: number, { offset, checkCrc }: ReadRange): Step {
   const step = stepAt(chunk, at, fileBytesLeft, nextOffset, false)
-  if (!checkCrc || step.kind !== 'batch' || readLastOffset(chunk, at) < offset || isChecksumRight(chunk, at)) return step
+  if (!checkCrc || step.kind !== 'batch' || readLastOffset(chunk, at) < offset || isChecksumValid(chunk, at)) return step
   return { kind: 'damaged', what: `the checksum of the batch at offset ${readBaseOffset(chunk, at)} is wrong` }
 }
 
 export interface ScanRange {
   readonly from: number
   readonly to: number
-  /** The least offset the first batch may have. Undefined: offsets are not checked. */
+  /** The lowest valid base offset of the first batch. If undefined, offsets are not validated. */
   readonly firstOffset: number | undefined
   readonly checkCrc: boolean
-  /** The walk ends after the batch that reaches so many bytes. Default: no limit. */
+  /** The scan stops after the batch that reaches this many bytes. Default: no limit. */
   readonly maxBytes?: number
 }
 
-/** Where a walk ended. `damage` says why, unless it ended in order. */
+/** Where a scan stopped. `damage` is set if it stopped at corruption. */
 export interface ScanEnd {
   readonly position: number
   readonly damage: Damage | undefined
@@ -171,11 +171,11 @@ export interface PlacedBatch {
 }
 
 /**
- * Reads a file a chunk at a time and gives the whole batches of each, which are valid until the next chunk is asked for. Ends at the first
- * damage.
+ * Reads a file in chunks and yields the complete batches of each. The buffers are valid until the next iteration. Stops at the first
+ * corruption.
  */
 export async function* batchChunks(handle: FileHandle, range: ScanRange): AsyncGenerator<readonly PlacedBatch[], ScanEnd, undefined> {
-  // All chunks share one buffer, because memory outside the heap is given back late.
+  // Reuse one buffer for all chunks, because off-heap memory is freed late.
   let memory = Buffer.alloc(0)
   let { from: position } = range
   let nextOffset = range.firstOffset ?? 0
@@ -209,7 +209,7 @@ export async function* batchChunks(handle: FileHandle, range: ScanRange): AsyncG
   return { position, damage: undefined }
 }
 
-/** Up to `length` bytes, in `memory`; fewer only at the end of the file. */
+/** Reads `length` bytes into `memory`, or fewer at the end of the file. */
 export async function readChunk(
   handle: FileHandle,
   position: number,
@@ -220,7 +220,7 @@ export async function readChunk(
     return memory.subarray(0, await handle.read(memory, 0, length, position))
   } catch (error) {
     if (!isUnreadable(error)) throw error
-    return { position, what: `the disk does not give it back: ${error.message}`, isUnreadable: true }
+    return { position, what: `the disk read failed: ${error.message}`, isUnreadable: true }
   }
 }
 

@@ -1,10 +1,10 @@
 /**
- * `checkpoint.json` of a partition: where a recovery starts.
+ * A partition's `checkpoint.json`, the starting point of recovery.
  *
- * When the file was written, everything below `recoveryOffset` was durable, and the segments had at least these sizes. All segments but the
- * last are sealed: their sizes are exact for ever. The file is replaced atomically, after the indexes and the producer snapshot of the same
- * offset are durable. It has a checksum, like every `jsonFile`: because of a flipped bit in a number a recovery could cut off acknowledged
- * records.
+ * When the file was written, all records below `recoveryOffset` were durable and the segments had at least the listed sizes. All segments
+ * but the last are sealed, so their sizes are exact and final. The file is replaced atomically, after the indexes and the producer snapshot
+ * for the same offset are durable. Like every `jsonFile` it has a checksum, because a flipped bit in a number could make recovery truncate
+ * acknowledged records.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { jsonFile, parseJsonFile, whyUnreadable } from './data-dir-files.ts'
@@ -12,17 +12,16 @@ import type { SegmentId } from './file-names.ts'
 
 export interface SegmentMark extends SegmentId {
   readonly sizeBytes: number
-  /** See `Segment`. Undefined: never. */
+  /** See `Segment.lateAppendMs`. Undefined if there was no late append. */
   readonly lateAppendMs?: number | undefined
 }
 
-/** What compaction has made of the log. */
 export interface CompactionState {
-  /** Below this offset only the newest record of each key is left. */
+  /** The log is compacted below this offset. */
   readonly cleanOffset: number
-  /** Offsets may be missing below this one; from here on there is no gap. */
+  /** Compaction gaps may exist below this offset. Offsets are contiguous from here on. */
   readonly sparseBelow: number
-  /** When the last tombstone below `cleanOffset` may go, wall clock; 0: there is none. */
+  /** Wall-clock time at which the last tombstone below `cleanOffset` becomes removable, or 0 if there is none. */
   readonly tombstonesUntilMs: number
 }
 
@@ -32,9 +31,9 @@ export interface Checkpoint {
   /** Records below this offset are deleted. */
   readonly logStartOffset: number
   readonly recoveryOffset: number
-  /** When the first batch of the active segment was appended, wall clock; 0 while it is empty. */
+  /** Wall-clock time of the first append to the active segment, or 0 while it is empty. */
   readonly activeSinceMs: number
-  /** In order of offset; the last is active. */
+  /** Sorted by offset. The last one is the active segment. */
   readonly segments: readonly SegmentMark[]
   readonly compaction: CompactionState
 }
@@ -44,19 +43,19 @@ export function serializeCheckpoint({ logStartOffset, recoveryOffset, activeSinc
     generation === 0 ? [baseOffset, sizeBytes] : [baseOffset, sizeBytes, generation],
   )
   const late = rest.segments.flatMap(({ baseOffset, lateAppendMs }) => (lateAppendMs === undefined ? [] : [[baseOffset, lateAppendMs]]))
-  // Left out while it says nothing: a checkpoint must fit on a disk that is nearly full.
+  // Omit the default state to keep the file small: a checkpoint must fit on a nearly full disk.
   const compaction = Object.values(rest.compaction).some((value) => value !== 0) ? rest.compaction : undefined
   return jsonFile({ logStartOffset, recoveryOffset, activeSinceMs, segments, ...(late.length > 0 && { late }), compaction })
 }
 
-/** Throws `CORRUPT_LOG` when it is not what `serializeCheckpoint` writes. */
+/** Throws `CORRUPT_LOG` if the content is not a valid checkpoint. */
 export function parseCheckpoint(content: Buffer, path: string): Checkpoint {
   const fields = parseJsonFile(content) ?? {}
   const { logStartOffset, recoveryOffset, activeSinceMs } = fields
   const late = parseLate(fields.late)
   const segments = Array.isArray(fields.segments) ? fields.segments.map((mark) => parseMark(mark, late)) : [undefined]
   const compaction = parseCompaction(fields.compaction ?? NEVER_COMPACTED)
-  const isSound =
+  const isValid =
     compaction !== undefined &&
     isCount(logStartOffset) &&
     isCount(recoveryOffset) &&
@@ -64,10 +63,10 @@ export function parseCheckpoint(content: Buffer, path: string): Checkpoint {
     segments.every(
       (mark, at) => mark !== undefined && mark.baseOffset > (segments[at - 1]?.baseOffset ?? -1) && mark.baseOffset <= recoveryOffset,
     )
-  if (!isSound) {
+  if (!isValid) {
     throw new TidemarkError(
       'CORRUPT_LOG',
-      `${path} ${whyUnreadable(content)}. Put it back from a backup, or move it away: then the whole log is checked at the next start, deleted records may come back, and what follows a damaged batch is lost`,
+      `${path} ${whyUnreadable(content)}. Restore it from a backup, or move it away. Without it the next start scans the whole log: deleted records may reappear, and records after a damaged batch are lost`,
     )
   }
   return { logStartOffset, recoveryOffset, activeSinceMs, segments: segments as SegmentMark[], compaction }

@@ -1,48 +1,48 @@
 /**
- * Keeps compaction from getting in the way. It reads and writes only so many bytes a second, and leaves the event loop to others after a
- * few milliseconds of work. All logs of a node share one pace, because one log is compacted at a time.
+ * Throttles compaction: limits the bytes read and written per second, and yields to the event loop every few milliseconds. All logs of a
+ * node share one throttle, because only one log is compacted at a time.
  */
 import { createDeferred } from '../runtime/deferred.ts'
 import type { Runtime } from '../runtime/runtime.ts'
 
-/** How long compaction works without a pause. */
-const TURN_MS = 2
-/** Shorter waits are added up until they are worth a timer. */
+/** How long compaction runs before it yields. */
+const TIME_SLICE_MS = 2
+/** Shorter delays accumulate instead of starting a timer. */
 const WAIT_MIN_MS = 10
 
 export class CompactionPace {
   readonly #runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #bytesPerMs: number
-  #turnStartMs = 0
-  /** From this time on everything spent so far is within the rate. */
-  #paidAtMs = 0
+  #sliceStartMs = 0
+  /** The time at which the bytes counted so far are within the rate limit. */
+  #throttledUntilMs = 0
 
-  /** `bytesPerSecond`: 0 for as fast as it goes. */
+  /** A `bytesPerSecond` of 0 means unlimited. */
   constructor(runtime: Pick<Runtime, 'clock' | 'timers'>, bytesPerSecond: number) {
     this.#runtime = runtime
     this.#bytesPerMs = bytesPerSecond === 0 ? Number.POSITIVE_INFINITY : bytesPerSecond / 1000
   }
 
-  /** True when `pause` is due. */
-  get isTurnOver(): boolean {
-    return this.#runtime.clock.monotonic() - this.#turnStartMs >= TURN_MS
+  /** Whether the caller should call `pause` now. */
+  get shouldYield(): boolean {
+    return this.#runtime.clock.monotonic() - this.#sliceStartMs >= TIME_SLICE_MS
   }
 
-  /** Gives the event loop a turn. Rejects with the signal's reason. */
+  /** Yields to the event loop. Rejects with the signal's reason if aborted. */
   async pause(signal: AbortSignal): Promise<void> {
     await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
-    this.#turnStartMs = this.#runtime.clock.monotonic()
+    this.#sliceStartMs = this.#runtime.clock.monotonic()
     signal.throwIfAborted()
   }
 
-  /** Counts bytes that were read or written, and waits until the rate allows more. Rejects at once with the signal's reason. */
+  /** Counts bytes read or written, and waits until the rate limit allows more. Rejects immediately with the signal's reason if aborted. */
   async spend(bytes: number, signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
     const nowMs = this.#runtime.clock.monotonic()
-    this.#paidAtMs = Math.max(this.#paidAtMs, nowMs) + bytes / this.#bytesPerMs
-    const waitMs = this.#paidAtMs - nowMs
+    this.#throttledUntilMs = Math.max(this.#throttledUntilMs, nowMs) + bytes / this.#bytesPerMs
+    const waitMs = this.#throttledUntilMs - nowMs
     if (waitMs >= WAIT_MIN_MS) await this.#wait(waitMs, signal)
-    else if (this.isTurnOver) await this.pause(signal)
+    else if (this.shouldYield) await this.pause(signal)
   }
 
   async #wait(delayMs: number, signal: AbortSignal): Promise<void> {
@@ -53,7 +53,7 @@ export class CompactionPace {
     await promise
     timer.cancel()
     signal.removeEventListener('abort', stop)
-    this.#turnStartMs = this.#runtime.clock.monotonic()
+    this.#sliceStartMs = this.#runtime.clock.monotonic()
     signal.throwIfAborted()
   }
 }

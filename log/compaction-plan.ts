@@ -1,10 +1,10 @@
-/** Which part of a log may be compacted, whether that is due, and in which groups of segments. */
+/** Plans a compaction: finds the cleanable range of a log, decides whether compaction is due, and groups the segments. */
 import { readMaxTimestamp } from '../protocol/batch-header.ts'
 import type { TopicConfig } from '../protocol/topic-config.ts'
 import type { CompactionState } from './checkpoint.ts'
 import { RELATIVE_OFFSET_MAX, type Segment } from './segment.ts'
 
-/** A sealed segment and where the next one begins. */
+/** A sealed segment and the base offset of its successor. */
 export interface SealedSegment {
   readonly segment: Segment
   readonly endOffset: number
@@ -12,11 +12,11 @@ export interface SealedSegment {
 
 /** The part of a log that may be compacted. */
 export interface Cleanable {
-  /** From the first segment of the log on. */
+  /** Starts with the first segment of the log. */
   readonly segments: readonly SealedSegment[]
-  /** Where the last of them ends. */
+  /** The end offset of the last of these segments. */
   readonly endOffset: number
-  /** Below this offset only the newest record of each key is left. */
+  /** The log is already compacted below this offset. */
   readonly cleanOffset: number
   readonly dirtyBytes: number
   readonly totalBytes: number
@@ -35,7 +35,7 @@ export async function findCleanable(
   const found: SealedSegment[] = []
   for (const [at, segment] of segments.slice(0, -1).entries()) {
     const endOffset = (segments[at + 1] as Segment).baseOffset
-    if (endOffset > highWatermark || (await isTooYoung(segment, config, nowMs))) break
+    if (endOffset > highWatermark || (await isWithinMinLag(segment, config, nowMs))) break
     found.push({ segment, endOffset })
   }
   const isDirty = ({ endOffset }: SealedSegment): boolean => endOffset > state.cleanOffset
@@ -48,19 +48,19 @@ export async function findCleanable(
   }
 }
 
-async function isTooYoung(segment: Segment, { minCompactionLagMs, indexIntervalBytes }: Lag, nowMs: number): Promise<boolean> {
+async function isWithinMinLag(segment: Segment, { minCompactionLagMs, indexIntervalBytes }: Lag, nowMs: number): Promise<boolean> {
   if (minCompactionLagMs === 0) return false
   if (segment.maxTimestamp === undefined) await segment.indexes(indexIntervalBytes)
   return nowMs - Math.max(segment.maxTimestamp ?? nowMs, segment.lateAppendMs) < minCompactionLagMs
 }
 
-/** The share of bytes that were written since the last compaction; 0 when there is nothing to do. */
+/** The fraction of cleanable bytes that have not been compacted yet. */
 export function dirtyRatioOf({ dirtyBytes, totalBytes }: Cleanable): number {
   return dirtyBytes === 0 ? 0 : dirtyBytes / totalBytes
 }
 
-/** Whether the oldest records that are not compacted yet have waited for longer than `max.compaction.lag.ms`. */
-export async function hasWaitedLong({ segments, cleanOffset }: Cleanable, config: TopicConfig, nowMs: number): Promise<boolean> {
+/** Whether the oldest dirty records are older than `max.compaction.lag.ms`. */
+export async function exceedsMaxLag({ segments, cleanOffset }: Cleanable, config: TopicConfig, nowMs: number): Promise<boolean> {
   const { maxCompactionLagMs, indexIntervalBytes } = config
   const first = segments.find(({ endOffset }) => endOffset > cleanOffset)
   if (maxCompactionLagMs === Number.POSITIVE_INFINITY || first === undefined) return false
@@ -70,10 +70,7 @@ export async function hasWaitedLong({ segments, cleanOffset }: Cleanable, config
   return batches !== undefined && nowMs - readMaxTimestamp(batches) > maxCompactionLagMs
 }
 
-/**
- * Groups neighbours below `endOffset`; each group becomes one segment. Together they are no larger than one segment may be, even before
- * compaction.
- */
+/** Groups adjacent segments below `endOffset`. Each group becomes one segment, and fits in one segment even if nothing is removed. */
 export function groupSegments(segments: readonly SealedSegment[], endOffset: number, segmentBytes: number): SealedSegment[][] {
   const groups: SealedSegment[][] = []
   let bytes = 0

@@ -1,28 +1,28 @@
 /**
- * Compaction of one log: only the newest record of each key stays.
+ * Compacts one log, keeping only the newest record of each key.
  *
  * ```
- * log start … clean … cleanOffset … dirty … end of what may be compacted … high watermark … active segment
+ * log start offset … clean … cleanOffset … dirty … end of the cleanable range … high watermark … active segment
  * ```
- * A pass notes the newest offset of each key in the dirty part. Then it rewrites the segments from the first on, without the superseded
- * records: a group of neighbours at a time, which replaces the old ones in the log before the next group is begun. Now the clean part ends
- * where the notes ended, and the next pass goes on from there. A pass that is interrupted by a stop, a crash or retention is begun again;
- * what it has replaced stays replaced.
  *
- * A record without a value, a tombstone, goes when its time has come. The pass that removes what the tombstone deletes sets that time.
- * Passes run from the start of the log, so nothing that a tombstone deletes outlives it.
+ * A pass maps each key in the dirty range to its newest offset, then rewrites the segments from the start of the log without the superseded
+ * records. Each group of adjacent segments is swapped into the log before the next group is rewritten. `cleanOffset` then advances to the
+ * end of the mapped range, where the next pass continues. A pass interrupted by a shutdown, a crash or retention starts over, but completed
+ * swaps remain in effect.
+ *
+ * A tombstone is removed after its delete horizon, which is set by the pass that removes the key's older records. Every pass starts at the
+ * beginning of the log, so a deleted record never outlives its tombstone.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { isCompacted } from '../protocol/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
-import { type CompactionCounts, type CompactionMeans, type CompactionParts, CompactionPass } from './compaction-pass.ts'
-import { type Cleanable, dirtyRatioOf, findCleanable, hasWaitedLong } from './compaction-plan.ts'
+import { type CompactionCounts, type CompactionLimits, type CompactionParts, CompactionPass } from './compaction-pass.ts'
+import { type Cleanable, dirtyRatioOf, findCleanable, exceedsMaxLag } from './compaction-plan.ts'
 import { asStorageError } from './directory-health.ts'
 
-export type { CompactionMeans } from './compaction-pass.ts'
+export type { CompactionLimits as CompactionMeans } from './compaction-pass.ts'
 
-/** What a compaction has done. */
-export type Compacted = Readonly<CompactionCounts>
+export type CompactionResult = Readonly<CompactionCounts>
 
 export class LogCompactor {
   readonly #parts: CompactionParts
@@ -35,79 +35,79 @@ export class LogCompactor {
     this.#parts = parts
   }
 
-  /** Damage that a compaction has met. The log is not compacted again until it is reopened. */
+  /** The corruption that a compaction found, if any. The log is not compacted again until it is reopened. */
   get failure(): TidemarkError | undefined {
     return this.#failure
   }
 
-  /** Offsets may be missing below this one. */
+  /** Compaction gaps may exist below this offset. */
   get sparseBelow(): number {
     return this.#parts.segments.compaction.sparseBelow
   }
 
   /**
-   * Notes that every replica has everything below `offset` on disk. Later tombstones stay: a replica that never saw them would keep what
-   * they delete.
+   * Records that all offsets below `offset` are durable on every replica. Later tombstones are retained, because a replica that missed them
+   * would keep the deleted records.
    */
-  replicated(offset: number): void {
+  setReplicatedOffset(offset: number): void {
     this.#replicatedBelow = offset
   }
 
-  /** The dirty ratio of the log below `highWatermark` when a compaction is due, else undefined. */
-  async need(highWatermark: number): Promise<number | undefined> {
+  /** Returns the dirty ratio below `highWatermark` if compaction is due, otherwise undefined. */
+  async dirtyRatioIfDue(highWatermark: number): Promise<number | undefined> {
     const { config, health, segments } = this.#parts
     const isPossible = this.#failure === undefined && !this.#stop.signal.aborted && health.failure === undefined && !health.isFull
     if (!isPossible || this.#running !== undefined || !isCompacted(config())) return undefined
     const { removalCount } = segments
-    return this.#guarded(() => this.#need(highWatermark)).catch((error: unknown) => {
-      // Retention has removed a segment that was being read.
+    return this.#guarded(() => this.#dirtyRatioIfDue(highWatermark)).catch((error: unknown) => {
+      // Retention removed a segment while it was being read.
       if (segments.removalCount !== removalCount) return undefined
       throw error
     })
   }
 
   /**
-   * Compacts everything that may be compacted now, however little. Throws `CORRUPT_LOG` for damage, `CANCELLED` when the log was changed or
-   * closed meanwhile, and `DISK_FULL`; the log is then as good as before.
+   * Compacts the whole cleanable range regardless of the dirty ratio. Throws `CORRUPT_LOG`, `DISK_FULL`, or `CANCELLED` if the log was
+   * changed or closed. A failure leaves the log consistent.
    */
-  run(highWatermark: number, means: CompactionMeans): Promise<Compacted> {
-    invariant(this.#running === undefined, 'a log is compacted once at a time')
-    const running = this.#guarded(() => this.#run(highWatermark, means)).finally(() => {
+  run(highWatermark: number, limits: CompactionLimits): Promise<CompactionResult> {
+    invariant(this.#running === undefined, 'only one compaction of a log runs at a time')
+    const running = this.#guarded(() => this.#run(highWatermark, limits)).finally(() => {
       this.#running = undefined
     })
     this.#running = running.catch(() => {})
     return running
   }
 
-  /** Stops a compaction that runs, and begins no other. Resolves when none runs any more. */
+  /** Aborts a running compaction and prevents new ones. Resolves once it has stopped. */
   async stop(): Promise<void> {
     this.#stop.abort(new TidemarkError('CANCELLED', `${this.#parts.directory} is being closed`))
     await this.#running
   }
 
-  async #need(highWatermark: number): Promise<number | undefined> {
+  async #dirtyRatioIfDue(highWatermark: number): Promise<number | undefined> {
     const { config, time, segments } = this.#parts
     const nowMs = time.atLeast() ?? 0
     const plan = await this.#plan(highWatermark)
     const dirtyRatio = dirtyRatioOf(plan)
     const { tombstonesUntilMs } = segments.compaction
-    const isDirty = dirtyRatio > 0 && (dirtyRatio >= config().minCleanableDirtyRatio || (await hasWaitedLong(plan, config(), nowMs)))
+    const isDirty = dirtyRatio > 0 && (dirtyRatio >= config().minCleanableDirtyRatio || (await exceedsMaxLag(plan, config(), nowMs)))
     const areTombstonesDue = tombstonesUntilMs > 0 && tombstonesUntilMs <= nowMs && plan.segments.length > 0
     return isDirty || areTombstonesDue ? dirtyRatio : undefined
   }
 
-  async #run(highWatermark: number, means: CompactionMeans): Promise<Compacted> {
+  async #run(highWatermark: number, limits: CompactionLimits): Promise<CompactionResult> {
     const { segments, writer, runtime, directory } = this.#parts
     const startedMs = runtime.clock.monotonic()
     const counts = { passCount: 0, removedCount: 0, readBytes: 0, writtenBytes: 0, unreadableCount: 0, tombstonesUntilMs: 0 }
     const bytesBefore = this.#sizeBytes()
-    // Segments that are sealed meanwhile wait for the next compaction.
+    // Segments sealed after this point are left for the next compaction.
     const first = await this.#plan(highWatermark)
     for (let plan = first; plan.segments.length > 0; plan = await this.#plan(first.endOffset)) {
       counts.tombstonesUntilMs = 0
       const pass = new CompactionPass(this.#parts, {
         plan,
-        means,
+        limits,
         replicatedBelow: this.#replicatedBelow,
         signal: this.#stop.signal,
         counts,

@@ -1,11 +1,11 @@
 /**
- * A data directory: its lock, its identity, its clean-shutdown mark and the logs in it.
+ * A data directory: its lock, identity, clean shutdown marker and partition logs.
  *
  * ```
- * <data>/lock.<n>                    who uses it
- * <data>/meta.properties.json        cluster id, node id, directory id, number of starts
- * <data>/clean-shutdown              only between a clean stop and the next start
- * <data>/topics/<topic>-<partition>/ one log each; see `directory-names.ts` for topics that differ only in case
+ * <data>/lock.<n>                    identifies the process using the directory
+ * <data>/meta.properties.json        cluster id, node id, directory id, start count
+ * <data>/clean-shutdown              exists only between a clean shutdown and the next start
+ * <data>/topics/<topic>-<partition>/ one per log; see `directory-names.ts` for topics that differ only in case
  * ```
  */
 import { TidemarkError } from '../protocol/errors.ts'
@@ -16,7 +16,7 @@ import type { DirectoryLock, Files, Runtime } from '../runtime/runtime.ts'
 import { ownTime, type SharedTime } from '../runtime/shared-time.ts'
 import { AppendDecompressor } from './append-decompressor.ts'
 import { BackgroundSync } from './background-sync.ts'
-import { guarded, inGroups, makeDurableDirectory } from './data-dir-files.ts'
+import { withStorageErrors, forEachConcurrently, makeDurableDirectory } from './data-dir-files.ts'
 import { DirectoryHealth } from './directory-health.ts'
 import { DirectoryNames } from './directory-names.ts'
 import { DirectoryOwner } from './directory-owner.ts'
@@ -34,33 +34,32 @@ import { beginAt, truncateOnDisk } from './truncation.ts'
 const LOCK_FILE = 'lock'
 const TOPICS_DIRECTORY = 'topics'
 
-/** Logs that are closed at the same time. */
+/** Number of logs closed concurrently. */
 const CONCURRENCY = 32
 
 const INDEX_CACHE_BYTES = 32 * 1024 * 1024
 
-/** How long the files of a deleted log stay when the setting of its topic is not known. */
+/** Delay before a deleted log's files are removed, if the topic's setting is not available. */
 const DELETE_DELAY_DEFAULT_MS = 60_000
 
 export interface DataDirOptions {
   readonly runtime: Runtime
-  /** The time by which records are old. Default: the own clock. */
+  /** The time source for record ages. Default: the local clock. */
   readonly time?: SharedTime
   readonly tailCacheBytes: number
   readonly openFilesMax: number
-  /** Nothing is appended while less space is free. */
+  /** Appends are rejected while free space is below this value. */
   readonly diskMinFreeBytes: number
-  /** Told of damage in a log. */
+  /** Called when corruption is found in a log. */
   readonly damaged?: (log: PartitionLog, error: TidemarkError) => void
 }
 
-/** Which log to open. */
 export interface LogOptions {
   readonly topic: string
   readonly topicId: string
   readonly partition: number
   readonly config: TopicConfig
-  /** The first offset of a log that does not exist yet. Default 0. */
+  /** The start offset if the log is newly created. Default: 0. */
   readonly beginAt?: number
 }
 
@@ -109,20 +108,20 @@ export class DataDir {
     })
   }
 
-  /** Locks the directory, made when absent. Throws `DATA_DIR_LOCKED` and `DATA_DIR_INVALID`. */
+  /** Creates the directory if necessary and locks it. Throws `DATA_DIR_LOCKED` or `DATA_DIR_INVALID`. */
   static async open(path: string, options: DataDirOptions): Promise<DataDir> {
     const { files } = options.runtime
-    const lock = await guarded(path, async () => {
+    const lock = await withStorageErrors(path, async () => {
       await makeDurableDirectory(files, `${path}/${TOPICS_DIRECTORY}`)
       return lockDataDir(files, path)
     })
     try {
-      return await guarded(path, async () => {
+      return await withStorageErrors(path, async () => {
         const openFilesMax = await openMaxOf(files, options.openFilesMax)
         const owner = await DirectoryOwner.open(path, options.runtime)
         const entries = await files.list(`${path}/${TOPICS_DIRECTORY}`)
         const dataDir = new DataDir(path, { ...options, openFilesMax }, lock, owner, entries)
-        await dataDir.#sweep(entries)
+        await dataDir.#removeDeleted(entries)
         return dataDir
       })
     } catch (error) {
@@ -148,8 +147,8 @@ export class DataDir {
   }
 
   /**
-   * Opens the log of a partition: creates it when absent, recovers it when present. Throws `DATA_DIR_INVALID` when the directory does not
-   * say whose it is, `CORRUPT_LOG` when durable data is damaged.
+   * Creates or recovers a partition's log. Throws `DATA_DIR_INVALID` if its directory has data but no `partition.json`, and `CORRUPT_LOG`
+   * if durable data is corrupt.
    */
   openLog(options: LogOptions): Promise<PartitionLog> {
     return this.#claimLog(options, this.#segmentParts())
@@ -157,23 +156,23 @@ export class DataDir {
 
   async #claimLog(options: LogOptions, segmentParts: SegmentParts): Promise<PartitionLog> {
     const name = partitionDirectoryName(options.topic, options.partition)
-    invariant(!this.#claimed.has(name), 'a log is opened once')
+    invariant(!this.#claimed.has(name), 'a log is not opened twice')
     this.#claimed.add(name)
     try {
-      const log = await guarded(this.#directoryOf(name), () => this.#openLog(options, segmentParts), this.#health)
+      const log = await withStorageErrors(this.#directoryOf(name), () => this.#openLog(options, segmentParts), this.#health)
       this.#logs.set(name, log)
       return log
     } catch (error) {
       this.#claimed.delete(name)
-      // No file descriptor was free. One will be when the caller tries again.
-      if (TidemarkError.is(error) && error.code === 'BUSY') void this.#pool.giveBack()
+      // Out of file descriptors. Close idle files so that the caller's retry can succeed.
+      if (TidemarkError.is(error) && error.code === 'BUSY') void this.#pool.closeIdleFiles()
       throw error
     }
   }
 
   /**
-   * Removes every batch that reaches `offset`, durably. Closes `log` and returns a new one on what is left. When truncating fails, that is
-   * all of it, and `failure` says why. Throws like `openLog` when the new log cannot be opened; `openLog` may then try again.
+   * Durably removes every batch that ends at or above `offset`. Closes `log` and returns a reopened log. If truncation fails, the reopened
+   * log is not truncated and `failure` is set. Throws like `openLog` if reopening fails; the caller may then retry with `openLog`.
    */
   async truncateLog(
     log: PartitionLog,
@@ -185,8 +184,8 @@ export class DataDir {
     let failure: TidemarkError | undefined
     try {
       await log.close()
-      this.#health.checkTrusted()
-      await guarded(log.directory, () => truncateOnDisk(segmentParts, log.directory, offset))
+      this.#health.checkNotFailed()
+      await withStorageErrors(log.directory, () => truncateOnDisk(segmentParts, log.directory, offset))
     } catch (error) {
       failure = TidemarkError.from(error)
     }
@@ -195,7 +194,7 @@ export class DataDir {
     return { log: await this.#claimLog(log, segmentParts), failure }
   }
 
-  /** Deletes the log of a partition, even one that could not be opened, and begins an empty one at `offset`. */
+  /** Deletes a partition's log, even one that could not be opened, and creates an empty log that starts at `offset`. */
   async resetLog(options: LogOptions, offset: number): Promise<PartitionLog> {
     await this.deleteLog(options.topic, options.partition)
     return this.openLog({ ...options, beginAt: offset })
@@ -217,7 +216,7 @@ export class DataDir {
     const { indexIntervalBytes } = config
     const recovered = await recoverLog(segmentParts, { directory, indexIntervalBytes, nowMs: this.#time.atMost(), log, isClean })
     for (const stray of recovered.strays) await this.#trash.removeNow(stray)
-    // A process that was killed may have left names that only the kernel knows.
+    // A killed process may have left directory entries that exist only in the page cache.
     if (!isClean) await files.syncDirectory(directory)
     const parts = {
       ...segmentParts,
@@ -234,7 +233,8 @@ export class DataDir {
   }
 
   /**
-   * Deletes a log for good. When this resolves, the directory is renamed, durably; its files go after `file.delete.delay.ms` of the topic.
+   * Permanently deletes a log. Resolves once its directory is durably renamed. The files are removed after the topic's
+   * `file.delete.delay.ms`.
    */
   async deleteLog(topic: string, partition: number): Promise<void> {
     const name = partitionDirectoryName(topic, partition)
@@ -248,7 +248,7 @@ export class DataDir {
     const label = encodeUuid(this.#runtime.random.bytes(6))
     const delayMs = this.#health.isFull ? 0 : (log?.config.fileDeleteDelayMs ?? DELETE_DELAY_DEFAULT_MS)
     try {
-      await guarded(topics, () =>
+      await withStorageErrors(topics, () =>
         this.#names.use(topic, partition, async (location) => {
           await this.#trash.remove(location.path, `${topics}/${asideName(location.name, label, DELETED_SUFFIX)}`, delayMs)
           await this.#runtime.files.syncDirectory(topics)
@@ -259,12 +259,12 @@ export class DataDir {
     }
   }
 
-  /** The logs on disk, open or not. Directories that are not those of a log are left out, with a line in the node's log. */
+  /** Lists the logs on disk, open or not. Skips other directories, and logs an error for unreadable ones. */
   presentLogs(): Promise<PresentLog[]> {
     return findPresentLogs(this.#runtime, `${this.path}/${TOPICS_DIRECTORY}`)
   }
 
-  /** Flushes and closes every log, then marks the clean shutdown, then releases the lock. */
+  /** Flushes and closes every log, writes the clean shutdown marker, and releases the lock. */
   close(): Promise<void> {
     this.#closing ??= this.#close()
     return this.#closing
@@ -274,20 +274,20 @@ export class DataDir {
     const failures: unknown[] = []
     const note = (error: unknown): void => void failures.push(error)
     await this.#background.close()
-    await inGroups([...this.#logs.values()], CONCURRENCY, (log) => log.close().catch(note))
+    await forEachConcurrently([...this.#logs.values()], CONCURRENCY, (log) => log.close().catch(note))
     await this.#trash.close()
     await this.#pool.close()
-    // A start that gave up before it opened the logs has not made durable what an unclean stop left to the kernel.
-    const isSound = this.owner.wasCleanShutdown || !this.#hadLogs || this.#logs.size > 0
-    if (this.#health.failure === undefined && failures.length === 0 && isSound) {
-      await this.owner.leaveClean().catch(note)
+    // If startup failed before the logs were opened, data from an earlier unclean shutdown may still be only in the page cache.
+    const isRecovered = this.owner.wasCleanShutdown || !this.#hadLogs || this.#logs.size > 0
+    if (this.#health.failure === undefined && failures.length === 0 && isRecovered) {
+      await this.owner.markCleanShutdown().catch(note)
     }
     await this.#lock.release()
     if (failures.length > 0) throw failures[0]
   }
 
-  /** Removes what the last process had deleted, but not removed yet. */
-  async #sweep(entries: readonly string[]): Promise<void> {
+  /** Removes deleted directories left by the previous process. */
+  async #removeDeleted(entries: readonly string[]): Promise<void> {
     const { files } = this.#runtime
     const topics = `${this.path}/${TOPICS_DIRECTORY}`
     for (const name of entries) {

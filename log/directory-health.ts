@@ -1,52 +1,52 @@
 /**
- * Whether a data directory can be written to and trusted.
+ * Tracks whether a data directory is writable. It has three states:
  *
- * - Sound: everything works.
- * - Full: appends are refused with `DISK_FULL`; reading and deleting go on. This ends by itself when space returns. The node tells the
- *   cluster (`missingBytes`), which lets nodes with room lead.
- * - Failed, for good: a write or a sync failed. The kernel may have dropped pages that it had accepted, so nothing is retried and nothing
- *   more is written. What was durable can still be read.
+ * - Healthy.
+ * - Full: appends fail with `DISK_FULL`, while reads and deletions continue. The state clears when space is freed. The node reports
+ *   `missingBytes` to the controller, which moves leadership to nodes with free space.
+ * - Failed, permanently: a write or fsync failed. The kernel may have dropped dirty pages, so nothing is retried or written again. Durable
+ *   data can still be read.
  *
- * Two errors say nothing about the directory. Without a free file descriptor only the work that has to open a file is refused, with `BUSY`.
- * A file that cannot be read counts as damage to that file (`isUnreadable`).
+ * Two errors do not change the state. Running out of file descriptors fails only the operations that open a file, with `BUSY`. A read error
+ * counts as corruption of that one file (`isUnreadable`).
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { formatSize } from '../protocol/units.ts'
 import { type Files, isOutOfFiles, type Runtime } from '../runtime/runtime.ts'
 
-/** How often the free space is checked, while the disk is full and while the directory is written to. */
+/** Interval between free space checks while the directory is full or being written. */
 const CHECK_EVERY_MS = 1000
 
 const MiB = 1024 * 1024
 
-/** A full disk takes writes again when so much more than the reserve is free, or half the reserve if that is more. */
+/** Writes resume when free space exceeds the reserve by this much, or by half the reserve if that is larger. */
 const RESUME_BYTES_MIN = 4 * MiB
 
 /**
- * The cluster hears of a write that found no space for at least so long. When a quota or the inodes are used up, the free space does not
- * show it.
+ * Minimum time for which a write that ran out of space is reported to the controller. Free space does not reveal an exhausted disk quota or
+ * inode table.
  */
-const TOLD_MS = 10_000
+const REPORT_FULL_MS = 10_000
 
-/** The pause between two attempts to open a directory that has to be synced. */
-const OPEN_AGAIN_MS = 100
+/** Delay between attempts to open a directory for fsync. */
+const OPEN_RETRY_MS = 100
 
 export class DirectoryHealth {
   readonly #path: string
   readonly #runtime: Runtime
   readonly #files: Files
   readonly #minFreeBytes: number
-  /** A full disk takes writes again when so much space is free. */
+  /** The free space at which writes resume after the disk was full. */
   readonly #resumeBytes: number
   readonly #onFailure: (error: TidemarkError) => void
   #failure: TidemarkError | undefined
   #full: TidemarkError | undefined
-  /** As last checked; 0 when a write has found no space since. */
+  /** The result of the last check, or 0 if a write has run out of space since. */
   #freeBytes = 0
-  #tellsUntilMs = Number.NEGATIVE_INFINITY
+  #reportFullUntilMs = Number.NEGATIVE_INFINITY
   #nextCheckMs = 0
   #isChecking = false
-  /** Of all syncs so far. For metrics. */
+  /** Cumulative fsync statistics, for metrics. */
   syncCount = 0
   syncTotalMs = 0
   syncMaxMs = 0
@@ -60,7 +60,7 @@ export class DirectoryHealth {
     this.#onFailure = onFailure
   }
 
-  /** Why the directory was taken out of service. */
+  /** The error that marked the directory as failed, if any. */
   get failure(): TidemarkError | undefined {
     return this.#failure
   }
@@ -69,36 +69,38 @@ export class DirectoryHealth {
     return this.#full !== undefined
   }
 
-  /** What is wrong with the directory now, for health checks. Asking checks the free space, as writing does. */
-  get trouble(): TidemarkError | undefined {
-    if (this.#full !== undefined) this.#checkSpaceSometimes()
+  /** The current failure or disk-full error, for health checks. May start a free space check. */
+  get error(): TidemarkError | undefined {
+    if (this.#full !== undefined) this.#checkSpaceIfDue()
     return this.#failure ?? this.#full
   }
 
-  /** How many bytes must become free before appends are accepted again. Undefined while there is room. Asking checks the free space. */
+  /** Bytes that must be freed before appends resume, or undefined if there is enough space. May start a free space check. */
   get missingBytes(): number | undefined {
-    this.#checkSpaceSometimes()
-    if (this.#full === undefined && this.#runtime.clock.monotonic() >= this.#tellsUntilMs) return undefined
+    this.#checkSpaceIfDue()
+    if (this.#full === undefined && this.#runtime.clock.monotonic() >= this.#reportFullUntilMs) return undefined
     return Math.max(1, this.#resumeBytes - this.#freeBytes)
   }
 
-  /** Throws when nothing may be appended now. */
+  /** Throws if the directory is failed or full. */
   checkWritable(): void {
     if (this.#failure !== undefined) throw this.#failure
-    this.#checkSpaceSometimes()
+    this.#checkSpaceIfDue()
     if (this.#full !== undefined) throw this.#full
   }
 
-  /** Throws when the directory has failed. */
-  checkTrusted(): void {
+  checkNotFailed(): void {
     if (this.#failure !== undefined) throw this.#failure
   }
 
-  /** Throws `DISK_FULL` when `bytes` more would use up the space that is kept free. */
-  async checkRoom(bytes: number): Promise<void> {
+  /** Throws `DISK_FULL` if writing `bytes` would reduce free space below the reserve. */
+  async checkFreeSpace(bytes: number): Promise<void> {
     const freeBytes = await this.#files.freeBytes(this.#path)
     if (freeBytes - bytes >= this.#minFreeBytes) return
-    throw this.#fullError(`${this.#path} has ${freeBytes} bytes left, ${bytes} are needed and ${this.#minFreeBytes} kept free`, undefined)
+    throw this.#fullError(
+      `${this.#path} has ${freeBytes} bytes free, but ${bytes} are needed and ${this.#minFreeBytes} are reserved`,
+      undefined,
+    )
   }
 
   fail(what: string, cause: unknown): void {
@@ -109,54 +111,57 @@ export class DirectoryHealth {
     this.#onFailure(this.#failure)
   }
 
-  /** Notes that a write found no space. Returns the error for the appends that are taken back. */
-  full(cause: unknown): TidemarkError {
+  /** Records that a write ran out of space. Returns the error for the appends that are rolled back. */
+  markFull(cause: unknown): TidemarkError {
     const nowMs = this.#runtime.clock.monotonic()
     if (this.#full === undefined) this.#runtime.log.warn('disk.full', { path: this.#path, freeBytes: 0, missingBytes: this.#resumeBytes })
     this.#full ??= this.#fullError(`${this.#path} has no space left`, cause)
     this.#freeBytes = 0
     this.#nextCheckMs = nowMs + CHECK_EVERY_MS
-    this.#tellsUntilMs = nowMs + TOLD_MS
+    this.#reportFullUntilMs = nowMs + REPORT_FULL_MS
     return this.#full
   }
 
-  /** Makes names durable that decide which other files count. When that fails, nobody knows which ones do, so the directory fails. */
-  async syncNames(directory: string): Promise<void> {
+  /**
+   * Syncs a directory after a rename that determines which files belong to a log. If the fsync fails, that set of files is unknown, so the
+   * data directory is marked as failed.
+   */
+  async syncDirectory(directory: string): Promise<void> {
     try {
       await this.#files.syncDirectory(directory)
     } catch (error) {
       if (!isOutOfFiles(error)) {
-        this.fail(`${directory}: syncing names failed`, error)
+        this.fail(`${directory}: syncing the directory failed`, error)
         throw error
       }
-      // The directory was not opened, so the disk was not asked yet.
-      await new Promise<void>((resolve) => void this.#runtime.timers.after(OPEN_AGAIN_MS, resolve))
-      await this.syncNames(directory)
+      // The open failed before any fsync was attempted, so a retry is safe.
+      await new Promise<void>((resolve) => void this.#runtime.timers.after(OPEN_RETRY_MS, resolve))
+      await this.syncDirectory(directory)
     }
   }
 
-  syncTook(ms: number): void {
+  recordSync(ms: number): void {
     this.syncCount++
     this.syncTotalMs += ms
     this.syncMaxMs = Math.max(this.syncMaxMs, ms)
   }
 
-  /** Starts a check in the background when one is due. Until it ends the last result counts. */
-  #checkSpaceSometimes(): void {
+  /** Starts a background check if one is due. The previous result applies until it completes. */
+  #checkSpaceIfDue(): void {
     const nowMs = this.#runtime.clock.monotonic()
     if (this.#isChecking || nowMs < this.#nextCheckMs) return
     this.#isChecking = true
     this.#nextCheckMs = nowMs + CHECK_EVERY_MS
     this.#files.freeBytes(this.#path).then(
-      (freeBytes) => this.#sawFreeBytes(freeBytes),
-      // When the free space is not known, appends go on. A write will find out.
+      (freeBytes) => this.#updateFreeBytes(freeBytes),
+      // If free space cannot be determined, keep accepting appends. A write will detect a full disk.
       () => {
         this.#isChecking = false
       },
     )
   }
 
-  #sawFreeBytes(freeBytes: number): void {
+  #updateFreeBytes(freeBytes: number): void {
     this.#isChecking = false
     this.#freeBytes = freeBytes
     const wasFull = this.#full !== undefined
@@ -168,8 +173,8 @@ export class DirectoryHealth {
     const missingBytes = this.#resumeBytes - freeBytes
     const left = formatSize(Math.floor(freeBytes / MiB) * MiB)
     const missing = formatSize(Math.ceil(missingBytes / MiB) * MiB)
-    const limit = `limits.disk_min_free keeps ${formatSize(this.#minFreeBytes)}`
-    this.#full = this.#fullError(`${this.#path} has ${left} left, ${limit}; ${missing} more have to be free`, this.#full?.cause)
+    const limit = `limits.disk_min_free reserves ${formatSize(this.#minFreeBytes)}`
+    this.#full = this.#fullError(`${this.#path} has ${left} left, ${limit}; free ${missing} more to resume writes`, this.#full?.cause)
     if (!wasFull) this.#runtime.log.warn('disk.full', { path: this.#path, freeBytes, missingBytes })
   }
 
@@ -178,7 +183,7 @@ export class DirectoryHealth {
   }
 }
 
-/** No space, or no quota. */
+/** Whether a write failed because the disk or the disk quota is full. */
 export function isDiskFull(error: unknown): boolean {
   return error instanceof Error && 'code' in error && (error.code === 'ENOSPC' || error.code === 'EDQUOT') && !isSyncFailed(error)
 }
@@ -188,26 +193,26 @@ export function outOfFiles(cause: unknown, directory: string): TidemarkError {
   return new TidemarkError('BUSY', message, { cause, retryAfterMs: CHECK_EVERY_MS, outcome: 'failed' })
 }
 
-/** True when the device is at fault, not the request. */
+/** Whether the error indicates a device failure rather than a bad request. */
 export function isDiskBroken(error: unknown): boolean {
   if (!(error instanceof Error && 'code' in error)) return false
   return error.code === 'EIO' || error.code === 'EROFS' || error.code === 'ENXIO' || isSyncFailed(error)
 }
 
 /**
- * For errors of a read: the disk does not give the bytes back. Like a flipped bit this is damage to one file. It says nothing about other
- * files, or about writes.
+ * Whether a read failed with an I/O error. Like a flipped bit, this counts as corruption of one file and does not affect other files or
+ * writes.
  */
 export function isUnreadable(error: unknown): error is Error {
   return error instanceof Error && 'code' in error && error.code === 'EIO'
 }
 
-/** After a failed sync the pages that the kernel had accepted may be gone, whatever the reason. Syncing again would prove nothing. */
+/** After any failed fsync the kernel may have dropped the dirty pages, so a successful retry would not prove durability. */
 function isSyncFailed(error: Error): boolean {
   return 'syscall' in error && (error.syscall === 'fdatasync' || error.syscall === 'fsync')
 }
 
-/** Turns a system error into a `TidemarkError`. Other errors stay as they are. */
+/** Converts a system error to a `TidemarkError`. Returns other errors unchanged. */
 export function asStorageError(error: unknown, directory: string): unknown {
   if (TidemarkError.is(error) || !(error instanceof Error && 'code' in error)) return error
   if (isOutOfFiles(error)) return outOfFiles(error, directory)

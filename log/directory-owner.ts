@@ -1,4 +1,4 @@
-/** Whose a data directory is, and how its last owner left it: two small files, of which the second is only there after a clean shutdown. */
+/** Manages a data directory's identity file and its clean shutdown marker. */
 import { isDeepStrictEqual } from 'node:util'
 import { TidemarkError } from '../protocol/errors.ts'
 import { encodeUuid, isUuid } from '../protocol/ids.ts'
@@ -6,24 +6,26 @@ import { readSmallFile, writeFileAtomic } from '../runtime/atomic-file.ts'
 import { invariant } from '../runtime/invariant.ts'
 import type { Files, Runtime } from '../runtime/runtime.ts'
 import { Semaphore } from '../runtime/semaphore.ts'
-import { guarded, jsonFile, parseJsonFile, whyUnreadable } from './data-dir-files.ts'
+import { withStorageErrors, jsonFile, parseJsonFile, whyUnreadable } from './data-dir-files.ts'
 
 const IDENTITY_FILE = 'meta.properties.json'
 const CLEAN_SHUTDOWN_FILE = 'clean-shutdown'
 
 export interface DataDirIdentity {
-  /** Empty until the node has been in a cluster. */
+  /** Empty until the node has joined a cluster. */
   readonly clusterId: string
   readonly nodeId: number
-  /** Drawn when the directory is new, so a wiped disk is another directory. */
+  /** Generated randomly for a new directory, so a wiped disk gets a different id. */
   readonly directoryId: string
-  /** How often a node has started on it. */
+  /** Number of times a node has started with this directory. */
   readonly starts: number
-  /** The directory of which this one was an older copy, until that was found out. Empty: none. */
+  /** The previous directory id, if this directory was found to be an outdated copy and got a new id. Otherwise empty. */
   readonly imageOf: string
-  /** When the directory was new, wall clock; 0: not known. */
+  /** Wall-clock creation time, or 0 if unknown. */
   readonly madeAtMs: number
-  /** A controller of another cluster that has a node with this id, on another disk, as `host:port`. Empty: none is known. */
+  /**
+   * The `host:port` of a controller of another cluster that has this node id registered with a different directory. Empty if none is known.
+   */
   readonly claimedBy: string
 }
 
@@ -31,13 +33,13 @@ export class DirectoryOwner {
   readonly #path: string
   readonly #runtime: Pick<Runtime, 'files' | 'random' | 'clock'>
   #identity: DataDirIdentity | undefined
-  /** One change after the other: each begins with what the one before it has written. */
+  /** Serializes identity updates, so that each one starts from the result of the previous one. */
   readonly #changing = new Semaphore(1)
-  /** The last process that used the directory stopped in order. */
+  /** Whether the previous process shut down cleanly. */
   readonly wasCleanShutdown: boolean
-  /** The node epoch under which the directory was closed cleanly; 0 after an unclean stop. */
+  /** The node epoch at the last clean shutdown, or 0 after an unclean shutdown. */
   readonly cleanShutdownEpoch: number
-  /** The epoch of the node that uses the directory; until it has one, that of the last clean shutdown. The next clean shutdown notes it. */
+  /** The current node epoch, which the next clean shutdown records. Equals `cleanShutdownEpoch` until the node registers. */
   nodeEpoch: number
 
   private constructor(
@@ -52,7 +54,7 @@ export class DirectoryOwner {
     this.cleanShutdownEpoch = this.nodeEpoch = last.nodeEpoch
   }
 
-  /** Reads both files and removes the mark of a clean shutdown. Throws `DATA_DIR_INVALID`; then nothing was changed. */
+  /** Reads both files and removes the clean shutdown marker. Throws `DATA_DIR_INVALID` without changing anything. */
   static async open(path: string, runtime: Pick<Runtime, 'files' | 'random' | 'clock'>): Promise<DirectoryOwner> {
     const identity = await readIdentity(runtime.files, path)
     return new DirectoryOwner(path, runtime, { ...(await takeCleanShutdown(runtime.files, path)), identity })
@@ -64,44 +66,44 @@ export class DirectoryOwner {
   }
 
   /**
-   * Makes the directory that of node `nodeId`. A new one gets an id; one that belongs to another node is refused with `DATA_DIR_INVALID`.
-   * Counts the start, durably: an older copy of the directory has a lower count.
+   * Assigns the directory to node `nodeId`, generating a directory id if it is new. Throws `DATA_DIR_INVALID` if it belongs to another
+   * node. Durably increments the start count, so that an older copy of the directory can be detected by its lower count.
    */
   async claim(nodeId: number): Promise<DataDirIdentity> {
-    return this.#change((present = this.#newIdentity(nodeId)) => {
-      if (present.nodeId === nodeId) return { ...present, starts: present.starts + 1 }
+    return this.#change((current = this.#newIdentity(nodeId)) => {
+      if (current.nodeId === nodeId) return { ...current, starts: current.starts + 1 }
       throw new TidemarkError(
         'DATA_DIR_INVALID',
-        `${this.#path} belongs to node ${present.nodeId} of cluster ${present.clusterId || '(none yet)'}, not to node ${nodeId}`,
+        `${this.#path} belongs to node ${current.nodeId} of cluster ${current.clusterId || '(none yet)'}, not to node ${nodeId}`,
       )
     })
   }
 
-  /** Makes the claimed directory part of a cluster. Throws `DATA_DIR_INVALID` when it belongs to another. */
+  /** Records the cluster id. Throws `DATA_DIR_INVALID` if the directory belongs to another cluster. */
   async joinCluster(clusterId: string): Promise<void> {
-    await this.#changeClaimed((present) => {
-      if (present.clusterId === '' || present.clusterId === clusterId) return { ...present, clusterId }
-      throw new TidemarkError('DATA_DIR_INVALID', `${this.#path} belongs to cluster ${present.clusterId}, and this is cluster ${clusterId}`)
+    await this.#changeClaimed((current) => {
+      if (current.clusterId === '' || current.clusterId === clusterId) return { ...current, clusterId }
+      throw new TidemarkError('DATA_DIR_INVALID', `${this.#path} belongs to cluster ${current.clusterId}, not to cluster ${clusterId}`)
     })
   }
 
-  /** Gives the directory a new id, because it is an older copy of itself: it lacks what its node has acknowledged since. */
+  /** Generates a new directory id. Used when the directory is an outdated copy that lacks data its node has acknowledged. */
   async renew(): Promise<void> {
-    await this.#changeClaimed((present) => ({ ...present, directoryId: this.#newId(), imageOf: present.directoryId }))
+    await this.#changeClaimed((current) => ({ ...current, directoryId: this.#newId(), imageOf: current.directoryId }))
   }
 
-  /** Notes that another cluster has a node with this id too. Its controller at `address` said so. */
+  /** Records that the controller at `address` reported a node with this id in another cluster. */
   async noteClaim(address: string): Promise<void> {
-    await this.#changeClaimed((present) => ({ ...present, claimedBy: address }))
+    await this.#changeClaimed((current) => ({ ...current, claimedBy: address }))
   }
 
-  /** Makes the directory part of no cluster, as when it was new. */
+  /** Clears the cluster id, so that the directory can join any cluster. */
   leaveCluster(): Promise<DataDirIdentity> {
-    return this.#changeClaimed((present) => ({ ...present, clusterId: '', claimedBy: '' }))
+    return this.#changeClaimed((current) => ({ ...current, clusterId: '', claimedBy: '' }))
   }
 
-  /** Marks the clean shutdown. Everything in the directory is durable, and nothing is changed after this. */
-  leaveClean(): Promise<void> {
+  /** Writes the clean shutdown marker. All data must be durable, and nothing may be written afterwards. */
+  markCleanShutdown(): Promise<void> {
     return markCleanShutdown(this.#runtime.files, this.#path, this.nodeEpoch)
   }
 
@@ -114,20 +116,20 @@ export class DirectoryOwner {
     return encodeUuid(this.#runtime.random.bytes(16))
   }
 
-  #changeClaimed(change: (present: DataDirIdentity) => DataDirIdentity): Promise<DataDirIdentity> {
-    return this.#change((present) => {
-      invariant(present !== undefined, 'a directory is claimed before anybody knows of it')
-      return change(present)
+  #changeClaimed(change: (current: DataDirIdentity) => DataDirIdentity): Promise<DataDirIdentity> {
+    return this.#change((current) => {
+      invariant(current !== undefined, 'a directory is claimed before its identity is updated')
+      return change(current)
     })
   }
 
-  /** Writes what `change` makes of the present identity, unless that is the same. What `change` throws leaves everything as it is. */
-  async #change(change: (present: DataDirIdentity | undefined) => DataDirIdentity): Promise<DataDirIdentity> {
+  /** Applies `change` to the identity and writes the result if it differs. If `change` throws, nothing is modified. */
+  async #change(change: (current: DataDirIdentity | undefined) => DataDirIdentity): Promise<DataDirIdentity> {
     await this.#changing.acquire()
     try {
       const identity = change(this.#identity)
       if (!isDeepStrictEqual(identity, this.#identity))
-        await guarded(this.#path, () => writeIdentity(this.#runtime.files, this.#path, identity))
+        await withStorageErrors(this.#path, () => writeIdentity(this.#runtime.files, this.#path, identity))
       this.#identity = identity
       return identity
     } finally {
@@ -142,7 +144,7 @@ export async function readIdentity(files: Files, directory: string): Promise<Dat
   const content = await readSmallFile(files, path)
   if (content === undefined) return undefined
   const { clusterId, nodeId, directoryId, starts = 0, imageOf = '', madeAtMs = 0, claimedBy = '' } = parseJsonFile(content) ?? {}
-  const isSound =
+  const isValid =
     typeof clusterId === 'string' &&
     (clusterId === '' || isUuid(clusterId)) &&
     typeof directoryId === 'string' &&
@@ -152,7 +154,7 @@ export async function readIdentity(files: Files, directory: string): Promise<Dat
     typeof imageOf === 'string' &&
     typeof madeAtMs === 'number' &&
     typeof claimedBy === 'string'
-  if (!isSound) throw new TidemarkError('DATA_DIR_INVALID', `${path} ${whyUnreadable(content)}`)
+  if (!isValid) throw new TidemarkError('DATA_DIR_INVALID', `${path} ${whyUnreadable(content)}`)
   return { clusterId, nodeId, directoryId, starts, imageOf, madeAtMs, claimedBy }
 }
 
@@ -161,8 +163,8 @@ export async function writeIdentity(files: Files, directory: string, identity: D
 }
 
 /**
- * Reads how the directory was left, and removes the mark of a clean shutdown. The mark is gone, durably, before the first write, so that an
- * unclean end never looks clean.
+ * Reads and removes the clean shutdown marker. The removal is durable before the first write, so that a crash is never mistaken for a clean
+ * shutdown.
  */
 export async function takeCleanShutdown(
   files: Files,
@@ -172,7 +174,7 @@ export async function takeCleanShutdown(
   const content = await readSmallFile(files, path)
   await files.remove(path)
   await files.syncDirectory(directory)
-  // A mark that cannot be read has epoch 0: no replica counts as complete, as after an unclean stop.
+  // An unreadable marker yields epoch 0, so that no replica is assumed to be complete, as after an unclean shutdown.
   const { nodeEpoch } = (content && parseJsonFile(content)) ?? {}
   return { wasClean: content !== undefined, nodeEpoch: Number.isSafeInteger(nodeEpoch) ? (nodeEpoch as number) : 0 }
 }

@@ -1,8 +1,8 @@
 /**
- * Reads the files of a log that nobody has open, for `tidemark log dump`. Never writes, and goes on after a wrong checksum. It ends at a
- * place where no batch can be, and reports that.
+ * Reads the files of a closed log for `tidemark log dump`. It never writes. It continues past a wrong checksum, but stops and reports
+ * corruption where no batch can be parsed.
  */
-import { type BatchHeader, isChecksumRight, readBatchHeader } from '../protocol/batch-header.ts'
+import { type BatchHeader, isChecksumValid, readBatchHeader } from '../protocol/batch-header.ts'
 import type { FileHandle, Files } from '../runtime/runtime.ts'
 import { batchChunks, type Damage } from './batch-walk.ts'
 
@@ -12,13 +12,14 @@ export type DumpedItem =
       readonly position: number
       readonly header: BatchHeader
       readonly isChecksumRight: boolean
-      /** The whole batch, in a buffer of its own. */
+      /** A copy of the whole batch. */
       readonly batch: Buffer
     }
   | ({ readonly kind: 'damage' } & Damage)
 
 /**
- * The batches of a `.log` file in order, from byte `position` on, where a batch must begin. Throws what `Files` throws, such as `ENOENT`.
+ * Yields the batches of a `.log` file, starting at byte `position`, which must be a batch boundary. Propagates file errors such as
+ * `ENOENT`.
  */
 export async function* dumpSegment(files: Files, path: string, position = 0): AsyncGenerator<DumpedItem> {
   const handle = await files.open(path, 'read')
@@ -47,7 +48,7 @@ async function* dumpOpen(handle: FileHandle, from: number, fileBytes: number): A
 
 function readItem(batch: Buffer, position: number): DumpedItem {
   try {
-    return { kind: 'batch', position, header: readBatchHeader(batch), isChecksumRight: isChecksumRight(batch), batch }
+    return { kind: 'batch', position, header: readBatchHeader(batch), isChecksumRight: isChecksumValid(batch), batch }
   } catch (error) {
     return { kind: 'damage', position, what: error instanceof Error ? error.message : String(error) }
   }

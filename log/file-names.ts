@@ -9,49 +9,48 @@ export const SNAPSHOT_SUFFIX = '.snapshot'
 export const CLEANED_SUFFIX = '.cleaned'
 /** A deleted file that may still be read. It is removed later, or at the next start. */
 export const DELETED_SUFFIX = '.deleted'
-/** The directory of an earlier topic with the same name. */
+/** The directory of an earlier topic with the same name, which is kept under a new name. */
 export const STRAY_SUFFIX = '.stray'
 
-/** Names are cut to this length before a label and a suffix are added, so that they stay legal. */
+/** Names are shortened to this length before a label and suffix are added, to stay within the file name limit. */
 const ASIDE_NAME_MAX_LENGTH = 200
 
-/** The new name of a directory that has to make room. `label` tells it from others that had the same name. */
+/** The name to which a deleted or stray directory is renamed. `label` distinguishes it from earlier directories with the same name. */
 export function asideName(name: string, label: string, suffix: string): string {
   return `${name.slice(0, ASIDE_NAME_MAX_LENGTH)}.${label}${suffix}`
 }
 
-/** The files of a segment. The indexes can be rebuilt from the first. */
+/** The files of a segment. The indexes can be rebuilt from the `.log` file. */
 export const SEGMENT_SUFFIXES: readonly string[] = [LOG_SUFFIX, OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX]
 
 export const PARTITION_FILE = 'partition.json'
 export const CHECKPOINT_FILE = 'checkpoint.json'
 export const LEADER_EPOCHS_FILE = 'leader-epoch-checkpoint'
 
-/** An offset with twenty digits and a suffix. Such names sort like their offsets. */
+/** The offset is padded to 20 digits, so that names sort by offset. */
 export function offsetName(offset: number, suffix: string): string {
   return `${String(offset).padStart(20, '0')}${suffix}`
 }
 
-/** The offset in a name that `offsetName` made. Undefined for other names. */
+/** The inverse of `offsetName`. Returns undefined for other names. */
 export function offsetOfName(name: string, suffix: string): number | undefined {
   if (!name.endsWith(suffix)) return undefined
   const digits = name.slice(0, -suffix.length)
   return /^\d{20}$/.test(digits) ? Number(digits) : undefined
 }
 
-/** Which segment a file belongs to. */
 export interface SegmentId {
   readonly baseOffset: number
-  /** How often compaction has written the segment. Because of it no two files of a log ever have the same name and different bytes. */
+  /** Number of times compaction has rewritten the segment. It ensures that a file name is never reused for different contents. */
   readonly generation: number
 }
 
-/** `<offset>.log`, and from the first compaction on `<offset>.<generation>.log`. */
+/** `<offset>.log`, or `<offset>.<generation>.log` once the segment has been compacted. */
 export function segmentName({ baseOffset, generation }: SegmentId, suffix: string): string {
   return offsetName(baseOffset, generation === 0 ? suffix : `.${generation}${suffix}`)
 }
 
-/** The segment in a name that `segmentName` made. Undefined for other names. */
+/** The inverse of `segmentName`. Returns undefined for other names. */
 export function segmentOfName(name: string, suffix: string): SegmentId | undefined {
   if (!name.endsWith(suffix)) return undefined
   const match = /^(\d{20})(?:\.([1-9]\d{0,14}))?$/.exec(name.slice(0, -suffix.length))
@@ -62,7 +61,7 @@ export function partitionDirectoryName(topic: string, partition: number): string
   return `${topic}-${partition}`
 }
 
-/** Occurs in no topic name, so an alternate directory name is never the plain name of another partition. */
+/** Not allowed in topic names, so an alternate directory name cannot collide with another partition's plain name. */
 export const ALTERNATE_MARK = '~'
 
 /** A directory name that differs from that of every other partition even if case is ignored. */

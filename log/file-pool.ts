@@ -1,11 +1,12 @@
 /**
- * A bounded number of open files. A file is opened when first used and stays open until another file needs its place. Whoever works with a
- * file holds a lease, and a leased file is never closed. When every place is taken, the next lease waits its turn.
+ * A bounded pool of open files. A file is opened on first use and stays open until its slot is needed. Callers hold a lease while they use
+ * a file, and a leased file is never closed. When all slots are in use, new lease requests wait in order.
  *
- * Nobody waits for ever, because places come back as soon as somebody waits:
- * - A file without a lease is closed.
- * - Whoever works with a file waits for no other file meanwhile, so the work ends, and the lease with it.
- * - A log keeps the lease after a write until the file is synced. It says how to have the lease back (`keep`), and the pool asks for it.
+ * A waiting request always makes progress:
+ *
+ * - Files without a lease are closed.
+ * - A lease holder never waits for a second file, so every lease is eventually released.
+ * - A log keeps its lease after a write until the fsync. It registers a callback with `keep`, which the pool calls to reclaim the slot.
  */
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { invariant } from '../runtime/invariant.ts'
@@ -14,11 +15,11 @@ import { type FileHandle, type Files, isOutOfFiles, type OpenMode } from '../run
 export interface FileLease {
   readonly handle: FileHandle
   /**
-   * Keeps the file open although the work is done for now. `giveBack` is called when somebody needs the place, which may be at once. It
-   * must see to it that the lease is released or kept anew, without waiting for another lease.
+   * Keeps the file open while it is idle. The pool calls `onReclaim`, possibly immediately, when it needs the slot. The callback must cause
+   * the lease to be released or kept again, without waiting for another lease.
    */
-  keep(giveBack: () => void): void
-  /** Must be called once. */
+  keep(onReclaim: () => void): void
+  /** Must be called exactly once. */
   release(): void
 }
 
@@ -28,30 +29,30 @@ interface Entry {
   readonly key: string
   readonly opening: Promise<FileHandle>
   leaseCount: number
-  /** The file gets no new lease, and is closed when the last one ends. */
+  /** The file accepts no new leases and is closed when the last one is released. */
   isForgotten: boolean
 }
 
 export class FilePool {
   readonly #files: Files
   readonly #openMax: number
-  /** By owner and path, in order of use, least recent first. */
+  /** Keyed by owner and path, least recently used first. */
   readonly #entries = new Map<string, Entry>()
-  /** Places of files that are open, being opened or being closed, and places handed to waiting leases. */
+  /** Slots in use: files that are open, opening or closing, plus slots granted to waiting requests. */
   #takenCount = 0
   readonly #closing = new Set<Promise<void>>()
   readonly #waiting: Deferred<void>[] = []
-  /** How to have kept leases back, longest kept first. */
+  /** Reclaim callbacks of kept leases, oldest first. */
   readonly #kept = new Map<FileLease, () => void>()
 
   constructor(files: Files, openMax: number) {
-    invariant(openMax > 0, 'a pool has room for a file')
+    invariant(openMax > 0, 'a file pool has at least one slot')
     this.#files = files
     this.#openMax = openMax
   }
 
-  /** True while somebody waits for a place. */
-  get isCrowded(): boolean {
+  /** Whether a request is waiting for a slot. */
+  get hasWaiters(): boolean {
     return this.#waiting.length > 0
   }
 
@@ -61,12 +62,12 @@ export class FilePool {
 
   async lease(owner: LogFiles, path: string, mode: LeaseMode = 'readWrite'): Promise<FileLease> {
     const key = keyOf(owner, path)
-    let entry = this.#present(key)
+    let entry = this.#touch(key)
     if (entry === undefined) {
-      await this.#takePlace()
-      entry = this.#present(key)
-      // Meanwhile somebody else may have opened the file, or its log may have ended.
-      if (entry !== undefined || owner.ended !== undefined) this.#leavePlace()
+      await this.#acquireSlot()
+      entry = this.#touch(key)
+      // While this request waited, another may have opened the file, or the log may have been closed.
+      if (entry !== undefined || owner.ended !== undefined) this.#releaseSlot()
       if (entry === undefined && owner.ended !== undefined) throw owner.ended
       entry ??= this.#open(key, path, mode)
     }
@@ -84,11 +85,8 @@ export class FilePool {
     if (entry !== undefined) this.#forget(entry)
   }
 
-  /**
-   * Closes half of the unused files, because the process can open no more: others than the pool need file descriptors too. False when there
-   * was nothing to close.
-   */
-  async giveBack(): Promise<boolean> {
+  /** Closes half of the idle files when the process has run out of file descriptors. Returns false if there was nothing to close. */
+  async closeIdleFiles(): Promise<boolean> {
     const unused = [...this.#entries.values()].filter(({ leaseCount }) => leaseCount === 0)
     for (const entry of unused.slice(0, Math.ceil(unused.length / 2))) this.#forget(entry)
     if (this.#closing.size === 0) return false
@@ -96,13 +94,13 @@ export class FilePool {
     return true
   }
 
-  /** Closes every file, leased ones when their leases end. */
+  /** Closes every file. A leased file is closed when its last lease is released. */
   async close(): Promise<void> {
     for (const entry of [...this.#entries.values()]) this.#forget(entry)
     await Promise.all(this.#closing)
   }
 
-  #present(key: string): Entry | undefined {
+  #touch(key: string): Entry | undefined {
     const present = this.#entries.get(key)
     if (present === undefined) return undefined
     this.#entries.delete(key)
@@ -123,29 +121,29 @@ export class FilePool {
       try {
         return await this.#files.open(path, mode)
       } catch (error) {
-        if (!isOutOfFiles(error) || !(await this.giveBack())) throw error
+        if (!isOutOfFiles(error) || !(await this.closeIdleFiles())) throw error
       }
     }
   }
 
-  async #takePlace(): Promise<void> {
+  async #acquireSlot(): Promise<void> {
     if (this.#takenCount < this.#openMax) {
       this.#takenCount++
       return
     }
-    const place = createDeferred<void>()
-    this.#waiting.push(place)
-    if (!this.#closeOldest()) this.#askForOne()
-    await place.promise
+    const slot = createDeferred<void>()
+    this.#waiting.push(slot)
+    if (!this.#closeOldest()) this.#reclaimKeptLease()
+    await slot.promise
   }
 
-  #leavePlace(): void {
+  #releaseSlot(): void {
     const next = this.#waiting.shift()
     if (next === undefined) this.#takenCount--
     else next.resolve()
   }
 
-  /** False when every file is leased. */
+  /** Closes the least recently used idle file. Returns false if every file is leased. */
   #closeOldest(): boolean {
     for (const entry of this.#entries.values()) {
       if (entry.leaseCount > 0) continue
@@ -155,10 +153,10 @@ export class FilePool {
     return false
   }
 
-  #askForOne(): void {
-    for (const [lease, giveBack] of this.#kept) {
+  #reclaimKeptLease(): void {
+    for (const [lease, onReclaim] of this.#kept) {
       this.#kept.delete(lease)
-      giveBack()
+      onReclaim()
       return
     }
   }
@@ -167,10 +165,10 @@ export class FilePool {
     let isHeld = true
     const lease: FileLease = {
       handle,
-      keep: (giveBack) => {
-        invariant(isHeld, 'who keeps a lease has one')
-        if (this.isCrowded) giveBack()
-        else this.#kept.set(lease, giveBack)
+      keep: (onReclaim) => {
+        invariant(isHeld, 'a released lease is not kept')
+        if (this.hasWaiters) onReclaim()
+        else this.#kept.set(lease, onReclaim)
       },
       release: () => {
         invariant(isHeld, 'a lease is released once')
@@ -186,7 +184,7 @@ export class FilePool {
     entry.leaseCount--
     if (entry.leaseCount > 0) return
     if (entry.isForgotten) this.#close(entry)
-    // Each file that is already being closed makes room for one of the waiting leases.
+    // Each file that is already closing will free a slot for one waiting request.
     else if (this.#waiting.length > this.#closing.size) this.#forget(entry)
   }
 
@@ -200,31 +198,31 @@ export class FilePool {
   #close(entry: Entry): void {
     const closing = entry.opening
       .then((handle) => handle.close())
-      // Everything that matters was synced before, so a failed close loses nothing.
+      // All required data has been synced, so a failed close loses nothing.
       .catch(() => {})
       .finally(() => {
         this.#closing.delete(closing)
-        this.#leavePlace()
+        this.#releaseSlot()
       })
     this.#closing.add(closing)
   }
 }
 
-/** `wanted`, but at most half of the files this process may open, if that is known: connections need file descriptors too. */
-export async function openMaxOf(files: Files, wanted: number): Promise<number> {
+/** Caps `configured` at half of the process's open file limit, if known, to leave file descriptors for connections. */
+export async function openMaxOf(files: Files, configured: number): Promise<number> {
   try {
     const handle = await files.open('/proc/self/limits', 'read')
     try {
       const content = Buffer.alloc(4096)
       const length = await handle.read(content, 0, content.length, 0)
       const limit = /^Max open files +(\d+)/m.exec(content.toString('latin1', 0, length))?.[1]
-      return limit === undefined ? wanted : Math.max(1, Math.min(wanted, Math.floor(Number(limit) / 2)))
+      return limit === undefined ? configured : Math.max(1, Math.min(configured, Math.floor(Number(limit) / 2)))
     } finally {
       await handle.close()
     }
   } catch {
-    // Only Linux has it.
-    return wanted
+    // `/proc/self/limits` exists only on Linux.
+    return configured
   }
 }
 
@@ -233,13 +231,13 @@ function keyOf({ id }: LogFiles, path: string): string {
 }
 
 /**
- * The files of one log in the pool. They are never shared with another log, not even when the paths are the same: a log that was deleted
- * and created again has the paths of the old one, which somebody may still be reading.
+ * One log's view of the file pool. Handles are never shared between logs, even for the same path: a recreated log has the same paths as the
+ * deleted one, which may still have readers.
  */
 export class LogFiles {
   static #count = 0
   readonly id: number = ++LogFiles.#count
-  /** Why the log opens no more files. */
+  /** Set when the log is closed or deleted. Attempts to open a file then fail with this error. */
   ended: Error | undefined
   readonly #pool: FilePool
 
@@ -247,22 +245,22 @@ export class LogFiles {
     this.#pool = pool
   }
 
-  /** True while somebody waits for a place in the pool. */
-  get isCrowded(): boolean {
-    return this.#pool.isCrowded
+  /** Whether a request is waiting for a slot in the pool. */
+  get hasWaiters(): boolean {
+    return this.#pool.hasWaiters
   }
 
-  /** Opens a file for reading and writing. With `create` a missing file is made. */
+  /** Opens a file for reading and writing. Mode `create` creates it if it is missing. */
   lease(path: string, mode?: LeaseMode): Promise<FileLease> {
     return this.#pool.lease(this, path, mode)
   }
 
-  /** Makes the pool close some files, because something else could not be opened. */
-  giveBack(): void {
-    void this.#pool.giveBack()
+  /** Closes some of the pool's idle files after an open has failed for lack of file descriptors. */
+  closeIdleFiles(): void {
+    void this.#pool.closeIdleFiles()
   }
 
-  /** Drops a file that is renamed or removed. Readers that have a lease can finish. */
+  /** Evicts a file that is being renamed or removed. Existing leases remain valid. */
   forget(path: string): void {
     this.#pool.forget(this, path)
   }

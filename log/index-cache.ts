@@ -1,4 +1,4 @@
-/** The indexes of sealed segments that were used last, bounded in bytes over the whole data directory. */
+/** An LRU cache of sealed segments' indexes, with one size limit for the whole data directory. */
 import type { OffsetIndex } from './offset-index.ts'
 import type { TimeIndex } from './time-index.ts'
 
@@ -10,7 +10,7 @@ export interface SegmentIndexes {
 export class IndexCache {
   readonly #maxBytes: number
   #usedBytes = 0
-  /** By path of the segment, least recently used first. */
+  /** Keyed by segment path, least recently used first. */
   readonly #entries = new Map<string, SegmentIndexes>()
 
   constructor(maxBytes: number) {

@@ -1,13 +1,12 @@
 /**
- * SipHash-2-4 with 128 bits of output: the hash that stands for a key while a log is compacted.
+ * SipHash-2-4 with 128-bit output, which compaction uses to identify keys.
  *
- * Two keys with the same hash would cost a record. 128 bits make that impossible by chance, and a secret of sixteen bytes, drawn for each
- * use, makes it impossible on purpose. 64-bit words are kept as halves of 32 bits, and the rounds at the end are steps of the same loop, so
- * that everything stays in registers. A short key takes about 0.3 microseconds; Node's own hashes take 1.4 to 2.3, because each creates an
- * object.
+ * A hash collision would lose a record. The 128-bit output makes an accidental collision negligible, and a random 16-byte secret per use
+ * prevents deliberate ones. To keep the state in registers, 64-bit words are stored as two 32-bit halves and finalization shares the main
+ * loop. Hashing a short key takes about 0.3 microseconds. Node's built-in hashes take 1.4 to 2.3, because each call allocates an object.
  */
 
-/** Rounds after each word of the key, and after the last. */
+/** Compression rounds per message word, and finalization rounds. */
 const ROUNDS = 2
 const FINAL_ROUNDS = 4
 
@@ -15,7 +14,7 @@ export const HASH_WORDS = 4
 export const SECRET_BYTES = 16
 
 /**
- * Puts the hash of `bytes[start, end)` into `out[at, at + 4)`. `secret`: sixteen bytes as four little-endian words. A round:
+ * Writes the hash of `bytes[start, end)` to `out[at, at + 4)`. `secret` holds 16 bytes as four little-endian words. One round is:
  *
  * ```
  * v0 += v1, v1 = (v1 <<< 13) ^ v0, v0 <<<= 32      v2 += v3, v3 = (v3 <<< 16) ^ v2
@@ -30,7 +29,7 @@ export function hashKey(bytes: Uint8Array, start: number, end: number, secret: I
   for (let step = 0; step <= wordCount + 2; step++) {
     const low = step <= wordCount ? halfWord(bytes, start + step * 8, end) : 0
     let high = step <= wordCount ? halfWord(bytes, start + step * 8 + 4, end) : 0
-    // The last word holds the bytes left over and the length.
+    // The last word holds the remaining bytes and the length.
     if (step === wordCount) high |= (end - start) << 24
     if (step === wordCount + 1) v2l ^= 0xee
     if (step === wordCount + 2) {
@@ -44,33 +43,33 @@ export function hashKey(bytes: Uint8Array, start: number, end: number, secret: I
       let sum = (v0l + v1l) | 0
       v0h = (v0h + v1h + (sum >>> 0 < v0l >>> 0 ? 1 : 0)) | 0
       v0l = sum
-      let turned = (v1l << 13) | (v1h >>> 19)
+      let rotated = (v1l << 13) | (v1h >>> 19)
       v1h = ((v1h << 13) | (v1l >>> 19)) ^ v0h
-      v1l = turned ^ v0l
-      turned = v0l
+      v1l = rotated ^ v0l
+      rotated = v0l
       v0l = v0h
-      v0h = turned
+      v0h = rotated
       sum = (v2l + v3l) | 0
       v2h = (v2h + v3h + (sum >>> 0 < v2l >>> 0 ? 1 : 0)) | 0
       v2l = sum
-      turned = (v3l << 16) | (v3h >>> 16)
+      rotated = (v3l << 16) | (v3h >>> 16)
       v3h = ((v3h << 16) | (v3l >>> 16)) ^ v2h
-      v3l = turned ^ v2l
+      v3l = rotated ^ v2l
       sum = (v0l + v3l) | 0
       v0h = (v0h + v3h + (sum >>> 0 < v0l >>> 0 ? 1 : 0)) | 0
       v0l = sum
-      turned = (v3l << 21) | (v3h >>> 11)
+      rotated = (v3l << 21) | (v3h >>> 11)
       v3h = ((v3h << 21) | (v3l >>> 11)) ^ v0h
-      v3l = turned ^ v0l
+      v3l = rotated ^ v0l
       sum = (v2l + v1l) | 0
       v2h = (v2h + v1h + (sum >>> 0 < v2l >>> 0 ? 1 : 0)) | 0
       v2l = sum
-      turned = (v1l << 17) | (v1h >>> 15)
+      rotated = (v1l << 17) | (v1h >>> 15)
       v1h = ((v1h << 17) | (v1l >>> 15)) ^ v2h
-      v1l = turned ^ v2l
-      turned = v2l
+      v1l = rotated ^ v2l
+      rotated = v2l
       v2l = v2h
-      v2h = turned
+      v2h = rotated
     }
     v0l ^= low
     v0h ^= high
@@ -79,7 +78,7 @@ export function hashKey(bytes: Uint8Array, start: number, end: number, secret: I
   out[at + 3] = v0h ^ v1h ^ v2h ^ v3h
 }
 
-/** Four bytes, little-endian; zeros stand for those at and beyond `end`. */
+/** Reads four little-endian bytes, treating bytes at or beyond `end` as zero. */
 function halfWord(bytes: Uint8Array, at: number, end: number): number {
   if (at + 4 <= end)
     return (bytes[at] as number) | ((bytes[at + 1] as number) << 8) | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24)

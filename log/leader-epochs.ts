@@ -1,10 +1,10 @@
 /**
- * Which leader epoch began at which offset. Two replicas find by it where their logs part.
+ * The leader epoch cache: the start offset of each leader epoch. Replicas use it to find where their logs diverge.
  *
- * The file `leader-epoch-checkpoint` is text: line 1 the version (1), line 2 the number of entries, then `epoch startOffset` per line, and
- * in the last line `crc` and a CRC-32C of everything before it. Because of a flipped bit in a number a replica could cut off acknowledged
- * records. Version 0, which is Kafka's, has no such line. The file is written with each checkpoint, batches beyond that are replayed, and
- * the log rebuilds it when it is missing or damaged.
+ * It is stored in the text file `leader-epoch-checkpoint`: the version (1), the entry count, one `epoch startOffset` line per entry, and a
+ * final line with `crc` and a CRC-32C of the preceding text. Without the checksum, a flipped bit could make a replica truncate acknowledged
+ * records. Version 0, Kafka's format, has no checksum line. The file is written with each checkpoint. Recovery replays later batches, and
+ * rebuilds the file from the log if it is missing or corrupt.
  */
 import { crc32c } from '../protocol/crc32c.ts'
 
@@ -30,30 +30,30 @@ export class LeaderEpochs {
     return this.#entries
   }
 
-  /** -1 without entries. */
+  /** The latest epoch, or -1 if there are no entries. */
   get latest(): number {
     return this.#latest
   }
 
-  /** Notes a batch of `epoch` that was appended at `offset`. */
+  /** Records that a batch of `epoch` was appended at `offset`. */
   assign(epoch: number, offset: number): void {
     if (epoch <= this.#latest) return
     this.#setEntries([...this.#entries.filter((entry) => entry.startOffset < offset), { epoch, startOffset: offset }])
   }
 
-  /** Notes that the log now ends at `offset`. */
+  /** Removes the epochs that start at or above the new log end offset. */
   truncateFromEnd(offset: number): void {
     this.#setEntries(this.#entries.filter((entry) => entry.startOffset < offset))
   }
 
-  /** Notes that the log now starts at `offset`. */
+  /** Removes the epochs that end at or below the new log start offset. */
   truncateFromStart(offset: number): void {
     const floor = this.#entries.findLast((entry) => entry.startOffset <= offset)
     const later = this.#entries.filter((entry) => entry.startOffset > offset)
     this.#setEntries(floor === undefined ? later : [{ epoch: floor.epoch, startOffset: Math.max(floor.startOffset, offset) }, ...later])
   }
 
-  /** The largest epoch that is not above `epoch`, and where it ends, in a log from `logStart` to `logEnd`; epoch -1 when there is none. */
+  /** Returns the largest epoch at or below `epoch` and its end offset. If there is none, returns epoch -1 and `logStart`. */
   endOf(epoch: number, logStart: number, logEnd: number): { readonly epoch: number; readonly endOffset: number } {
     const at = this.#entries.findLastIndex((entry) => entry.epoch <= epoch)
     const found = this.#entries[at]
@@ -61,7 +61,7 @@ export class LeaderEpochs {
     return { epoch: found.epoch, endOffset: this.#entries[at + 1]?.startOffset ?? logEnd }
   }
 
-  /** The epoch of the record at `offset`, and where that epoch ends; epoch -1 when it is not known. */
+  /** Returns the epoch of the record at `offset` (-1 if unknown) and that epoch's end offset. */
   at(offset: number): { readonly epoch: number; readonly endOffset: number } {
     const at = this.#entries.findLastIndex(({ startOffset }) => startOffset <= offset)
     return { epoch: this.#entries[at]?.epoch ?? -1, endOffset: this.#entries[at + 1]?.startOffset ?? Number.POSITIVE_INFINITY }
@@ -72,7 +72,7 @@ export class LeaderEpochs {
     return Buffer.from(`${text}${checksumLineOf(text)}`)
   }
 
-  /** Undefined when `serialize` did not write this, neither now nor before it had a checksum. */
+  /** Parses version 0 or 1. Returns undefined if the content is invalid. */
   static parse(content: Buffer): LeaderEpochs | undefined {
     const text = content.toString('latin1')
     const entries = text.split('\n').flatMap((line) => {
@@ -80,13 +80,13 @@ export class LeaderEpochs {
       return match === null ? [] : [{ epoch: Number(match[1]), startOffset: Number(match[2]) }]
     })
     const sealed = linesOf(VERSION, entries)
-    const isWhole = text === `${sealed}${checksumLineOf(sealed)}` || text === linesOf(VERSION_WITHOUT_CRC, entries)
-    const isSound =
-      isWhole &&
+    const isIntact = text === `${sealed}${checksumLineOf(sealed)}` || text === linesOf(VERSION_WITHOUT_CRC, entries)
+    const isValid =
+      isIntact &&
       entries.every(
         (entry, at) => Number.isSafeInteger(entry.epoch) && Number.isSafeInteger(entry.startOffset) && isAfter(entry, entries[at - 1]),
       )
-    return isSound ? new LeaderEpochs(entries) : undefined
+    return isValid ? new LeaderEpochs(entries) : undefined
   }
 
   #setEntries(entries: LeaderEpochEntry[]): void {

@@ -1,9 +1,8 @@
 /**
- * The segments of one log, and its checkpoint, which says which files they are.
+ * The segments of one log, and the checkpoint that lists them.
  *
- * Everything that changes them runs on the log's writer, between two writes: rolling, checkpoints, moving the log start, putting in what
- * compaction has made. Each change survives a crash at any point because of the order of its steps; `docs/internals/storage.md` goes
- * through them.
+ * All changes run on the log's writer, between two writes: rolling, checkpointing, advancing the log start offset, and swapping in
+ * compacted segments. The steps of each change are ordered so that a crash at any point is recoverable. See `docs/internals/storage.md`.
  */
 import { invariant } from '../runtime/invariant.ts'
 import { replaceFile, writeFileAtomic } from '../runtime/atomic-file.ts'
@@ -22,10 +21,10 @@ import {
   TIME_INDEX_SUFFIX,
 } from './file-names.ts'
 import type { LeaderEpochs } from './leader-epochs.ts'
+import type { LogParts } from './log-parts.ts'
 import { OffsetIndex } from './offset-index.ts'
-import type { LogParts } from './partition-log.ts'
 import type { ProducerState } from './producer-state.ts'
-import { type RecoveredLog, takeUpIndexes } from './recovery.ts'
+import { activateSegment, type RecoveredLog } from './recovery.ts'
 import { Segment } from './segment.ts'
 import { checkEnd } from './segment-files.ts'
 import { TimeIndex } from './time-index.ts'
@@ -36,14 +35,14 @@ export class LogSegments {
   readonly #all: Segment[]
   readonly #producers: ProducerState
   readonly #epochs: LeaderEpochs
-  /** As it is on disk; that of an empty log while there is none. */
+  /** The checkpoint on disk, or that of an empty log if none has been written. */
   #checkpoint: Checkpoint
-  /** Something was written since the last checkpoint. */
+  /** Whether data was written since the last checkpoint. */
   #isCheckpointDue: boolean
   #bytesSinceCheckpoint = 0
-  /** The leader epochs as they are on disk; undefined while this process has not written them. */
+  /** The leader epoch file's content as last written by this process. */
   #savedEpochs: string | undefined
-  /** What the next checkpoint will say of compaction. */
+  /** The compaction state for the next checkpoint. */
   #compaction: CompactionState
   #removalCount = 0
 
@@ -58,7 +57,7 @@ export class LogSegments {
     this.#compaction = recovered.compaction
   }
 
-  /** In order of offset; the last is active. Empty until the first append. */
+  /** Sorted by offset; the last one is the active segment. Empty until the first append. */
   get all(): readonly Segment[] {
     return this.#all
   }
@@ -79,22 +78,25 @@ export class LogSegments {
     return this.#compaction
   }
 
-  /** How often segments were removed or replaced. A read that fails while this changes is repeated. */
+  /** Incremented whenever segments are removed or replaced. A failed read is retried if this changed during the read. */
   get removalCount(): number {
     return this.#removalCount
   }
 
-  /** Offsets may be missing below `offset` from now on: compaction has removed them here or in the leader's log. */
-  mayBeSparse(offset: number): void {
+  /** Allows offset gaps below `offset`, caused by compaction of this log or of the leader's. */
+  allowGapsBelow(offset: number): void {
     if (offset > this.#compaction.sparseBelow) this.#compaction = { ...this.#compaction, sparseBelow: offset }
   }
 
-  /** The next batches may leave gaps that a recovery would take for damage. A checkpoint has to come before them. */
-  get isSparsenessNew(): boolean {
+  /**
+   * Whether `sparseBelow` has advanced since the last checkpoint. If so, a checkpoint must precede the next write, or recovery would
+   * mistake the new gaps for corruption.
+   */
+  get hasUncheckpointedGaps(): boolean {
     return this.#compaction.sparseBelow > this.#checkpoint.compaction.sparseBelow
   }
 
-  /** Bytes a recovery would have to walk. */
+  /** The number of bytes that recovery would have to scan. */
   get bytesSinceCheckpoint(): number {
     return this.#bytesSinceCheckpoint
   }
@@ -104,35 +106,35 @@ export class LogSegments {
     this.#isCheckpointDue = true
   }
 
-  /** The active segment, ready to be written to at `endOffset`. An empty log gets its first one. */
+  /** Returns the active segment, ready for appends at `endOffset`. Creates the first segment of an empty log. */
   async prepareActive(endOffset: number, indexIntervalBytes: number): Promise<Segment> {
     const { active } = this
-    if (active === undefined) return this.#begin(endOffset)
+    if (active === undefined) return this.#createSegment(endOffset)
     if (active.active !== undefined) return active
     await checkEnd(this.#parts, this.#directory, this.#checkpoint)
-    await takeUpIndexes(active, endOffset, indexIntervalBytes)
+    await activateSegment(active, endOffset, indexIntervalBytes)
     return active
   }
 
-  /** Seals the active segment, which is durable as a whole, and begins the next at `endOffset`. */
+  /** Seals the active segment, which must be fully durable, and starts a new one at `endOffset`. */
   async roll(endOffset: number, indexIntervalBytes: number): Promise<Segment> {
     const active = await this.prepareActive(endOffset, indexIntervalBytes)
     if (active.sizeBytes === 0) return active
     await this.checkpoint(endOffset)
-    const next = await this.#begin(endOffset)
+    const next = await this.#createSegment(endOffset)
     active.seal()
     this.#parts.runtime.log.debug('segment.rolled', { path: active.path, sizeBytes: active.sizeBytes, nextOffset: endOffset })
     return next
   }
 
-  /** Records that everything below `flushedOffset`, the end of the active segment, is durable, and saves what else a recovery needs. */
+  /** Writes a checkpoint at `flushedOffset`, which must be the end of the active segment, together with the state that recovery needs. */
   async checkpoint(flushedOffset: number): Promise<void> {
     const { files } = this.#parts
     const bytes = this.#bytesSinceCheckpoint
     const epochs = this.#epochs.serialize()
     const epochsText = epochs.toString('latin1')
     const snapshot = this.#producers.serialize(flushedOffset)
-    // All at the same time: none of these files counts before the checkpoint names it.
+    // These writes can run concurrently, because recovery relies on them only once the checkpoint is written.
     await allOf([
       ...(this.active === undefined ? [] : [this.active.writeIndexes()]),
       replaceFile(files, this.#directory, offsetName(flushedOffset, SNAPSHOT_SUFFIX), snapshot),
@@ -144,7 +146,7 @@ export class LogSegments {
       logStartOffset: this.logStartOffset,
       recoveryOffset: flushedOffset,
       activeSinceMs: this.active?.firstAppendMs ?? 0,
-      // A gap too wide for one segment leaves an empty one beyond the end. A recovery finds that by its file.
+      // A gap too wide for one segment leaves an empty segment beyond the log end. Recovery finds it by its file name.
       segments: this.#all.filter(({ baseOffset }) => baseOffset <= flushedOffset).map(({ mark }) => mark),
       compaction: this.#compaction,
     })
@@ -154,70 +156,79 @@ export class LogSegments {
   }
 
   /**
-   * Moves the log start to `offset` and removes the first `goneCount` segments. The new log start is durable before the first file goes: a
-   * crash in between leaves files that the next start removes. `flushedOffset` is the end of the active segment.
+   * Advances the log start offset to `offset` and deletes the first `deleteCount` segments. The new start offset is durable before any file
+   * is deleted, so a crash leaves only files that the next start removes. `flushedOffset` is the end of the active segment.
    */
-  async moveLogStart(offset: number, goneCount: number, flushedOffset: number, deleteDelayMs: number): Promise<void> {
-    invariant(goneCount < this.#all.length || goneCount === 0, 'the active segment stays')
-    const gone = this.#all.slice(0, goneCount)
-    await this.#coverByCheckpoint(gone, flushedOffset)
-    await this.#checkpointLogStart(offset, gone)
-    this.#all.splice(0, goneCount)
+  async moveLogStart(offset: number, deleteCount: number, flushedOffset: number, deleteDelayMs: number): Promise<void> {
+    invariant(deleteCount < this.#all.length || deleteCount === 0, 'the active segment is not deleted')
+    const removed = this.#all.slice(0, deleteCount)
+    await this.#ensureCheckpointed(removed, flushedOffset)
+    await this.#checkpointLogStart(offset, removed)
+    this.#all.splice(0, deleteCount)
     this.#epochs.truncateFromStart(offset)
-    await this.#discard(gone, deleteDelayMs)
-    if (gone.length > 0)
-      this.#parts.runtime.log.info('segments.deleted', { directory: this.#directory, count: gone.length, logStartOffset: offset })
+    await this.#discard(removed, deleteDelayMs)
+    if (removed.length > 0)
+      this.#parts.runtime.log.info('segments.deleted', { directory: this.#directory, count: removed.length, logStartOffset: offset })
   }
 
   /**
-   * To be called before a checkpoint drops these segments. A recovery takes up every segment that was begun after the checkpoint, so one
-   * that is to go must not lie there.
+   * Ensures that the checkpoint lists these segments. Must be called before they are dropped from it, because recovery adopts every segment
+   * created after the checkpoint and would restore them.
    */
-  async #coverByCheckpoint(segments: readonly Segment[], flushedOffset: number): Promise<void> {
+  async #ensureCheckpointed(segments: readonly Segment[], flushedOffset: number): Promise<void> {
     const marked = new Set(this.#checkpoint.segments.map(({ baseOffset }) => baseOffset))
     if (segments.some(({ baseOffset }) => !marked.has(baseOffset))) await this.checkpoint(flushedOffset)
   }
 
-  /** Whether these are neighbours in the log, and sealed. */
-  areSealedNeighbours(segments: readonly Segment[]): boolean {
+  /** Whether the segments are all sealed and adjacent in the log. */
+  areSealedAndAdjacent(segments: readonly Segment[]): boolean {
     const at = this.#all.indexOf(segments[0] as Segment)
     return at >= 0 && at + segments.length < this.#all.length && segments.every((one, index) => this.#all[at + index] === one)
   }
 
   /**
-   * Replaces sealed neighbours with what compaction has made of them: one segment, or none when no batch is left. One checkpoint decides:
-   * before it the old files are part of the log, after it the new one is. The others are removed, now or at the next start.
+   * Replaces adjacent sealed segments with their compacted copy, or with nothing if no batch remains. The checkpoint write is the commit
+   * point: before it the old files belong to the log, and after it the new one does. The unused files are removed now or at the next start.
    */
-  async replaceSegments(gone: readonly Segment[], made: Segment | undefined, flushedOffset: number, deleteDelayMs: number): Promise<void> {
-    invariant(this.areSealedNeighbours(gone), 'what is replaced is part of the log')
-    await this.#coverByCheckpoint(gone, flushedOffset)
-    const marks = [...this.#marksWithout(gone), ...(made === undefined ? [] : [made.mark])]
-    const at = this.#all.indexOf(gone[0] as Segment)
-    this.mayBeSparse((this.#all[at + gone.length] as Segment).baseOffset)
-    await this.#decide({ ...this.#checkpoint, segments: marks.sort((a, b) => a.baseOffset - b.baseOffset), compaction: this.#compaction })
-    this.#all.splice(at, gone.length, ...(made === undefined ? [] : [made]))
-    await this.#discard(gone, deleteDelayMs)
+  async replaceSegments(
+    removed: readonly Segment[],
+    replacement: Segment | undefined,
+    flushedOffset: number,
+    deleteDelayMs: number,
+  ): Promise<void> {
+    invariant(this.areSealedAndAdjacent(removed), 'the replaced segments are sealed and adjacent in the log')
+    await this.#ensureCheckpointed(removed, flushedOffset)
+    const marks = [...this.#marksWithout(removed), ...(replacement === undefined ? [] : [replacement.mark])]
+    const at = this.#all.indexOf(removed[0] as Segment)
+    this.allowGapsBelow((this.#all[at + removed.length] as Segment).baseOffset)
+    await this.#commitSwap({
+      ...this.#checkpoint,
+      segments: marks.sort((a, b) => a.baseOffset - b.baseOffset),
+      compaction: this.#compaction,
+    })
+    this.#all.splice(at, removed.length, ...(replacement === undefined ? [] : [replacement]))
+    await this.#discard(removed, deleteDelayMs)
   }
 
-  /** Compaction has cleaned everything below `cleanOffset`. */
+  /** Records that the log is compacted below `cleanOffset`. */
   async noteCompacted(cleanOffset: number, tombstonesUntilMs: number): Promise<void> {
     this.#compaction = { ...this.#compaction, cleanOffset, tombstonesUntilMs }
     await this.#writeCheckpoint({ ...this.#checkpoint, compaction: this.#compaction })
   }
 
-  /** Writes a checkpoint that decides which files count. When it is not known whether it is durable, the directory fails. */
-  async #decide(checkpoint: Checkpoint): Promise<void> {
+  /** Writes the checkpoint that commits a segment swap. If its durability is unknown, the data directory is marked as failed. */
+  async #commitSwap(checkpoint: Checkpoint): Promise<void> {
     const { files, health } = this.#parts
     await replaceFile(files, this.#directory, CHECKPOINT_FILE, serializeCheckpoint(checkpoint))
-    await health.syncNames(this.#directory)
+    await health.syncDirectory(this.#directory)
     this.#checkpoint = checkpoint
   }
 
   /** Removes the files of segments that are no longer part of the log. */
-  async #discard(gone: readonly Segment[], deleteDelayMs: number): Promise<void> {
+  async #discard(removed: readonly Segment[], deleteDelayMs: number): Promise<void> {
     this.#removalCount++
     const { trash, health } = this.#parts
-    for (const segment of gone) {
+    for (const segment of removed) {
       segment.forgetFiles()
       for (const path of SEGMENT_SUFFIXES.map((suffix) => segment.pathOf(suffix)))
         await trash.remove(path, `${path}${DELETED_SUFFIX}`, health.isFull ? 0 : deleteDelayMs)
@@ -225,39 +236,39 @@ export class LogSegments {
   }
 
   /**
-   * Writes the last checkpoint again with another log start, and without the segments that go. On a full disk the indexes of those segments
-   * make room for it.
+   * Rewrites the last checkpoint with a new log start offset and without the deleted segments. If the disk is full, their indexes are
+   * removed first to free space.
    */
-  async #checkpointLogStart(logStartOffset: number, gone: readonly Segment[]): Promise<void> {
-    const checkpoint = { ...this.#checkpoint, logStartOffset, segments: this.#marksWithout(gone) }
+  async #checkpointLogStart(logStartOffset: number, removed: readonly Segment[]): Promise<void> {
+    const checkpoint = { ...this.#checkpoint, logStartOffset, segments: this.#marksWithout(removed) }
     try {
       await this.#writeCheckpoint(checkpoint)
     } catch (error) {
-      if (!isDiskFull(error) || gone.length === 0) throw error
-      this.#parts.health.full(error)
-      for (const segment of gone)
+      if (!isDiskFull(error) || removed.length === 0) throw error
+      this.#parts.health.markFull(error)
+      for (const segment of removed)
         for (const suffix of [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX]) await this.#parts.files.remove(segment.pathOf(suffix))
       await this.#writeCheckpoint(checkpoint)
     }
   }
 
-  /** Replaces the active segment, which is empty, with one that begins at `offset`. */
-  async beginAnew(offset: number): Promise<Segment> {
+  /** Replaces the empty active segment with one that starts at `offset`. */
+  async replaceEmptyActive(offset: number): Promise<Segment> {
     const empty = this.#all.pop()
-    invariant(empty?.sizeBytes === 0, 'only an empty segment is given up')
+    invariant(empty?.sizeBytes === 0, 'the replaced active segment is empty')
     const segments = this.#marksWithout([empty])
     if (segments.length < this.#checkpoint.segments.length) await this.#writeCheckpoint({ ...this.#checkpoint, segments })
     empty.forgetFiles()
     for (const suffix of SEGMENT_SUFFIXES) await this.#parts.files.remove(empty.pathOf(suffix))
-    return this.#begin(offset)
+    return this.#createSegment(offset)
   }
 
-  async #begin(baseOffset: number): Promise<Segment> {
+  async #createSegment(baseOffset: number): Promise<Segment> {
     const segment = new Segment(this.#parts, this.#directory, baseOffset, 0)
     try {
       const lease = await segment.leaseLog()
       try {
-        // A file of this name can only be left over from a roll that was cut short.
+        // An existing file with this name is left over from an interrupted roll.
         await lease.handle.truncate(0)
       } finally {
         lease.release()
@@ -273,8 +284,8 @@ export class LogSegments {
     return segment
   }
 
-  #marksWithout(gone: readonly Segment[]): SegmentMark[] {
-    const bases = new Set(gone.map(({ baseOffset }) => baseOffset))
+  #marksWithout(removed: readonly Segment[]): SegmentMark[] {
+    const bases = new Set(removed.map(({ baseOffset }) => baseOffset))
     return this.#checkpoint.segments.filter(({ baseOffset }) => !bases.has(baseOffset))
   }
 

@@ -1,47 +1,58 @@
 /**
- * Gets the batches of one log onto the disk.
+ * Writes and syncs the batches of one log.
  *
- * One writer takes what is queued and writes it with one call. One syncer makes it durable, a sync at a time; each sync covers all that was
- * written before it began. The two overlap: the next write goes on while a sync runs. Work that changes which files there are (`run`) has
- * its turn between two writes, so it never meets a write that is half done.
+ * The write loop writes the queued batches with one call. The sync loop runs one fsync at a time, and each covers the data written before
+ * it started. The loops overlap, so writes continue during an fsync. Jobs that change the set of files (`run`) execute between two writes,
+ * so they never see a partial write.
  *
  * ```
  * flushedOffset <= writtenOffset <= end of the queue
- * durable          in the kernel
+ * durable          in the page cache
  * ```
- * `#isWriting` and `#isSyncing` change in the same turn of the event loop as the decision they stand for, never a promise later. So a
- * caller finds either a worker that will look at the queue again, or none.
+ *
+ * `#isWriting` and `#isSyncing` change synchronously with the decision to start or stop a loop, never after an `await`. A caller therefore
+ * sees either a running loop that will check the queue again, or no loop.
  */
 import { TidemarkError } from '../protocol/errors.ts'
-import { isCompacted } from '../protocol/topic-config.ts'
+import { isCompacted, type TopicConfig } from '../protocol/topic-config.ts'
 import { createDeferred, type Deferred } from '../runtime/deferred.ts'
 import { invariant } from '../runtime/invariant.ts'
 import { isOutOfFiles } from '../runtime/runtime.ts'
 import { asStorageError, isDiskBroken, isDiskFull, outOfFiles } from './directory-health.ts'
 import type { FileLease } from './file-pool.ts'
+import type { LogParts } from './log-parts.ts'
 import type { LogSegments } from './log-segments.ts'
-import type { LogParts, PartitionLog } from './partition-log.ts'
 import { RELATIVE_OFFSET_MAX, type Segment } from './segment.ts'
 import type { CachedBatch } from './tail-cache.ts'
 
-/** Bytes of one write: enough to keep the disk busy, few enough that a sync follows soon. */
+/** Maximum size of one write: large enough to keep the disk busy, and small enough not to delay the next fsync. */
 const WRITE_BYTES_MAX = 8 * 1024 * 1024
 
 /**
- * With `replicated` and `none` a log is synced about once a second, and at once when it has more unsynced bytes than this. It bounds what
- * is lost when every replica crashes.
+ * With durability `replicated` or `none`, a log is synced about once a second, or immediately once it has this many unsynced bytes. This
+ * bounds the data lost if all replicas crash.
  */
 const BACKGROUND_FLUSH_BYTES = 1024 * 1024
 
-/** A checkpoint is made after so many bytes, so that a recovery walks no more than about this. */
+/** Bytes between checkpoints, which roughly bounds how much recovery has to scan. */
 const CHECKPOINT_EVERY_BYTES = 64 * 1024 * 1024
+
+/** The members of `PartitionLog` that its writer uses. */
+export interface WriterOwner {
+  readonly directory: string
+  readonly config: TopicConfig
+  readonly lateAppendMs: number
+  notifyProgress(hasWritten: boolean): void
+  undoFrom(offset: number, error: TidemarkError): void
+  damaged(error: TidemarkError): void
+}
 
 interface FlushWaiter extends Deferred<void> {
   readonly offset: number
 }
 
 export class LogWriter {
-  readonly #log: PartitionLog
+  readonly #log: WriterOwner
   readonly #parts: LogParts
   readonly #segments: LogSegments
   #writtenOffset: number
@@ -54,17 +65,17 @@ export class LogWriter {
   #isWriting = false
   #isSyncing = false
   #isStopped = false
-  /** Appends are refused for a while, because no file could be opened. */
-  #refusal: { readonly error: TidemarkError; readonly endsMs: number } | undefined
+  /** Set while appends are temporarily rejected because no file descriptor was available. */
+  #backoff: { readonly error: TidemarkError; readonly endsMs: number } | undefined
   /**
-   * The file that is written to. It stays open while it has unsynced bytes, so that the handle that wrote them syncs them. When another log
-   * needs the file descriptor, the sync comes at once.
+   * The file being written. It stays open while it has unsynced data, so that the same handle writes and syncs it. If another log needs the
+   * file descriptor, the fsync starts immediately.
    */
   #lease: { readonly segment: Segment; readonly lease: FileLease } | undefined
   #flushWaiters: FlushWaiter[] = []
   #idleWaiters: Deferred<void>[] = []
 
-  constructor(log: PartitionLog, parts: LogParts, segments: LogSegments, endOffset: number) {
+  constructor(log: WriterOwner, parts: LogParts, segments: LogSegments, endOffset: number) {
     this.#log = log
     this.#parts = parts
     this.#segments = segments
@@ -72,12 +83,12 @@ export class LogWriter {
     this.#flushedOffset = endOffset
   }
 
-  /** One past the last record that the kernel has. */
+  /** One past the last record written to the page cache. */
   get writtenOffset(): number {
     return this.#writtenOffset
   }
 
-  /** One past the last record that is on disk. */
+  /** One past the last durable record. */
   get flushedOffset(): number {
     return this.#flushedOffset
   }
@@ -87,22 +98,22 @@ export class LogWriter {
     return this.#queuedBytes
   }
 
-  /** Throws when nothing may be appended now. */
+  /** Throws if appends are currently rejected. */
   checkWritable(): void {
     this.#parts.health.checkWritable()
-    if (this.#refusal === undefined) return
-    if (this.#parts.runtime.clock.monotonic() < this.#refusal.endsMs) throw this.#refusal.error
-    this.#refusal = undefined
+    if (this.#backoff === undefined) return
+    if (this.#parts.runtime.clock.monotonic() < this.#backoff.endsMs) throw this.#backoff.error
+    this.#backoff = undefined
   }
 
-  /** Queues a batch. All batches of one turn of the event loop are written together. */
+  /** Queues a batch. Batches queued in the same event loop iteration are written together. */
   add(batch: CachedBatch): void {
     this.#queue.push(batch)
     this.#queuedBytes += batch.buffer.length
     this.#wakeWriter()
   }
 
-  /** Runs `job` between two writes, when all that is written is durable. */
+  /** Runs `job` between two writes, after all written data is durable. */
   async run(job: () => Promise<void>): Promise<void> {
     const { health } = this.#parts
     const { directory } = this.#log
@@ -112,7 +123,7 @@ export class LogWriter {
     try {
       await done.promise
     } catch (error) {
-      if (isDiskFull(error)) throw health.full(error)
+      if (isDiskFull(error)) throw health.markFull(error)
       if (TidemarkError.is(error) && error.code === 'CORRUPT_LOG') this.#log.damaged(error)
       if (isDiskBroken(error)) health.fail(`${directory}: changing the files of the log failed`, error)
       throw asStorageError(error, directory)
@@ -120,12 +131,12 @@ export class LogWriter {
   }
 
   async #runJob(job: () => Promise<void>): Promise<void> {
-    this.#parts.health.checkTrusted()
+    this.#parts.health.checkNotFailed()
     await this.#flushAll()
     await job()
   }
 
-  /** Seals the active segment and begins the next. Only within `run`, or between two writes. */
+  /** Seals the active segment and starts a new one. Call it only from a `run` job or between two writes. */
   async roll(): Promise<Segment> {
     await this.#flushAll()
     return this.#segments.roll(this.#flushedOffset, this.#log.config.indexIntervalBytes)
@@ -134,12 +145,12 @@ export class LogWriter {
   isRollDueByAge(): boolean {
     const { config } = this.#log
     const firstAppendMs = this.#segments.active?.firstAppendMs
-    // The active segment is never compacted, so it must not stay active for longer than records may wait for compaction.
+    // The active segment is never compacted, so it must roll within `max.compaction.lag.ms`.
     const ageMaxMs = isCompacted(config) ? Math.min(config.segmentMs, config.maxCompactionLagMs) : config.segmentMs
     return firstAppendMs !== undefined && this.#parts.time.atMost() - firstAppendMs > ageMaxMs
   }
 
-  /** Resolves when everything below `offset` is durable, and syncs without delay. Rejects when some of it is taken back. */
+  /** Syncs without delay and resolves when all offsets below `offset` are durable. Rejects if any of them is rolled back. */
   whenFlushed(offset: number): Promise<void> {
     if (offset <= this.#flushedOffset) return Promise.resolve()
     if (this.#parts.health.failure !== undefined) return Promise.reject(this.#parts.health.failure)
@@ -149,14 +160,14 @@ export class LogWriter {
     return waiter.promise
   }
 
-  /** Syncs what is written, whatever the durability setting. */
+  /** Starts an fsync of the written data, regardless of the durability setting. */
   syncSoon(): void {
     if (this.#isSyncing || this.#isStopped || this.#flushedOffset >= this.#writtenOffset || this.#lease === undefined) return
     this.#isSyncing = true
     void this.#sync(this.#lease.lease)
   }
 
-  /** Takes back what is queued, and what was written at or above `offset`. */
+  /** Discards the queue and rolls back writes at or above `offset`. */
   undo(offset: number, error: TidemarkError): void {
     this.#queue = []
     this.#queuedBytes = 0
@@ -166,14 +177,14 @@ export class LogWriter {
     for (const waiter of undone) waiter.reject(error)
   }
 
-  /** Nothing more is written or synced, and a write or sync that is under way no longer counts. Jobs still have their turn. */
+  /** Stops writing and syncing, and ignores the result of any write or fsync in progress. Queued jobs still run. */
   stop(error: TidemarkError): void {
     this.#isStopped = true
     this.undo(this.#flushedOffset, error)
     this.#settle()
   }
 
-  /** Resolves when nothing is under way and the file is let go. */
+  /** Resolves when no work is pending and the file has been released. */
   async whenIdle(): Promise<void> {
     while (this.#isWriting || this.#isSyncing || this.#jobs.length > 0 || this.#queue.length > 0) {
       const waiter = createDeferred<void>()
@@ -190,11 +201,11 @@ export class LogWriter {
       this.#isWriterDue = false
       if (this.#isWriting) return
       this.#isWriting = true
-      void this.#work()
+      void this.#writeLoop()
     })
   }
 
-  async #work(): Promise<void> {
+  async #writeLoop(): Promise<void> {
     for (;;) {
       const job = this.#jobs.shift()
       if (job !== undefined) await job()
@@ -207,11 +218,11 @@ export class LogWriter {
 
   async #writeNext(): Promise<void> {
     try {
-      // Under constant load there is always a write or a sync under way. A log that kept its file until then might keep it for ever.
-      if (this.#parts.pool.isCrowded) await this.#flushAll()
+      // Under constant load a write or fsync is always in progress, so the log must release its file explicitly or other logs could starve.
+      if (this.#parts.pool.hasWaiters) await this.#flushAll()
       const segment = await this.#segmentFor(this.#queue[0] as CachedBatch)
       const position = segment.sizeBytes
-      // The log may have been deleted, or the disk have failed, while the segment was made ready.
+      // The log may have been deleted, or the disk may have failed, while the segment was being prepared.
       if (this.#isStopped || this.#queue.length === 0) return
       const group = this.#takeGroup(segment)
       const handle = (await this.#leaseOf(segment)).handle
@@ -226,14 +237,14 @@ export class LogWriter {
     }
   }
 
-  /** The segment that `next` goes into, rolled if need be. */
+  /** Returns the segment for `next`, rolling if necessary. */
   async #segmentFor(next: CachedBatch): Promise<Segment> {
     const { config } = this.#log
     const active = await this.#segments.prepareActive(this.#writtenOffset, config.indexIntervalBytes)
     const isFull = active.sizeBytes > 0 && active.sizeBytes + next.buffer.length > config.segmentBytes
     const isOffsetSpanFull = next.lastOffset - active.baseOffset > RELATIVE_OFFSET_MAX
     if (isFull || isOffsetSpanFull || this.isRollDueByAge()) return this.#startingFor(next, await this.roll())
-    if (this.#segments.bytesSinceCheckpoint > CHECKPOINT_EVERY_BYTES || this.#segments.isSparsenessNew) {
+    if (this.#segments.bytesSinceCheckpoint > CHECKPOINT_EVERY_BYTES || this.#segments.hasUncheckpointedGaps) {
       await this.#flushAll()
       await this.#segments.checkpoint(this.#flushedOffset)
     }
@@ -241,17 +252,17 @@ export class LogWriter {
   }
 
   /**
-   * `active`, unless `next` is too far from where it begins: the leader's compacted log may have a gap wider than an index can span. Then
-   * `active` is empty, and a segment that begins at `next` takes its place.
+   * Returns `active` if its index can represent the offsets of `next`. A compacted leader's log can have a gap too wide for that. In that
+   * case `active` is empty, and is replaced with a segment that starts at `next`.
    */
   async #startingFor(next: CachedBatch, active: Segment): Promise<Segment> {
     const isWithin = next.baseOffset >= active.baseOffset && next.lastOffset - active.baseOffset <= RELATIVE_OFFSET_MAX
     if (isWithin) return active
     await this.#flushAll()
-    return this.#segments.beginAnew(next.baseOffset)
+    return this.#segments.replaceEmptyActive(next.baseOffset)
   }
 
-  /** The batches of the next write: at least one, and as many as fit into the segment. */
+  /** Selects the batches for the next write: at least one, and as many as fit in the segment. */
   #takeGroup(segment: Segment): CachedBatch[] {
     const maxBytes = Math.min(this.#log.config.segmentBytes - segment.sizeBytes, WRITE_BYTES_MAX)
     let bytes = 0
@@ -266,7 +277,7 @@ export class LogWriter {
 
   async #leaseOf(segment: Segment): Promise<FileLease> {
     if (this.#lease !== undefined && this.#lease.segment !== segment) {
-      invariant(this.#flushedOffset === this.#writtenOffset, 'a segment is durable before the next is written to')
+      invariant(this.#flushedOffset === this.#writtenOffset, 'a segment is durable before the next one is written')
       this.#releaseFile()
     }
     this.#lease ??= { segment, lease: await segment.leaseLog() }
@@ -280,7 +291,7 @@ export class LogWriter {
     this.#queuedBytes -= bytes
     this.#unflushedBytes += bytes
     this.#writtenOffset = (group.at(-1) as CachedBatch).lastOffset + 1
-    // The disk works while the batches are indexed.
+    // Start the fsync first, so that it overlaps with indexing.
     if (this.#isSyncDue()) this.syncSoon()
     const nowMs = this.#parts.time.atMost()
     const { indexIntervalBytes } = this.#log.config
@@ -292,10 +303,13 @@ export class LogWriter {
     }
     this.#segments.noteWritten(bytes)
     this.#parts.tail.setWritten(this.#writtenOffset)
-    this.#log.progressed(true)
+    this.#log.notifyProgress(true)
   }
 
-  /** With `fsync` every write is synced at once, else only when somebody waits for it or many bytes have gathered. */
+  /**
+   * With durability `fsync`, every write is synced immediately. Otherwise only a waiting caller or too much unsynced data triggers an fsync
+   * here.
+   */
   #isSyncDue(): boolean {
     return this.#log.config.durability === 'fsync' || this.#flushWaiters.length > 0 || this.#unflushedBytes > BACKGROUND_FLUSH_BYTES
   }
@@ -308,12 +322,12 @@ export class LogWriter {
         const bytes = this.#unflushedBytes
         const startedMs = runtime.clock.monotonic()
         await lease.handle.datasync()
-        health.syncTook(runtime.clock.monotonic() - startedMs)
+        health.recordSync(runtime.clock.monotonic() - startedMs)
         if (this.#isStopped) break
         this.#flushedOffset = target
         this.#unflushedBytes -= bytes
         this.#releaseWaiters()
-        this.#log.progressed(false)
+        this.#log.notifyProgress(false)
       } while (this.#flushedOffset < this.#writtenOffset && this.#isSyncDue())
     } catch (error) {
       health.fail(`${this.#log.directory}: fdatasync failed`, error)
@@ -330,16 +344,16 @@ export class LogWriter {
   }
 
   /**
-   * Makes all that is written durable and lets go of the file, so that whoever waits for a file descriptor gets it now, not within a
-   * second.
+   * Syncs all written data and releases the file, so that a log waiting for a file descriptor does not have to wait for the background
+   * fsync.
    */
   async #flushAll(): Promise<void> {
     await this.whenFlushed(this.#writtenOffset)
-    // After a failure a sync of what no longer counts may still be under way.
+    // After a failure, an fsync of rolled-back data may still be in progress.
     if (!this.#isSyncing) this.#releaseFile()
   }
 
-  /** Called when the writer or the syncer has come to an end, and when nothing counts any more. */
+  /** Called when the write or sync loop ends, and on `stop`. Once both loops are idle, releases or keeps the file and wakes `whenIdle`. */
   #settle(): void {
     if (this.#isWriting || this.#isSyncing) return
     if (this.#flushedOffset === this.#writtenOffset) this.#releaseFile()
@@ -349,7 +363,7 @@ export class LogWriter {
     for (const waiter of waiters) waiter.resolve()
   }
 
-  /** Lets go of the file that is written to. No sync may be under way, and unsynced bytes must not count any more. */
+  /** Releases the file being written. No fsync may be in progress, and any unsynced data must have been rolled back. */
   #releaseFile(): void {
     invariant(!this.#isSyncing, 'a file that is being synced stays open')
     this.#lease?.lease.release()
@@ -357,8 +371,8 @@ export class LogWriter {
   }
 
   /**
-   * Nothing of the last group counts as written. On a full disk, without a file descriptor or in a damaged log the appends are taken back,
-   * and the directory stays in service. Any other failure ends the directory.
+   * Handles a failed write; none of its batches count as written. After a full disk, a lack of file descriptors or corruption, the appends
+   * are rolled back and the data directory stays in service. Any other error marks the directory as failed.
    */
   async #writeFailed(error: unknown): Promise<void> {
     const { health } = this.#parts
@@ -368,26 +382,28 @@ export class LogWriter {
       this.#log.undoFrom(this.#writtenOffset, error)
       this.#log.damaged(error)
     } else if (isOutOfFiles(error)) {
-      this.#refuse(outOfFiles(error, directory))
+      this.#backOff(outOfFiles(error, directory))
     } else if (isDiskFull(error)) {
-      this.#log.undoFrom(this.#writtenOffset, health.full(error))
-      await this.#cutTornWrite()
+      this.#log.undoFrom(this.#writtenOffset, health.markFull(error))
+      await this.#truncateTornWrite()
     } else {
       health.fail(`${directory}: writing failed`, error)
     }
   }
 
-  /** Takes back what is queued and refuses appends for a while: a follower would fetch the same batches again at once. */
-  #refuse(error: TidemarkError): void {
+  /**
+   * Rolls back the queue and rejects appends for a while. Without this backoff, a follower would immediately fetch the same batches again.
+   */
+  #backOff(error: TidemarkError): void {
     const { runtime, pool } = this.#parts
     runtime.log.warn('files.exhausted', { directory: this.#log.directory, error: error.message })
-    pool.giveBack()
-    this.#refusal = { error, endsMs: runtime.clock.monotonic() + (error.retryAfterMs ?? 0) }
+    pool.closeIdleFiles()
+    this.#backoff = { error, endsMs: runtime.clock.monotonic() + (error.retryAfterMs ?? 0) }
     this.#log.undoFrom(this.#writtenOffset, error)
   }
 
-  /** Removes, durably, what a failed write left behind the last whole batch: a crash must not bring it back. */
-  async #cutTornWrite(): Promise<void> {
+  /** Durably truncates the partial data of a failed write, so that crash recovery cannot restore it. */
+  async #truncateTornWrite(): Promise<void> {
     const { active } = this.#segments
     if (active === undefined) return
     try {
@@ -399,9 +415,9 @@ export class LogWriter {
         lease.release()
       }
     } catch (error) {
-      // The file of a torn write is still open. One that has to be opened was never written to.
+      // A file with a torn write is still open. If it has to be opened, it was not written.
       if (isOutOfFiles(error)) return
-      this.#parts.health.fail(`${active.path}: cutting a torn write failed`, error)
+      this.#parts.health.fail(`${active.path}: truncating a torn write failed`, error)
     }
   }
 }

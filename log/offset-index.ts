@@ -1,11 +1,12 @@
 /**
- * The offset index of a segment: where in the file to start looking for an offset.
+ * A segment's sparse offset index, which maps an offset to the file position at which to start scanning.
  *
  * ```
  * entry = int32 offset - base offset, int32 position in the .log file        (8 bytes, big-endian)
  * ```
- * There is one entry per `index.interval.bytes` of log: the last offset of a batch and the position of its first byte. Both columns
- * strictly increase. The index has no checksum. It can always be rebuilt from the log, and is whenever it looks wrong.
+ *
+ * There is one entry per `index.interval.bytes` of log, holding a batch's last offset and start position. Both fields strictly increase.
+ * The index has no checksum; it is rebuilt from the log when it appears invalid.
  */
 const ENTRY_BYTES = 8
 const INITIAL_ENTRIES = 32
@@ -19,7 +20,7 @@ export class OffsetIndex {
     this.#count = count
   }
 
-  /** Reads the bytes of a file, without the entries at or beyond `logBytes`. Undefined when they cannot be an index. */
+  /** Parses an index file, dropping entries at or beyond position `logBytes`. Returns undefined if the file is invalid. */
   static parse(bytes: Buffer, logBytes: number): OffsetIndex | undefined {
     if (bytes.length % ENTRY_BYTES !== 0) return undefined
     const index = new OffsetIndex(bytes, bytes.length / ENTRY_BYTES)
@@ -38,7 +39,7 @@ export class OffsetIndex {
     return this.#count
   }
 
-  /** The content of the file. A view, valid until the next `append`. */
+  /** The file content, as a view that is valid until the next `append`. */
   get bytes(): Buffer {
     return this.#bytes.subarray(0, this.#count * ENTRY_BYTES)
   }
@@ -54,7 +55,7 @@ export class OffsetIndex {
     this.#count++
   }
 
-  /** Where to start reading to find `relativeOffset`: at or before the batch that holds it. */
+  /** Returns a file position at or before the batch that contains `relativeOffset`. */
   lookup(relativeOffset: number): number {
     let low = 0
     let high = this.#count
@@ -63,8 +64,8 @@ export class OffsetIndex {
       if (this.#offset(middle) < relativeOffset) low = middle + 1
       else high = middle
     }
-    // `low` is the first entry whose batch ends at or after the offset. That batch may also begin after the offset. So the search starts at
-    // the entry before, unless the batch ends exactly at the offset.
+    // `low` is the first entry whose batch ends at or after the offset. That batch may also start after the offset, so use the previous
+    // entry unless the batch ends exactly at the offset.
     if (low < this.#count && this.#offset(low) === relativeOffset) return this.#position(low)
     return low === 0 ? 0 : this.#position(low - 1)
   }

@@ -1,12 +1,15 @@
-/** The directory of one partition, and the file in it that says whose it is. The name is for people; the topic id decides. */
+/**
+ * Manages a partition's directory and its `partition.json`. The topic id in that file identifies the owner; the directory name is only for
+ * readability.
+ */
 import { TidemarkError } from '../protocol/errors.ts'
 import type { Files, Log } from '../runtime/runtime.ts'
 import { writeFileAtomic } from '../runtime/atomic-file.ts'
-import { inGroups, jsonFile, parseJsonFile, readLogFile, whyUnreadable } from './data-dir-files.ts'
+import { forEachConcurrently, jsonFile, parseJsonFile, readLogFile, whyUnreadable } from './data-dir-files.ts'
 import { asideName, DELETED_SUFFIX, LOG_SUFFIX, PARTITION_FILE, STRAY_SUFFIX } from './file-names.ts'
-import { damaged } from './segment-files.ts'
+import { corruptLogError } from './segment-files.ts'
 
-/** Files that are read at the same time. */
+/** Number of files read concurrently. */
 const CONCURRENCY = 32
 
 export interface PresentLog {
@@ -15,52 +18,56 @@ export interface PresentLog {
   readonly topicId: string
 }
 
-interface Surroundings {
+interface DirectoryContext {
   readonly files: Files
   readonly log: Log
 }
 
 /**
- * Creates the directory durably, or checks that it is the right one. When the topic was deleted and created again while this node was away,
- * the directory of the old topic is kept under another name. `present` is the current owner. Throws `DATA_DIR_INVALID`; then nothing was changed.
+ * Durably creates the directory, or verifies that it belongs to the `expected` partition. `present` is its current owner. If the topic was
+ * deleted and recreated while this node was down, the old directory is renamed and kept. Throws `DATA_DIR_INVALID` without changing
+ * anything.
  */
 export async function claimPartitionDirectory(
-  { files, log }: Surroundings,
+  { files, log }: DirectoryContext,
   directory: string,
   present: PresentLog | undefined,
-  wanted: PresentLog,
+  expected: PresentLog,
 ): Promise<void> {
-  if (present?.topicId === wanted.topicId && present.partition === wanted.partition) return
+  if (present?.topicId === expected.topicId && present.partition === expected.partition) return
   if (present !== undefined) {
     const aside = strayPath(directory, present)
     log.warn('partition.set-aside', { topic: present.topic, partition: present.partition, topicId: present.topicId, path: aside })
     await files.rename(directory, aside)
   }
-  await makePartitionDirectory(files, directory, wanted)
+  await makePartitionDirectory(files, directory, expected)
 }
 
-/** The new path of a directory that makes room. It is not deleted: only the metadata decides that, and it no longer knows the old topic. */
+/**
+ * The new path for an old topic's directory. It is kept because only the metadata can authorize a deletion, and the metadata no longer
+ * contains that topic.
+ */
 function strayPath(directory: string, { topicId, partition }: PresentLog): string {
   const at = directory.lastIndexOf('/') + 1
   return directory.slice(0, at) + asideName(directory.slice(at), `${topicId}-${partition}`, STRAY_SUFFIX)
 }
 
-/** Undefined when there is no such file. Throws `CORRUPT_LOG` when it is damaged. */
+/** Returns undefined if the file does not exist. Throws `CORRUPT_LOG` if it is corrupt. */
 export async function readPartitionFile(files: Files, directory: string): Promise<PresentLog | undefined> {
   const path = `${directory}/${PARTITION_FILE}`
   const content = await readLogFile(files, path)
   if (content === undefined) return undefined
   const { topic, partition, topicId } = parseJsonFile(content) ?? {}
   if (typeof topic !== 'string' || typeof partition !== 'number' || typeof topicId !== 'string')
-    throw damaged(`${path}, which says whose the directory is, ${whyUnreadable(content)}`)
+    throw corruptLogError(`${path}, which identifies the directory's partition, ${whyUnreadable(content)}`)
   return { topic, partition, topicId }
 }
 
-/** Finds the directories of logs and whose they are. Other directories are left out, with a line in the node's log. */
-export async function findPresentLogs({ files, log }: Surroundings, topics: string): Promise<PresentLog[]> {
+/** Lists the partitions stored under `topics`. Skips other directories, and logs an error for unreadable ones. */
+export async function findPresentLogs({ files, log }: DirectoryContext, topics: string): Promise<PresentLog[]> {
   const names = (await files.list(topics)).filter((name) => !name.endsWith(DELETED_SUFFIX))
   const found: PresentLog[] = []
-  await inGroups(names, CONCURRENCY, async (name) => {
+  await forEachConcurrently(names, CONCURRENCY, async (name) => {
     try {
       const present = await readPartitionFile(files, `${topics}/${name}`)
       if (present !== undefined) found.push(present)
@@ -77,7 +84,7 @@ async function makePartitionDirectory(files: Files, directory: string, { topic, 
   if (names.some((name) => name.endsWith(LOG_SUFFIX))) {
     throw new TidemarkError(
       'DATA_DIR_INVALID',
-      `${directory} has data but no ${PARTITION_FILE}, so nobody knows whose; it was left as it is`,
+      `${directory} has data but no ${PARTITION_FILE}, so its topic cannot be identified; the directory was not changed`,
     )
   }
   await writeFileAtomic(files, directory, PARTITION_FILE, jsonFile({ topic, partition, topicId }))

@@ -1,13 +1,13 @@
 /**
  * The log of one partition.
  *
- * `append` is synchronous: it checks a batch, assigns its offsets and queues it. `LogWriter` writes and syncs what is queued, and the
- * listener hears of it. Reads come from the tail cache or from the segments, and reach no further than the end offset that the caller
- * names.
+ * `append` is synchronous: it validates a batch, assigns its offsets and queues it. `LogWriter` writes and syncs the queued batches, and
+ * the listener is notified of the progress. Reads are served from the tail cache or the segments, up to an end offset that the caller
+ * specifies.
  *
  * ```
  * logStartOffset <= flushedOffset <= writtenOffset <= logEndOffset
- *                   durable          in the kernel    assigned
+ *                   durable          in page cache    assigned
  * ```
  */
 import {
@@ -22,26 +22,21 @@ import { TidemarkError } from '../protocol/errors.ts'
 import { OFFSET_MAX } from '../protocol/ids.ts'
 import type { TopicConfig } from '../protocol/topic-config.ts'
 import { invariant } from '../runtime/invariant.ts'
-import type { Runtime } from '../runtime/runtime.ts'
-import type { SharedTime } from '../runtime/shared-time.ts'
-import { checkBatch, checkFollows, producerOf } from './append-checks.ts'
-import type { AppendDecompressor } from './append-decompressor.ts'
-import type { Wanted } from './batch-walk.ts'
+import { checkBatch, checkReplicatedBatch, producerOf } from './append-checks.ts'
+import type { ReadRange } from './batch-walk.ts'
 import { LogCompactor } from './compaction.ts'
-import { asStorageError, type DirectoryHealth } from './directory-health.ts'
+import { asStorageError } from './directory-health.ts'
 import type { LeaderEpochs } from './leader-epochs.ts'
+import type { LogParts } from './log-parts.ts'
 import { LogSegments } from './log-segments.ts'
 import { LogWriter } from './log-writer.ts'
 import type { ProducerState } from './producer-state.ts'
 import type { RecoveredLog } from './recovery.ts'
 import { LogRetention } from './retention.ts'
-import { type ScrubPlace, type ScrubStep, scrubStep } from './scrub.ts'
-import { isLate, type SegmentParts } from './segment.ts'
-import type { LogTail } from './tail-cache.ts'
+import { type ScrubCursor, type ScrubStep, scrubStep } from './scrub.ts'
+import { isLate } from './segment.ts'
 import { findMaxTimestamp, findTimestamp, type OffsetRange, type TimedOffset } from './time-lookup.ts'
-import type { Trash } from './trash.ts'
 
-/** Whose log it is, and where it lies. */
 export interface LogIdentity {
   readonly topic: string
   readonly partition: number
@@ -49,34 +44,27 @@ export interface LogIdentity {
   readonly directory: string
 }
 
-/** What a log needs of its data directory. */
-export interface LogParts extends SegmentParts {
-  readonly runtime: Runtime
-  readonly time: SharedTime
-  readonly decompressor: AppendDecompressor
-  readonly health: DirectoryHealth
-  readonly tail: LogTail
-  readonly trash: Trash
-  /** Asks to be flushed within a second, and checkpointed some time later. */
+export interface PartitionLogParts extends LogParts {
+  /** Schedules a background fsync and a later checkpoint. */
   readonly noteDirty: (log: PartitionLog) => void
-  /** Something that was durable is not as it was written. */
+  /** Reports corruption of durable data. */
   readonly noteDamage: (log: PartitionLog, error: TidemarkError) => void
 }
 
 export interface Appended {
   readonly baseOffset: number
   readonly lastOffset: number
-  /** The log already had the batch; the offsets are those of the first copy. */
+  /** The batch was already in the log. The offsets are those of the original append. */
   readonly duplicate: boolean
-  /** 0 unless the topic's timestamps are append times. */
+  /** 0 unless the topic uses log append time. */
   readonly appendTimeMs: number
 }
 
-/** Told of a log's progress, synchronously. */
+/** Receives a log's progress synchronously. */
 export interface LogListener {
-  /** The written, flushed or log start offset moved. */
+  /** The written, flushed or log start offset advanced. */
   advanced(): void
-  /** The appends at and above `fromOffset` were taken back: they never reached the disk. */
+  /** The appends at and above `fromOffset` were rolled back before they became durable. */
   undone(fromOffset: number, error: TidemarkError): void
 }
 
@@ -93,7 +81,7 @@ export class PartitionLog {
   readonly partition: number
   readonly topicId: string
   readonly directory: string
-  readonly #parts: LogParts
+  readonly #parts: PartitionLogParts
   #config: TopicConfig
   #listener: LogListener = { advanced() {}, undone() {} }
   readonly #segments: LogSegments
@@ -104,10 +92,10 @@ export class PartitionLog {
   readonly #epochs: LeaderEpochs
   #logEndOffset: number
   #lateAppendMs = 0
-  /** Why nothing is appended any more: the log was closed or deleted. */
+  /** Set when the log is closed or deleted. Appends then fail with this error. */
   #ended: TidemarkError | undefined
 
-  constructor(parts: LogParts, identity: LogIdentity, config: TopicConfig, recovered: RecoveredLog) {
+  constructor(parts: PartitionLogParts, identity: LogIdentity, config: TopicConfig, recovered: RecoveredLog) {
     this.#parts = parts
     this.topic = identity.topic
     this.partition = identity.partition
@@ -134,14 +122,15 @@ export class PartitionLog {
     return this.#segments.logStartOffset
   }
 
-  /** When late records were last appended, wall clock; 0: never. */
+  /** Wall-clock time of the last late append (see `isLate`), or 0 if there was none. */
   get lateAppendMs(): number {
     return this.#lateAppendMs
   }
 
   /**
-   * When late records were last appended to the segment that holds `offset`, or to the next one, wall clock; 0: never. A fetch at `offset`
-   * is answered from one of the two. Followers are told, because they copy old and new records alike and cannot tell which were late.
+   * Wall-clock time of the last late append to the segment containing `offset` or the next one, or 0 if there was none. A fetch at `offset`
+   * is served from one of these two segments. The leader sends this to followers, which cannot otherwise distinguish late records from
+   * records that they replicate late.
    */
   lateAppendMsAt(offset: number): number {
     const segments = this.#segments.all
@@ -157,12 +146,12 @@ export class PartitionLog {
     return this.#logEndOffset
   }
 
-  /** One past the last record that the kernel has. */
+  /** One past the last record written to the page cache. */
   get writtenOffset(): number {
     return this.#writer.writtenOffset
   }
 
-  /** One past the last record that is on disk. */
+  /** One past the last durable record. */
   get flushedOffset(): number {
     return this.#writer.flushedOffset
   }
@@ -184,7 +173,10 @@ export class PartitionLog {
     return this.#config
   }
 
-  /** Something was written since the last checkpoint. False for a log that has ended: its directory may belong to a new log by now. */
+  /**
+   * Whether data was written since the last checkpoint. False once the log is closed or deleted, because its directory may belong to a new
+   * log.
+   */
   get isCheckpointDue(): boolean {
     return this.#ended === undefined && this.#segments.isCheckpointDue
   }
@@ -212,9 +204,8 @@ export class PartitionLog {
   }
 
   /**
-   * Appends one batch as a producer sent it. From now on the buffer belongs to the log, which sets the offset and epoch fields in place.
-   * Throws what is wrong with the batch, `OUT_OF_ORDER_SEQUENCE`, `INVALID_PRODUCER_EPOCH`, `DISK_FULL`, `BUSY` or `STORAGE_FAILED`; then
-   * nothing was appended.
+   * Appends a produced batch. The log takes ownership of the buffer and sets its offset and epoch fields in place. Throws a validation
+   * error, `OUT_OF_ORDER_SEQUENCE`, `INVALID_PRODUCER_EPOCH`, `DISK_FULL`, `BUSY` or `STORAGE_FAILED` without appending anything.
    */
   append(batch: Buffer, options: { readonly leaderEpoch: number }): Appended {
     if (this.#ended !== undefined) throw this.#ended
@@ -222,8 +213,9 @@ export class PartitionLog {
     checkBatch(batch, this.topic, this.#config, this.#parts)
     const nowMs = this.#parts.time.atMost()
     const producer = producerOf(batch)
-    const seen = producer && this.#producers.check(producer)
-    if (seen !== undefined) return { baseOffset: seen.baseOffset, lastOffset: seen.lastOffset, duplicate: true, appendTimeMs: 0 }
+    const original = producer && this.#producers.check(producer)
+    if (original !== undefined)
+      return { baseOffset: original.baseOffset, lastOffset: original.lastOffset, duplicate: true, appendTimeMs: 0 }
     const baseOffset = this.#logEndOffset
     const endOffset = baseOffset + readLastOffsetDelta(batch) + 1
     invariant(endOffset <= OFFSET_MAX, 'a partition holds fewer than 2^53 records')
@@ -239,16 +231,16 @@ export class PartitionLog {
   }
 
   /**
-   * Appends one batch as the leader has it, with its offset and its epoch. It must follow on the end of this log; below `sparseBelow` of
-   * the leader's log offsets may be missing. Throws `CORRUPT_BATCH` for a batch that changed on the way, `OFFSET_OUT_OF_RANGE` when it does
-   * not follow, `DISK_FULL`, `BUSY` or `STORAGE_FAILED`; then nothing was appended.
+   * Appends a batch from the leader, keeping its offsets and epoch. The batch must continue this log; gaps are allowed below the leader's
+   * `sparseBelow`. Throws `CORRUPT_BATCH`, `OFFSET_OUT_OF_RANGE` (the batch does not continue the log), `DISK_FULL`, `BUSY` or
+   * `STORAGE_FAILED` without appending anything.
    */
   appendAsFollower(batch: Buffer, leaderEpoch: number, sparseBelow = 0, lateAppendMs = 0): void {
     if (this.#ended !== undefined) throw this.#ended
     this.#writer.checkWritable()
     const end = { endOffset: this.#logEndOffset, latestEpoch: this.#epochs.latest, sparseBelow, leaderEpoch }
-    const { baseOffset, epoch } = checkFollows(batch, `${this.topic}-${this.partition}`, end)
-    if (baseOffset > this.#logEndOffset) this.#segments.mayBeSparse(sparseBelow)
+    const { baseOffset, epoch } = checkReplicatedBatch(batch, `${this.topic}-${this.partition}`, end)
+    if (baseOffset > this.#logEndOffset) this.#segments.allowGapsBelow(sparseBelow)
     this.#lateAppendMs = Math.max(this.#lateAppendMs, lateAppendMs)
     const producer = producerOf(batch)
     this.#epochs.assign(epoch, baseOffset)
@@ -257,12 +249,12 @@ export class PartitionLog {
     this.#writer.add(this.#parts.tail.add(batch, baseOffset))
   }
 
-  /** The largest epoch here that is not above `epoch`, and where it ends; epoch -1 when there is none. */
+  /** Returns the log's largest leader epoch at or below `epoch` (-1 if none) and that epoch's end offset. */
   epochEnd(epoch: number): { readonly epoch: number; readonly endOffset: number } {
     return this.#epochs.endOf(epoch, this.logStartOffset, this.#logEndOffset)
   }
 
-  /** Throws `OFFSET_OUT_OF_RANGE` below the log start and above the log end. The log end itself is in range: the next record goes there. */
+  /** Throws `OFFSET_OUT_OF_RANGE` unless `offset` is between the log start offset and the log end offset, inclusive. */
   checkOffset(offset: number): void {
     const { logStartOffset, logEndOffset } = this
     if (offset >= logStartOffset && offset <= logEndOffset) return
@@ -272,7 +264,7 @@ export class PartitionLog {
     )
   }
 
-  /** Like `read`, but from memory and at once. Undefined when the disk has to be asked. */
+  /** Like `read`, but synchronous and from the tail cache only. Returns undefined on a cache miss. */
   readCached(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {
     this.checkOffset(offset)
     if (offset >= Math.min(endOffset, this.#logEndOffset)) return []
@@ -280,48 +272,49 @@ export class PartitionLog {
   }
 
   /**
-   * Whole batches from the one that holds `offset` on: at least one even when it is larger than `maxBytes`, none that reaches `endOffset`.
-   * Empty at the end. Throws `OFFSET_OUT_OF_RANGE`, and `CORRUPT_LOG` for lengths, offsets and epochs that cannot be right.
+   * Reads whole batches, starting with the one that contains `offset`. Only batches that end below `endOffset` are returned, and the first
+   * one may exceed `maxBytes`. Returns an empty array at the end. Throws `OFFSET_OUT_OF_RANGE`, or `CORRUPT_LOG` for invalid lengths,
+   * offsets or epochs.
    *
-   * The checksums are for the reader to check. A reader that got a damaged batch asks again with `isSuspect`: then the batches come from
-   * the disk, and their checksums are compared here.
+   * Checksums are normally verified by the reader. A reader that received a corrupt batch retries with `isSuspect`, which bypasses the
+   * cache and verifies the checksums here.
    */
   async read(offset: number, maxBytes: number, endOffset: number, isSuspect = false): Promise<Buffer[]> {
     const cached = this.readCached(offset, maxBytes, endOffset)
     if (cached !== undefined && !isSuspect) return cached
-    return this.#onPresentSegments((end, sparseBelow) =>
+    return this.#retryOnSegmentRemoval((end, sparseBelow) =>
       this.#readFromDisk({ offset, maxBytes, endOffset: Math.min(endOffset, end), sparseBelow, checkCrc: isSuspect }),
     ).catch((error: unknown) => {
-      // The log start may have moved past the offset meanwhile.
+      // The log start offset may have advanced past `offset` during the read.
       this.checkOffset(offset)
       throw error
     })
   }
 
-  async #readFromDisk(wanted: Wanted): Promise<Buffer[]> {
-    if (wanted.offset >= wanted.endOffset) return []
+  async #readFromDisk(range: ReadRange): Promise<Buffer[]> {
+    if (range.offset >= range.endOffset) return []
     const segments = this.#segments.all
-    const first = segments.findLastIndex((segment) => segment.baseOffset <= wanted.offset)
+    const first = segments.findLastIndex((segment) => segment.baseOffset <= range.offset)
     const from = segments.slice(Math.max(0, first))
     for (const [at, segment] of from.entries()) {
-      const found = await segment.read(wanted, this.#config.indexIntervalBytes)
-      if (found !== undefined) return [this.#ofRightEpochs(found, segment.path)]
+      const found = await segment.read(range, this.#config.indexIntervalBytes)
+      if (found !== undefined) return [this.#validateEpochs(found, segment.path)]
       const next = from[at + 1]
-      if (next === undefined || next.baseOffset > wanted.endOffset) return []
-      if (next.baseOffset > wanted.sparseBelow)
+      if (next === undefined || next.baseOffset > range.endOffset) return []
+      if (next.baseOffset > range.sparseBelow)
         throw new TidemarkError(
           'CORRUPT_LOG',
-          `${segment.path} ends before offset ${wanted.offset}, the next segment begins at ${next.baseOffset}`,
+          `${segment.path} ends before offset ${range.offset}, the next segment begins at ${next.baseOffset}`,
         )
     }
     return []
   }
 
   /**
-   * Compares the epochs of batches, which no checksum covers, with those that the log knows. Returns the batches before the first wrong
-   * one.
+   * Validates the batches' leader epochs, which the checksum does not cover, against the leader epoch cache. Returns the batches before the
+   * first mismatch.
    */
-  #ofRightEpochs(batches: Buffer, path: string): Buffer {
+  #validateEpochs(batches: Buffer, path: string): Buffer {
     let known = { epoch: -1, endOffset: 0 }
     for (let at = 0; at < batches.length; at += readBatchSize(batches, at)) {
       const offset = readLastOffset(batches, at)
@@ -348,20 +341,20 @@ export class PartitionLog {
   }
 
   async #lookUp<T extends TimedOffset | undefined>(endOffset: number, find: (range: OffsetRange) => Promise<T>): Promise<T> {
-    // Look-ups go through the files. With durability `none` readers may also see what is not written yet: that is waited for.
+    // Lookups read the files. With durability `none`, records can be visible before they are written, so wait for them.
     const visibleEnd = Math.min(endOffset, this.#logEndOffset)
     if (this.writtenOffset < visibleEnd) await this.#writer.whenFlushed(visibleEnd)
     for (;;) {
-      const found = await this.#onPresentSegments((end, sparseBelow) =>
+      const found = await this.#retryOnSegmentRemoval((end, sparseBelow) =>
         find({ startOffset: this.logStartOffset, endOffset: Math.min(endOffset, end), sparseBelow }),
       )
-      // A record that was deleted during the look-up is no answer. Each round begins at a later log start.
+      // Retry if the record was deleted during the lookup. Each retry starts at a higher log start offset.
       if (found === undefined || found.offset >= this.logStartOffset) return found
     }
   }
 
-  /** Runs `work` on the segments, and runs it again when it fails because retention or compaction removed a segment meanwhile. */
-  async #onPresentSegments<T>(work: (writtenOffset: number, sparseBelow: number) => Promise<T>): Promise<T> {
+  /** Runs `work`, and retries if it fails after retention or compaction has removed a segment. */
+  async #retryOnSegmentRemoval<T>(work: (writtenOffset: number, sparseBelow: number) => Promise<T>): Promise<T> {
     for (;;) {
       const { removalCount } = this.#segments
       try {
@@ -375,52 +368,58 @@ export class PartitionLog {
   }
 
   /**
-   * Makes everything below `endOffset` durable; by default all that was appended before the call. Rejects when that fails or some of it is
-   * taken back.
+   * Makes all offsets below `endOffset` durable, by default everything appended so far. Rejects if the fsync fails or the appends are
+   * rolled back.
    */
   flush(endOffset: number = this.#logEndOffset): Promise<void> {
     return this.#writer.whenFlushed(endOffset)
   }
 
-  /** Moves the log start up to `offset` (at most the log end) and removes the segments wholly below. Returns the log start. */
+  /**
+   * Advances the log start offset to `offset`, at most to the log end, and deletes the segments entirely below it. Returns the new log
+   * start offset.
+   */
   async deleteRecordsBefore(offset: number): Promise<number> {
     if (this.#ended !== undefined) throw this.#ended
     await this.#retention.deleteBefore(offset)
     return this.logStartOffset
   }
 
-  /** Does what is due by age on every replica: forgets silent producers, seals an active segment that is old enough. */
-  async grewOlder(): Promise<void> {
+  /** Time-based maintenance for every replica: expires idle producers and rolls the active segment if it is old enough. */
+  async expireAndRoll(): Promise<void> {
     if (this.#ended !== undefined) throw this.#ended
     this.#producers.expire(this.#parts.time.atLeast() ?? 0)
     await this.#retention.roll()
   }
 
   /**
-   * Like `grewOlder`, and removes the segments below `highWatermark` that retention no longer keeps. Returns how many. Only for the leader:
-   * followers take over its log start.
+   * Runs `expireAndRoll`, then deletes the segments below `highWatermark` that exceed the retention limits and returns their count. Only
+   * the leader calls this; followers adopt its log start offset.
    */
   async applyRetention(highWatermark: number): Promise<number> {
-    await this.grewOlder()
+    await this.expireAndRoll()
     return this.#retention.apply(highWatermark)
   }
 
-  /** The offset below which retention would delete records if its limits were `share` of what they are. Deletes nothing. */
+  /** Returns the offset below which retention would delete records if its limits were multiplied by `share`. Deletes nothing. */
   retentionOffset(highWatermark: number, share: number): Promise<number> {
     return this.#retention.offsetAt(highWatermark, share)
   }
 
-  /** Records how far the log is durable, so that a recovery has less to walk. */
+  /** Writes a checkpoint, which reduces the amount of data that recovery has to scan. */
   checkpoint(): Promise<void> {
     return this.#writer.run(() => this.#segments.checkpoint(this.flushedOffset))
   }
 
-  /** Whether retention has removed the records below `offset` elsewhere, or is about to. Undefined while the time is not known. */
+  /**
+   * Whether retention has deleted, or is about to delete, the records below `offset` on other replicas. Undefined while cluster time is
+   * unknown.
+   */
   isOutdatedBelow(offset: number): Promise<boolean | undefined> {
     return this.#retention.isOutdatedBelow(offset)
   }
 
-  /** Flushes, writes a checkpoint for a quick start and lets go of the files. When the disk has failed, or fails now, it only lets go. */
+  /** Flushes the log, writes a checkpoint for a fast restart, and releases the files. If the disk has failed, only releases the files. */
   async close(): Promise<void> {
     if (this.#ended !== undefined) return
     this.#ended = new TidemarkError('SHUTTING_DOWN', undefined, { outcome: 'failed' })
@@ -432,41 +431,41 @@ export class PartitionLog {
     } catch (error) {
       if (this.#parts.health.failure === undefined) throw error
     } finally {
-      await this.#letGo()
+      await this.#releaseFiles()
     }
   }
 
-  /** Lets go of the files without writing anything more, because the directory is about to be removed. */
+  /** Releases the files without writing anything more. Used before the directory is deleted. */
   async abandon(): Promise<void> {
     this.#ended ??= new TidemarkError('UNKNOWN_TOPIC_ID', `topic ${this.topic} was deleted`, { outcome: 'failed' })
     this.#writer.stop(this.#ended)
     this.undoFrom(this.flushedOffset, this.#ended)
-    await this.#letGo()
+    await this.#releaseFiles()
   }
 
-  /** The disk failed: what is not durable is lost, and nothing more is written. */
+  /** Handles a disk failure: stops writing and rolls back all appends that are not durable. */
   storageFailed(error: TidemarkError): void {
     this.#writer.stop(error)
     this.undoFrom(this.flushedOffset, error)
   }
 
-  /** Checks about `maxBytes` of what is on disk, from `place` on, and reports damage. */
-  scrub(place: ScrubPlace, maxBytes: number): Promise<ScrubStep> {
-    return scrubStep({ log: this, segments: this.#segments.all }, place, maxBytes)
+  /** Verifies about `maxBytes` of durable data, starting at `cursor`, and reports any corruption. */
+  scrub(cursor: ScrubCursor, maxBytes: number): Promise<ScrubStep> {
+    return scrubStep({ log: this, segments: this.#segments.all }, cursor, maxBytes)
   }
 
-  /** Reports that something durable is not as it was written. Others may change the files of a log that has ended: that is no damage. */
+  /** Reports corruption of durable data. Ignored once the log is closed or deleted, because its files may then change legitimately. */
   damaged(error: TidemarkError): void {
     if (this.#ended === undefined) this.#parts.noteDamage(this, error)
   }
 
-  /** The written offset (`hasWritten`), the flushed offset or the log start has moved. */
-  progressed(hasWritten: boolean): void {
+  /** Notifies the listener that the written offset (`hasWritten`), the flushed offset or the log start offset advanced. */
+  notifyProgress(hasWritten: boolean): void {
     if (hasWritten) this.#parts.noteDirty(this)
     this.#listener.advanced()
   }
 
-  /** Takes back every append at or above `offset`. */
+  /** Rolls back every append at or above `offset`. */
   undoFrom(offset: number, error: TidemarkError): void {
     this.#writer.undo(offset, error)
     if (this.#logEndOffset === offset) return
@@ -477,7 +476,7 @@ export class PartitionLog {
     this.#listener.undone(offset, error)
   }
 
-  async #letGo(): Promise<void> {
+  async #releaseFiles(): Promise<void> {
     await this.#compactor.stop()
     await this.#writer.whenIdle()
     this.#parts.tail.clear()

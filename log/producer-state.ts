@@ -1,27 +1,28 @@
 /**
- * Idempotence: which batches of which producers a partition has seen.
+ * A partition's producer state, used to deduplicate batches from idempotent producers.
  *
- * For each producer the partition remembers the sequences of its newest batches: `DUPLICATE_WINDOW` written ones, and all that are not
- * written yet. A batch that repeats one of them is a duplicate and gets the offsets of the first copy. The next batch in sequence is
- * accepted. Anything else is refused. Sequences count modulo 2^31. An unknown producer (new, expired, or with its records deleted) may
- * start anywhere.
+ * For each producer it stores the sequence ranges of the last `DUPLICATE_WINDOW` written batches and of all batches not yet written. A
+ * batch that repeats one of the last `DUPLICATE_WINDOW` is a duplicate and gets the original offsets. The next batch in sequence is
+ * accepted, and any other is rejected. Sequence numbers wrap at 2^31. An unknown producer (new, expired, or with its records deleted) may
+ * start at any sequence number.
  *
  * ```
  * <offset>.snapshot = int16 version (2), uint32 CRC-32C of the rest, int32 count, producers
  * producer          = int64 id, int64 lastSeenMs, int32 count, batches
  * batch             = int16 epoch, int32 baseSequence, int32 lastSequence, int64 baseOffset, int64 lastOffset
  * ```
- * All big-endian. (Version 1 is Kafka's, which keeps only the last batch.)
+ *
+ * All fields are big-endian. Version 1 is Kafka's format, which stores only the last batch.
  */
 import { sequenceAfter } from '../protocol/batch-header.ts'
 import { crc32c } from '../protocol/crc32c.ts'
 import { TidemarkError } from '../protocol/errors.ts'
 import { DUPLICATE_WINDOW } from '../protocol/ids.ts'
 
-/** A producer silent for this long is forgotten. */
+/** A producer's state expires after this long without an append. */
 export const PRODUCER_EXPIRY_MS: number = 24 * 3_600_000
 
-/** A partition remembers so many producers. When there are more, it forgets the one that was silent for longest. */
+/** Maximum number of producers tracked per partition. Beyond it, the least recently active one is evicted. */
 export const PRODUCERS_MAX = 100_000
 
 export interface ProducerBatch {
@@ -31,7 +32,7 @@ export interface ProducerBatch {
   readonly recordCount: number
 }
 
-interface SeenBatch {
+interface BatchMetadata {
   readonly epoch: number
   readonly baseSequence: number
   readonly lastSequence: number
@@ -42,11 +43,11 @@ interface SeenBatch {
 interface Producer {
   lastSeenMs: number
   /** Oldest first, never empty. */
-  batches: SeenBatch[]
+  batches: BatchMetadata[]
 }
 
 export class ProducerState {
-  /** In the order of their last batches, oldest first. */
+  /** Least recently active first. */
   readonly #producers = new Map<number, Producer>()
 
   get producerCount(): number {
@@ -57,17 +58,23 @@ export class ProducerState {
     return this.#producers.has(producerId)
   }
 
-  /** Returns the offsets of the first copy when the batch is a duplicate, undefined when it may be appended. Throws when it may not. */
+  /**
+   * Returns the original offsets if the batch is a duplicate, or undefined if it may be appended. Throws for an invalid epoch or sequence
+   * number.
+   */
   check(batch: ProducerBatch): { readonly baseOffset: number; readonly lastOffset: number } | undefined {
     const producer = this.#producers.get(batch.producerId)
     const last = producer?.batches.at(-1)
     if (producer === undefined || last === undefined) return undefined
     if (batch.epoch < last.epoch) {
-      throw refused('INVALID_PRODUCER_EPOCH', `producer ${batch.producerId} has epoch ${last.epoch}, the batch ${batch.epoch}`)
+      throw producerError(
+        'INVALID_PRODUCER_EPOCH',
+        `producer ${batch.producerId} sent a batch with epoch ${batch.epoch}, but its current epoch is ${last.epoch}`,
+      )
     }
     if (batch.epoch > last.epoch) {
       if (batch.baseSequence === 0) return undefined
-      throw refused(
+      throw producerError(
         'OUT_OF_ORDER_SEQUENCE',
         `producer ${batch.producerId} starts epoch ${batch.epoch} with sequence ${batch.baseSequence}, expected 0`,
       )
@@ -75,24 +82,24 @@ export class ProducerState {
     const expected = sequenceAfter(last.lastSequence, 1)
     if (batch.baseSequence === expected) return undefined
     const lastSequence = sequenceAfter(batch.baseSequence, batch.recordCount - 1)
-    const isSame = (one: SeenBatch): boolean =>
+    const isSame = (one: BatchMetadata): boolean =>
       one.epoch === batch.epoch && one.baseSequence === batch.baseSequence && one.lastSequence === lastSequence
-    const seen = producer.batches.slice(-DUPLICATE_WINDOW).find(isSame)
-    if (seen !== undefined) return seen
-    throw refused('OUT_OF_ORDER_SEQUENCE', `producer ${batch.producerId} sent sequence ${batch.baseSequence}, expected ${expected}`)
+    const metadata = producer.batches.slice(-DUPLICATE_WINDOW).find(isSame)
+    if (metadata !== undefined) return metadata
+    throw producerError('OUT_OF_ORDER_SEQUENCE', `producer ${batch.producerId} sent sequence ${batch.baseSequence}, expected ${expected}`)
   }
 
   /** Whether a retry of the batch at `baseOffset` would be recognised as a duplicate. */
-  remembers(producerId: number, baseOffset: number): boolean {
+  tracksBatch(producerId: number, baseOffset: number): boolean {
     return this.#producers.get(producerId)?.batches.some((batch) => batch.baseOffset === baseOffset) === true
   }
 
   /**
-   * Notes a batch that was appended at `baseOffset`. Batches at or above `writtenOffset` may still be taken back
-   * by `truncate`, so the window counts only those below.
+   * Records a batch appended at `baseOffset`. Batches at or above `writtenOffset` may still be rolled back by `truncate`, so they do not
+   * count toward the window.
    */
   update(batch: ProducerBatch, baseOffset: number, nowMs: number, writtenOffset: number): void {
-    const seen: SeenBatch = {
+    const metadata: BatchMetadata = {
       epoch: batch.epoch,
       baseSequence: batch.baseSequence,
       lastSequence: sequenceAfter(batch.baseSequence, batch.recordCount - 1),
@@ -101,20 +108,20 @@ export class ProducerState {
     }
     const producer = this.#producers.get(batch.producerId)
     if (producer === undefined) {
-      this.#producers.set(batch.producerId, { lastSeenMs: nowMs, batches: [seen] })
-      if (this.#producers.size > PRODUCERS_MAX) this.#forgetOldest()
+      this.#producers.set(batch.producerId, { lastSeenMs: nowMs, batches: [metadata] })
+      if (this.#producers.size > PRODUCERS_MAX) this.#evictOldest()
       return
     }
     producer.lastSeenMs = nowMs
-    producer.batches.push(seen)
-    while (producer.batches.length > DUPLICATE_WINDOW && (producer.batches[DUPLICATE_WINDOW] as SeenBatch).lastOffset < writtenOffset)
+    producer.batches.push(metadata)
+    while (producer.batches.length > DUPLICATE_WINDOW && (producer.batches[DUPLICATE_WINDOW] as BatchMetadata).lastOffset < writtenOffset)
       producer.batches.shift()
     // Moves the producer to the end of the map.
     this.#producers.delete(batch.producerId)
     this.#producers.set(batch.producerId, producer)
   }
 
-  /** Takes back what was appended at or above `offset`. */
+  /** Rolls back the batches at or above `offset`. */
   truncate(offset: number): void {
     for (const [id, producer] of this.#producers) {
       producer.batches = producer.batches.filter((batch) => batch.baseOffset < offset)
@@ -122,7 +129,7 @@ export class ProducerState {
     }
   }
 
-  /** Forgets producers that were silent for too long. */
+  /** Removes producers that have been idle for longer than `PRODUCER_EXPIRY_MS`. */
   expire(nowMs: number): void {
     for (const [id, producer] of this.#producers) {
       if (nowMs - producer.lastSeenMs <= PRODUCER_EXPIRY_MS) break
@@ -130,7 +137,7 @@ export class ProducerState {
     }
   }
 
-  /** The snapshot for `endOffset`, without batches at or above it: a crash may lose those. */
+  /** Serializes a snapshot at `endOffset`. Batches at or above it are excluded, because a crash may lose them. */
   serialize(endOffset: number): Buffer {
     const kept = [...this.#producers].flatMap(([id, { lastSeenMs, batches }]) => {
       const durable = batches.filter((batch) => batch.lastOffset < endOffset).slice(-DUPLICATE_WINDOW)
@@ -146,7 +153,7 @@ export class ProducerState {
       out.writeInt32BE(producer.batches.length, at + 16)
       at += PRODUCER_BYTES
       for (const batch of producer.batches) {
-        writeSeenBatch(out, batch, at)
+        writeBatchMetadata(out, batch, at)
         at += BATCH_BYTES
       }
     }
@@ -154,7 +161,7 @@ export class ProducerState {
     return out
   }
 
-  /** Undefined when the bytes are not a sound snapshot. The state is then rebuilt from the log. */
+  /** Returns undefined if the snapshot is invalid. The caller then rebuilds the state from the log. */
   static parse(content: Buffer): ProducerState | undefined {
     if (content.length < HEADER_BYTES || content.readInt16BE(0) !== VERSION || content.readUInt32BE(2) !== crc32c(content, 6))
       return undefined
@@ -168,9 +175,9 @@ export class ProducerState {
       const batchCount = content.readInt32BE(at + 16)
       at += PRODUCER_BYTES
       if (batchCount <= 0 || batchCount > (content.length - at) / BATCH_BYTES) return undefined
-      const batches = Array.from({ length: batchCount }, (_, batch) => readSeenBatch(content, at + batch * BATCH_BYTES))
+      const batches = Array.from({ length: batchCount }, (_, batch) => readBatchMetadata(content, at + batch * BATCH_BYTES))
       at += batchCount * BATCH_BYTES
-      // Larger numbers were never written here, and could not be written again.
+      // `serialize` writes only safe integers and could not write larger values back.
       const numbers = [id, lastSeenMs, ...batches.flatMap(({ baseOffset, lastOffset }) => [baseOffset, lastOffset])]
       if (!numbers.every(Number.isSafeInteger)) return undefined
       state.#producers.set(id, { lastSeenMs, batches })
@@ -178,7 +185,7 @@ export class ProducerState {
     return at === content.length ? state : undefined
   }
 
-  #forgetOldest(): void {
+  #evictOldest(): void {
     const [oldest] = this.#producers.keys()
     if (oldest !== undefined) this.#producers.delete(oldest)
   }
@@ -189,7 +196,7 @@ const HEADER_BYTES = 10
 const PRODUCER_BYTES = 20
 const BATCH_BYTES = 26
 
-function writeSeenBatch(out: Buffer, batch: SeenBatch, at: number): void {
+function writeBatchMetadata(out: Buffer, batch: BatchMetadata, at: number): void {
   out.writeInt16BE(batch.epoch, at)
   out.writeInt32BE(batch.baseSequence, at + 2)
   out.writeInt32BE(batch.lastSequence, at + 6)
@@ -197,7 +204,7 @@ function writeSeenBatch(out: Buffer, batch: SeenBatch, at: number): void {
   out.writeBigInt64BE(BigInt(batch.lastOffset), at + 18)
 }
 
-function readSeenBatch(content: Buffer, at: number): SeenBatch {
+function readBatchMetadata(content: Buffer, at: number): BatchMetadata {
   return {
     epoch: content.readInt16BE(at),
     baseSequence: content.readInt32BE(at + 2),
@@ -207,6 +214,6 @@ function readSeenBatch(content: Buffer, at: number): SeenBatch {
   }
 }
 
-function refused(code: 'INVALID_PRODUCER_EPOCH' | 'OUT_OF_ORDER_SEQUENCE', detail: string): TidemarkError {
+function producerError(code: 'INVALID_PRODUCER_EPOCH' | 'OUT_OF_ORDER_SEQUENCE', detail: string): TidemarkError {
   return new TidemarkError(code, detail, { outcome: 'failed' })
 }

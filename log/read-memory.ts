@@ -1,21 +1,21 @@
 /**
- * Memory for what is read from files, freed by whoever has passed it on.
+ * Buffers for file reads that can be freed explicitly once they have been sent.
  *
- * A buffer that nobody needs any more stays until V8 collects it, and V8 does so by collecting the whole heap. Consumers of old records ask
- * for gigabytes of such buffers. `freeRead` gives back at once what `memoryForRead` has made, and leaves all other memory alone, such as the
- * batches of the tail cache. Whoever still looks at freed memory finds it empty, never other bytes.
+ * V8 frees an unused buffer only in a full garbage collection, and consumers that read old records allocate gigabytes of them. `freeRead`
+ * immediately frees a buffer from `memoryForRead` and ignores all others, such as tail cache batches. A freed buffer is detached, so a
+ * stale reference sees an empty buffer and never other data.
  */
 
-const made = new WeakSet<ArrayBufferLike>()
+const readBuffers = new WeakSet<ArrayBufferLike>()
 
 export function memoryForRead(bytes: number): Buffer {
   const memory = Buffer.allocUnsafeSlow(bytes)
-  made.add(memory.buffer)
+  readBuffers.add(memory.buffer)
   return memory
 }
 
-/** Call it when nothing reads or writes the memory any more, the system included. A part of it stands for the whole. */
+/** Frees the whole buffer that `part` is a view of. Call it only when nothing uses the buffer any more, including pending I/O. */
 export function freeRead(part: Buffer): void {
   const { buffer } = part
-  if (made.delete(buffer) && buffer instanceof ArrayBuffer) buffer.transfer(0)
+  if (readBuffers.delete(buffer) && buffer instanceof ArrayBuffer) buffer.transfer(0)
 }

@@ -1,11 +1,10 @@
 /**
- * Opens the files of a partition after a start. Nothing is trusted that was not durable.
+ * Recovers a partition's log at startup. Only data that the checkpoint records as durable is trusted.
  *
- * The checkpoint says how far the log was durable and how large each segment was. Beyond it the batches are checked one by one, with their
- * checksums, and the log is cut at the first that is not whole, as a crash leaves it. Damage before the checkpoint is not cut, nor is a
- * whole batch in the format of another version: the partition is refused with `CORRUPT_LOG`, and nothing is changed. Batches that survive
- * beyond the checkpoint are written again and synced before anyone sees them, because they may only have been in the kernel's memory.
- * Recovering twice gives the same log.
+ * Batches after the checkpoint are verified one by one, including their checksums, and the log is truncated at the first invalid one, which
+ * is the normal result of a crash. Corruption before the checkpoint and intact batches in an unsupported format version are never
+ * truncated: recovery fails with `CORRUPT_LOG` and changes nothing. Valid batches after the checkpoint are rewritten and synced before they
+ * are served, because they may exist only in the page cache. Recovery is idempotent.
  */
 import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../protocol/batch-header.ts'
 import type { Log } from '../runtime/runtime.ts'
@@ -20,11 +19,11 @@ import { LeaderEpochs } from './leader-epochs.ts'
 import { OffsetIndex } from './offset-index.ts'
 import { ProducerState } from './producer-state.ts'
 import { isLate, type Segment, type SegmentParts } from './segment.ts'
-import { checkBegin, checkEnd, damaged, findSegments, readCheckpoint, withoutCheckpoint } from './segment-files.ts'
+import { checkBegin, checkEnd, corruptLogError, findSegments, readCheckpoint, withoutCheckpoint } from './segment-files.ts'
 import { TimeIndex } from './time-index.ts'
 
 export interface RecoveredLog {
-  /** In order of offset; the last is active. Empty for a new partition. */
+  /** Sorted by offset; the last one is the active segment. Empty for a new partition. */
   readonly segments: Segment[]
   readonly checkpoint: Checkpoint
   readonly logEndOffset: number
@@ -33,7 +32,7 @@ export interface RecoveredLog {
   readonly compaction: CompactionState
   /** The checkpoint does not cover the whole log. */
   readonly isDirty: boolean
-  /** Files that an interrupted roll, retention or compaction has left over. */
+  /** Files left over from an interrupted roll, deletion or compaction. */
   readonly strays: readonly string[]
 }
 
@@ -42,7 +41,7 @@ export interface RecoveryOptions {
   readonly indexIntervalBytes: number
   readonly nowMs: number
   readonly log: Log
-  /** The last process that used the directory stopped in order. */
+  /** Whether the previous process shut down cleanly. */
   readonly isClean: boolean
 }
 
@@ -52,8 +51,8 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
   const start = (await readCheckpoint(parts, directory)) ?? withoutCheckpoint(names)
   const { segments, strays } = await findSegments(parts, directory, names, start)
   checkBegin(directory, start)
-  // After a clean stop there is nothing to cut, and no segment is read. The end of the log is then checked before the first write.
-  if (!options.isClean || isLonger(segments, start)) await checkEnd(parts, directory, start)
+  // After a clean shutdown no segment is read here. The log end is validated before the first write instead.
+  if (!options.isClean || extendsPastCheckpoint(segments, start)) await checkEnd(parts, directory, start)
   const epochs = await readEpochs(parts, directory, start.recoveryOffset)
   const snapshot = await readSnapshot(parts, directory, start.recoveryOffset)
   const isRebuilt = start.segments.length > 0 && (epochs === undefined || snapshot === undefined)
@@ -71,7 +70,7 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
   }
   const tail = await recoverTail(segments, start, replay, options)
   if (tail.endOffset < start.logStartOffset)
-    throw damaged(`${directory} ends at offset ${tail.endOffset}, before its start ${start.logStartOffset}`)
+    throw corruptLogError(`${directory} ends at offset ${tail.endOffset}, before its start ${start.logStartOffset}`)
   replay.epochs.truncateFromStart(start.logStartOffset)
   return {
     segments: tail.segments,
@@ -85,14 +84,14 @@ export async function recoverLog(parts: SegmentParts, options: RecoveryOptions):
   }
 }
 
-/** Whether the log reaches beyond the checkpoint. */
-function isLonger(segments: readonly Segment[], start: Checkpoint): boolean {
+/** Whether the log extends beyond the checkpoint. */
+function extendsPastCheckpoint(segments: readonly Segment[], start: Checkpoint): boolean {
   const mark = start.segments.at(-1)
   const last = segments.at(-1)
   return last !== undefined && (last.baseOffset !== mark?.baseOffset || last.sizeBytes > mark.sizeBytes)
 }
 
-/** Applies batches to the leader epochs and producers of the checkpoint. */
+/** Replays batches into the leader epoch cache and the producer state. */
 class Replay {
   readonly epochs: LeaderEpochs
   readonly producers: ProducerState
@@ -113,7 +112,7 @@ class Replay {
   }
 }
 
-/** Saves rebuilt epochs and producers at once: only the segments have them, and some of those may be deleted next. */
+/** Saves rebuilt epochs and producer state immediately, because the segments they came from may be deleted next. */
 async function saveState({ files }: SegmentParts, directory: string, recoveryOffset: number, { epochs, producers }: Replay): Promise<void> {
   try {
     await replaceFile(files, directory, offsetName(recoveryOffset, SNAPSHOT_SUFFIX), producers.serialize(recoveryOffset))
@@ -126,37 +125,39 @@ async function saveState({ files }: SegmentParts, directory: string, recoveryOff
 
 interface RecoveredTail {
   readonly segments: Segment[]
-  /** Empty segments that an interrupted roll has left over. */
+  /** Empty segments left over from an interrupted roll. */
   readonly dropped: readonly Segment[]
   readonly endOffset: number
   readonly isDirty: boolean
 }
 
-/** Checks everything beyond the checkpoint. A segment was durable as a whole before the next was begun, so only the last one may be cut. */
+/**
+ * Recovers all data after the checkpoint. Each segment was fully durable before the next was created, so only the last may be truncated.
+ */
 async function recoverTail(
   segments: readonly Segment[],
   start: Checkpoint,
   replay: Replay,
   options: RecoveryOptions,
 ): Promise<RecoveredTail> {
-  const vouched = start.segments.at(-1)
-  const firstAt = segments.findIndex((segment) => segment.baseOffset >= (vouched?.baseOffset ?? 0))
+  const checkpointed = start.segments.at(-1)
+  const firstAt = segments.findIndex((segment) => segment.baseOffset >= (checkpointed?.baseOffset ?? 0))
   if (firstAt < 0) return { segments: [...segments], dropped: [], endOffset: start.recoveryOffset, isDirty: false }
   let endOffset = start.recoveryOffset
   let isDirty = false
   for (let at = firstAt; at < segments.length; at++) {
     const segment = segments[at] as Segment
     const later = segments.slice(at + 1)
-    const isVouched = segment.baseOffset === vouched?.baseOffset
-    if (isVouched && vouched.sizeBytes > 0) segment.firstAppendMs = start.activeSinceMs
+    const isCheckpointed = segment.baseOffset === checkpointed?.baseOffset
+    if (isCheckpointed && checkpointed.sizeBytes > 0) segment.firstAppendMs = start.activeSinceMs
     const { sparseBelow } = start.compaction
-    if (!isVouched && !follows(segment.baseOffset, endOffset, sparseBelow))
-      throw damaged(`${segment.path} begins where offset ${endOffset} is expected`)
+    if (!isCheckpointed && !follows(segment.baseOffset, endOffset, sparseBelow))
+      throw corruptLogError(`${segment.path} does not start at the expected offset ${endOffset}`)
     const isLast = later.every((one) => one.sizeBytes === 0)
     const endsAt = isLast ? undefined : later[0]?.baseOffset
-    const place = { from: isVouched ? vouched.sizeBytes : 0, nextOffset: endOffset, endsAt, sparseBelow }
-    const tail = await recoverSegment(segment, place, replay, options)
-    isDirty ||= tail.isChanged || !isVouched
+    const range = { from: isCheckpointed ? checkpointed.sizeBytes : 0, nextOffset: endOffset, endsAt, sparseBelow }
+    const tail = await recoverSegment(segment, range, replay, options)
+    isDirty ||= tail.isChanged || !isCheckpointed
     endOffset = tail.endOffset
     if (isLast) return { segments: segments.slice(0, at + 1), dropped: later, endOffset, isDirty }
     segment.seal()
@@ -164,60 +165,62 @@ async function recoverTail(
   return { segments: [...segments], dropped: [], endOffset, isDirty }
 }
 
-/** The part of a segment that is checked. */
-interface Place {
+/** The part of a segment to recover. */
+interface RecoveryRange {
   readonly from: number
   readonly nextOffset: number
   /**
-   * Where the next segment begins, and this one ended when it was sealed. Later batches come from a truncation that the disk has lost.
-   * Undefined for the last segment.
+   * The base offset of the next segment, where this one ended when it was sealed. Any later batches in this file are left from a truncation
+   * that did not reach the disk. Undefined for the last segment.
    */
   readonly endsAt: number | undefined
-  /** Offsets may be missing below this one. */
+  /** Compaction gaps are allowed below this offset. */
   readonly sparseBelow: number
 }
 
 /**
- * Checks one segment from `from` on, where `nextOffset` is expected. The last segment is cut at the first damage; any other is refused for
- * it.
+ * Verifies one segment from position `from`, where `nextOffset` is expected. The last segment is truncated at the first corruption;
+ * corruption in any other segment fails recovery.
  */
 async function recoverSegment(
   segment: Segment,
-  { from, nextOffset, endsAt, sparseBelow }: Place,
+  { from, nextOffset, endsAt, sparseBelow }: RecoveryRange,
   replay: Replay,
   options: RecoveryOptions,
 ): Promise<{ endOffset: number; isChanged: boolean }> {
   const fileBytes = segment.sizeBytes
   segment.sizeBytes = from
   if (from === fileBytes) return { endOffset: nextOffset, isChanged: false }
-  await takeUpIndexes(segment, nextOffset, options.indexIntervalBytes)
+  await activateSegment(segment, nextOffset, options.indexIntervalBytes)
   let expected = nextOffset
-  let objection: Damage | undefined
+  let offsetError: Damage | undefined
   const end = await segment.scan(
     { from, to: fileBytes, firstOffset: nextOffset, checkCrc: true },
     (batch, position) => {
       const offset = readBaseOffset(batch)
-      if (expected === endsAt) objection = { position, what: `the next segment begins at offset ${endsAt}` }
-      else if (!follows(offset, expected, sparseBelow)) objection = { position, what: `offset ${offset} follows ${expected - 1}` }
-      if (objection !== undefined) return false
+      if (expected === endsAt) offsetError = { position, what: `the next segment begins at offset ${endsAt}` }
+      else if (!follows(offset, expected, sparseBelow)) offsetError = { position, what: `offset ${offset} follows ${expected - 1}` }
+      if (offsetError !== undefined) return false
       expected = readLastOffset(batch) + 1
       replay.apply(batch)
       segment.noteBatch(batch, position, options.indexIntervalBytes, options.nowMs)
-      // Only the checkpoint has the time of a late append. Without this, retention would delete old timestamps at once.
+      // The time of a late append is stored only in the checkpoint. Without this, retention would immediately delete records with old
+      // timestamps.
       if (isLate(batch, options.nowMs)) segment.lateAppendMs = Math.max(segment.lateAppendMs, options.nowMs)
       return true
     },
-    (batches) => writeAgain(segment, batches),
+    (batches) => rewriteInPlace(segment, batches),
   )
-  const damage = end.damage ?? objection
+  const damage = end.damage ?? offsetError
   if (damage !== undefined && endsAt !== undefined && expected !== endsAt)
-    throw damaged(`${segment.path} at byte ${damage.position}: ${damage.what}, and a later segment exists`)
-  // What the disk does not give back may be sound, and acknowledged since the checkpoint.
-  if (damage?.isUnreadable === true && expected !== endsAt) throw damaged(`${segment.path} at byte ${damage.position}: ${damage.what}`)
+    throw corruptLogError(`${segment.path} at byte ${damage.position}: ${damage.what}, and a later segment exists`)
+  // Do not truncate unreadable data: it may be intact, and may have been acknowledged since the checkpoint.
+  if (damage?.isUnreadable === true && expected !== endsAt)
+    throw corruptLogError(`${segment.path} at byte ${damage.position}: ${damage.what}`)
   // The version that wrote the records may have acknowledged them.
   if (damage?.isOtherFormat === true)
-    throw damaged(
-      `${segment.path} at byte ${damage.position}: ${damage.what}, and whole: another version of tidemark wrote this. Start that one`,
+    throw corruptLogError(
+      `${segment.path} at byte ${damage.position}: ${damage.what}, with a valid checksum: another version of tidemark wrote this batch. Start that version`,
     )
   if (damage !== undefined)
     options.log.warn('segment.tail-cut', {
@@ -231,8 +234,8 @@ async function recoverSegment(
   return { endOffset: expected, isChanged: true }
 }
 
-/** Makes a segment active whose batches end at `endOffset`, with the indexes it has on disk. */
-export async function takeUpIndexes(segment: Segment, endOffset: number, intervalBytes: number): Promise<void> {
+/** Activates a segment that ends at `endOffset`, loading its indexes from disk. */
+export async function activateSegment(segment: Segment, endOffset: number, intervalBytes: number): Promise<void> {
   if (segment.sizeBytes === 0) {
     segment.activate({ offsets: new OffsetIndex(), times: new TimeIndex() })
     return
@@ -241,15 +244,15 @@ export async function takeUpIndexes(segment: Segment, endOffset: number, interva
 }
 
 /**
- * Writes checked batches again, the same bytes in the same place. A sync alone would not do: after a failed sync the kernel takes the pages
- * it could not write for written, and may drop them at any time.
+ * Rewrites verified batches in place. An fsync alone is not enough: after a failed fsync, the kernel marks the unwritten pages as clean and
+ * may evict them at any time.
  */
-async function writeAgain(segment: Segment, batches: readonly PlacedBatch[]): Promise<void> {
+async function rewriteInPlace(segment: Segment, batches: readonly PlacedBatch[]): Promise<void> {
   const [first, last] = [batches[0], batches.at(-1)]
   if (first === undefined || last === undefined) return
   const lease = await segment.leaseLog()
   try {
-    // The batches lie back to back in one buffer.
+    // The batches are contiguous in one buffer.
     const bytes = last.position + last.batch.length - first.position
     await lease.handle.write([Buffer.from(first.batch.buffer, first.batch.byteOffset, bytes)], first.position)
   } finally {
@@ -257,7 +260,7 @@ async function writeAgain(segment: Segment, batches: readonly PlacedBatch[]): Pr
   }
 }
 
-/** Cuts the segment at `endPosition`, and syncs the batches that were written again. */
+/** Truncates the segment at `endPosition` and syncs the rewritten batches. */
 async function makeTailDurable(segment: Segment, endPosition: number, fileBytes: number): Promise<void> {
   const lease = await segment.leaseLog()
   try {
@@ -268,7 +271,7 @@ async function makeTailDurable(segment: Segment, endPosition: number, fileBytes:
   }
 }
 
-/** The leader epochs up to the checkpoint. Undefined when the file is missing or damaged. */
+/** Reads the leader epochs up to the checkpoint. Returns undefined if the file is missing or corrupt. */
 async function readEpochs(parts: SegmentParts, directory: string, recoveryOffset: number): Promise<LeaderEpochs | undefined> {
   const content = await readLogFile(parts.files, `${directory}/${LEADER_EPOCHS_FILE}`)
   const epochs = content && LeaderEpochs.parse(content)
@@ -276,25 +279,25 @@ async function readEpochs(parts: SegmentParts, directory: string, recoveryOffset
   return epochs
 }
 
-/** The producer snapshot of the checkpoint. Undefined when it is missing or damaged. */
+/** Reads the checkpoint's producer snapshot. Returns undefined if it is missing or corrupt. */
 async function readSnapshot(parts: SegmentParts, directory: string, recoveryOffset: number): Promise<ProducerState | undefined> {
   const content = await readLogFile(parts.files, `${directory}/${offsetName(recoveryOffset, SNAPSHOT_SUFFIX)}`)
   return content && ProducerState.parse(content)
 }
 
-/** Rebuilds producers and leader epochs from everything before the checkpoint. */
+/** Rebuilds the producer state and leader epochs from all batches before the checkpoint. */
 async function replayDurablePart(segments: readonly Segment[], start: Checkpoint, replay: Replay): Promise<void> {
   for (const mark of start.segments) {
     const segment = segments.find((one) => one.baseOffset === mark.baseOffset)
-    let wrong: Damage | undefined
+    let epochError: Damage | undefined
     const end = await segment?.scan({ from: 0, to: mark.sizeBytes, firstOffset: mark.baseOffset, checkCrc: false }, (batch, position) => {
       const epoch = readLeaderEpoch(batch)
-      // No checksum covers the epoch, and a wrong entry could make a replica cut off sound records.
-      if (epoch < replay.epochs.latest) wrong = { position, what: `leader epoch ${epoch} follows ${replay.epochs.latest}` }
+      // The checksum does not cover the epoch, and a wrong entry could make a replica truncate valid records.
+      if (epoch < replay.epochs.latest) epochError = { position, what: `leader epoch ${epoch} follows ${replay.epochs.latest}` }
       else replay.apply(batch)
-      return wrong === undefined
+      return epochError === undefined
     })
-    const damage = wrong ?? end?.damage
-    if (damage !== undefined) throw damaged(`${segment?.path} at byte ${damage.position}: ${damage.what}`)
+    const damage = epochError ?? end?.damage
+    if (damage !== undefined) throw corruptLogError(`${segment?.path} at byte ${damage.position}: ${damage.what}`)
   }
 }

@@ -1,62 +1,70 @@
-/** Moves the start of a log: on request, because its leader has moved it, or because retention no longer keeps the records. */
+/** Advances the log start offset: on an explicit request, to follow the leader, or to enforce retention. */
 import { isCompacted, isRetentionLimited, type TopicConfig } from '../protocol/topic-config.ts'
 import type { SharedTime } from '../runtime/shared-time.ts'
 import type { LogSegments } from './log-segments.ts'
 import type { LogWriter } from './log-writer.ts'
-import type { PartitionLog } from './partition-log.ts'
 import type { Segment } from './segment.ts'
+import type { TimedOffset } from './time-lookup.ts'
 
-/** Records are about to be removed after this part of the retention time. */
-const NEARLY = 0.9
+/** Records older than this fraction of the retention time count as about to be deleted. */
+const NEARLY_EXPIRED_RATIO = 0.9
+
+/** The members of `PartitionLog` that retention uses. */
+export interface RetentionOwner {
+  readonly config: TopicConfig
+  readonly logStartOffset: number
+  offsetForTimestamp(timestampMs: number, endOffset: number): Promise<TimedOffset | undefined>
+  notifyProgress(hasWritten: boolean): void
+}
 
 export class LogRetention {
-  readonly #log: PartitionLog
+  readonly #log: RetentionOwner
   readonly #segments: LogSegments
   readonly #writer: LogWriter
   readonly #time: SharedTime
 
-  constructor(log: PartitionLog, segments: LogSegments, writer: LogWriter, time: SharedTime) {
+  constructor(log: RetentionOwner, segments: LogSegments, writer: LogWriter, time: SharedTime) {
     this.#log = log
     this.#segments = segments
     this.#writer = writer
     this.#time = time
   }
 
-  /** Moves the log start up to `offset`, at most to the flushed end, and removes the segments that lie wholly below. */
+  /** Advances the log start offset to `offset`, at most to the flushed offset, and deletes the segments entirely below it. */
   deleteBefore(offset: number): Promise<void> {
     return this.#writer.run(async () => {
       const newStart = Math.min(offset, this.#writer.flushedOffset)
       if (newStart <= this.#log.logStartOffset) return
-      // Everything is to go. The records of the active segment would stay on disk until it is full, so it is sealed.
+      // All records are being deleted. Roll the active segment, or its records would stay on disk until it fills up.
       if (newStart === this.#writer.writtenOffset && (this.#segments.active?.sizeBytes ?? 0) > 0) await this.#writer.roll()
-      const goneCount = this.#segments.all.filter((_, at) => this.#endOf(at) <= newStart).length
-      await this.#moveStart(newStart, goneCount)
+      const deleteCount = this.#segments.all.filter((_, at) => this.#endOf(at) <= newStart).length
+      await this.#moveStart(newStart, deleteCount)
     })
   }
 
-  /** Seals the active segment if it is old enough, even when nothing is appended. */
+  /** Rolls the active segment if it is old enough, even without new appends. */
   async roll(): Promise<void> {
     if (this.#segments.active !== undefined && this.#writer.isRollDueByAge())
       await this.#writer.run(async () => void (await this.#writer.roll()))
   }
 
-  /** Removes the segments below `highWatermark` that retention no longer keeps. Returns how many. */
+  /** Deletes the segments below `highWatermark` that exceed the retention limits, and returns their count. */
   async apply(highWatermark: number): Promise<number> {
-    let goneCount = 0
+    let deleteCount = 0
     if (this.#segments.active === undefined) return 0
     await this.#writer.run(async () => {
       const { config } = this.#log
       if (!isRetentionLimited(config)) return
       const segments = this.#segments.all
-      goneCount = await expiredSegmentCount(segments, config, highWatermark, this.#writer.writtenOffset, this.#time.atLeast() ?? 0)
-      if (goneCount === 0) return
-      if (goneCount === segments.length) await this.#writer.roll()
-      await this.#moveStart(Math.max(this.#log.logStartOffset, (segments[goneCount] as Segment).baseOffset), goneCount)
+      deleteCount = await expiredSegmentCount(segments, config, highWatermark, this.#writer.writtenOffset, this.#time.atLeast() ?? 0)
+      if (deleteCount === 0) return
+      if (deleteCount === segments.length) await this.#writer.roll()
+      await this.#moveStart(Math.max(this.#log.logStartOffset, (segments[deleteCount] as Segment).baseOffset), deleteCount)
     })
-    return goneCount
+    return deleteCount
   }
 
-  /** The offset below which `apply` would delete records if the time and size limits were `share` of what they are. */
+  /** The offset below which `apply` would delete records if the time and size limits were multiplied by `share`. */
   async offsetAt(highWatermark: number, share: number): Promise<number> {
     const { config, logStartOffset } = this.#log
     if (this.#segments.active === undefined || !isRetentionLimited(config)) return logStartOffset
@@ -71,8 +79,8 @@ export class LogRetention {
   }
 
   /**
-   * Whether the records below `offset` are nearly as old, or as many, as what retention removes. Undefined while the time is not known. The
-   * answer is rough on purpose: replicas have different segments, and apply retention at different moments.
+   * Whether the records below `offset` have reached, or nearly reached, the retention limits. Undefined while cluster time is unknown. The
+   * check is deliberately approximate, because replicas have different segment boundaries and apply retention at different times.
    */
   async isOutdatedBelow(offset: number): Promise<boolean | undefined> {
     const { config } = this.#log
@@ -80,28 +88,29 @@ export class LogRetention {
     if (!isRetentionLimited(config)) return false
     const kept = this.#segments.all.filter((_, at) => this.#endOf(at) > offset)
     const keptBytes = kept.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
-    // Compaction leaves a different size on each replica, so sizes say nothing.
+    // Compacted replicas differ in size, so any size limit might have been reached on another replica.
     if (keptBytes >= retentionBytes || (retentionBytes < Number.POSITIVE_INFINITY && isCompacted(config))) return true
     if (retentionMs === Number.POSITIVE_INFINITY) return false
     const nowMs = this.#time.atLeast()
-    return nowMs === undefined ? undefined : (await this.#log.offsetForTimestamp(nowMs - retentionMs * NEARLY, offset)) === undefined
+    return nowMs === undefined
+      ? undefined
+      : (await this.#log.offsetForTimestamp(nowMs - retentionMs * NEARLY_EXPIRED_RATIO, offset)) === undefined
   }
 
-  /** Where the next segment begins; the active one has no end. */
+  /** The base offset of the next segment, or infinity for the active segment. */
   #endOf(at: number): number {
     return this.#segments.all[at + 1]?.baseOffset ?? Number.POSITIVE_INFINITY
   }
 
-  async #moveStart(offset: number, goneCount: number): Promise<void> {
-    await this.#segments.moveLogStart(offset, goneCount, this.#writer.flushedOffset, this.#log.config.fileDeleteDelayMs)
-    this.#log.progressed(false)
+  async #moveStart(offset: number, deleteCount: number): Promise<void> {
+    await this.#segments.moveLogStart(offset, deleteCount, this.#writer.flushedOffset, this.#log.config.fileDeleteDelayMs)
+    this.#log.notifyProgress(false)
   }
 }
 
 /**
- * How many of the oldest segments are to go: those whose youngest record is too old, and those that exceed what the partition may hold.
- * Only whole segments below the high watermark count. The active segment, which ends at `endOffset`, may be among them by age, unless it is
- * empty.
+ * Counts the oldest segments that exceed the time or size limit. Only segments entirely below the high watermark qualify. The active
+ * segment, which ends at `endOffset`, can expire only by age and only if it is not empty.
  */
 export async function expiredSegmentCount(
   segments: readonly Segment[],
@@ -116,8 +125,8 @@ export async function expiredSegmentCount(
     const nextBase = segments[at + 1]?.baseOffset
     const isCommitted = (nextBase ?? endOffset) <= highWatermark
     if (!isCommitted || segment.sizeBytes === 0) break
-    const isTooMuch = nextBase !== undefined && surplusBytes >= segment.sizeBytes
-    if (!isTooMuch && !(await isTooOld(segment, config, nowMs))) break
+    const exceedsSize = nextBase !== undefined && surplusBytes >= segment.sizeBytes
+    if (!exceedsSize && !(await isTooOld(segment, config, nowMs))) break
     surplusBytes -= segment.sizeBytes
     count++
   }
@@ -125,8 +134,8 @@ export async function expiredSegmentCount(
 }
 
 /**
- * By how many bytes the committed records exceed what the partition may hold; a little less when the high watermark is within a segment.
- * Records above the high watermark may be truncated again. If they counted, committed records would be removed to make room for them.
+ * The number of committed bytes above the size limit, slightly underestimated if the high watermark is inside a segment. Uncommitted
+ * records are excluded: they may still be truncated, and must not cause committed records to be deleted.
  */
 async function surplusOf(
   segments: readonly Segment[],
@@ -151,6 +160,6 @@ async function isTooOld(
 ): Promise<boolean> {
   if (config.retentionMs === Number.POSITIVE_INFINITY) return false
   if (segment.maxTimestamp === undefined) await segment.indexes(config.indexIntervalBytes)
-  // Records that were already old when they were appended, such as copied history, are kept for as long as new ones.
+  // Records that were already old when appended, such as imported history, get the full retention period from the append.
   return nowMs - Math.max(segment.maxTimestamp ?? nowMs, segment.lateAppendMs) > config.retentionMs
 }

@@ -1,6 +1,6 @@
 /**
- * A segment that compaction writes. Until it is whole, the name of its file ends with `.cleaned`. `finish` makes it durable under its own
- * name, and only a checkpoint makes it part of the log.
+ * A new segment written by compaction. Its file has the suffix `.cleaned` until `finish` makes it durable under its final name. It becomes
+ * part of the log only when a checkpoint lists it.
  */
 import { TidemarkError } from '../protocol/errors.ts'
 import { type FileHandle, isOutOfFiles } from '../runtime/runtime.ts'
@@ -10,10 +10,10 @@ import { OffsetIndex } from './offset-index.ts'
 import { Segment, type SegmentParts } from './segment.ts'
 import { TimeIndex } from './time-index.ts'
 
-/** Bytes of one write. */
+/** Size of the write buffer. */
 const WRITE_BYTES = 1024 * 1024
 
-/** The copy is synced after so many bytes: one sync of a whole segment would hold up the syncs of other logs. */
+/** Bytes between fsyncs. A single fsync of the whole segment would delay the fsyncs of other logs. */
 const SYNC_BYTES = 8 * 1024 * 1024
 
 /** Positions in an index are 31-bit. */
@@ -41,9 +41,9 @@ export class SegmentCopy {
     this.#file = file
   }
 
-  /** Begins to write `segment`, which is empty. */
+  /** Starts writing `segment`, which must be empty. */
   static async begin(parts: CopyParts, segment: Segment, intervalBytes: number): Promise<SegmentCopy> {
-    const file = await guarded(parts, segment, async () => {
+    const file = await withWriteErrors(parts, segment, async () => {
       const path = `${segment.path}${CLEANED_SUFFIX}`
       // An earlier attempt may have left a file.
       await parts.files.remove(path)
@@ -53,21 +53,21 @@ export class SegmentCopy {
     return new SegmentCopy(parts, segment, intervalBytes, file)
   }
 
-  /** Adds a batch at the end. The caller may reuse the buffer when this resolves. */
+  /** Appends a batch. The caller may reuse the buffer once this resolves. */
   async add(batch: Buffer): Promise<void> {
     const position = this.#writtenBytes + this.#pendingBytes
     if (position + batch.length > SEGMENT_BYTES_MAX)
       throw new TidemarkError('LIMIT_EXCEEDED', `${this.segment.path} would have more than ${SEGMENT_BYTES_MAX} bytes`)
     this.segment.noteBatch(batch, position, this.#intervalBytes, 0)
-    if (this.#pendingBytes + batch.length > WRITE_BYTES) await guarded(this.#parts, this.segment, () => this.#writePending())
-    if (batch.length > WRITE_BYTES) return guarded(this.#parts, this.segment, () => this.#write(batch))
+    if (this.#pendingBytes + batch.length > WRITE_BYTES) await withWriteErrors(this.#parts, this.segment, () => this.#writePending())
+    if (batch.length > WRITE_BYTES) return withWriteErrors(this.#parts, this.segment, () => this.#write(batch))
     this.#pendingBytes += batch.copy(this.#pending, this.#pendingBytes)
   }
 
-  /** Makes the segment durable under its name. */
+  /** Makes the segment durable under its final name. */
   async finish(): Promise<void> {
     const { segment } = this
-    await guarded(this.#parts, segment, async () => {
+    await withWriteErrors(this.#parts, segment, async () => {
       await this.#writePending()
       await this.#file.datasync()
       await this.#close()
@@ -78,7 +78,7 @@ export class SegmentCopy {
     segment.seal()
   }
 
-  /** Removes the files of the copy. A failure only costs space, until the next start. */
+  /** Removes the copy's files. Failures are ignored, because the next start removes leftovers. */
   async discard(): Promise<void> {
     await this.#close().catch(() => {})
     this.segment.forgetFiles()
@@ -108,8 +108,11 @@ export class SegmentCopy {
   }
 }
 
-/** Without room on the disk or without a file descriptor the old segments stay. Any other failed write ends the directory. */
-async function guarded<T>({ health }: CopyParts, segment: Segment, work: () => Promise<T>): Promise<T> {
+/**
+ * Translates write errors. A full disk or a lack of file descriptors only aborts the copy; any other error marks the data directory as
+ * failed.
+ */
+async function withWriteErrors<T>({ health }: CopyParts, segment: Segment, work: () => Promise<T>): Promise<T> {
   try {
     return await work()
   } catch (error) {

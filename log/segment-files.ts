@@ -1,11 +1,11 @@
 /**
- * Which files of a partition are its log: the segments that the checkpoint names, and those that were begun after it. And whether the log
- * is what the checkpoint says.
+ * Determines which files make up a partition's log (the segments in the checkpoint plus those created after it), and validates them against
+ * the checkpoint.
  *
- * The checkpoint has a checksum, but it may have been written by hand, or come from another backup than the segments. A log that believed
- * it would be cut where it is whole, or go on behind a hole, or never agree with its leader on where their logs part. So both ends of the
- * log are compared with the checkpoint, which takes a few KiB behind the last entry of the offset index. Damage in between is found by
- * whoever reads there.
+ * The checkpoint has a checksum, but it could have been edited by hand or restored from a different backup than the segments. Trusting it
+ * could truncate valid data, leave a gap, or prevent the replica from ever finding its divergence point with the leader. Both ends of the
+ * log are therefore validated, which reads a few KiB after the last offset index entry. Corruption in between is detected when that data is
+ * read.
  */
 import { readLastOffset } from '../protocol/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -27,39 +27,36 @@ import {
 import { OffsetIndex } from './offset-index.ts'
 import { RELATIVE_OFFSET_MAX, Segment, type SegmentParts } from './segment.ts'
 
-/** Undefined when there is none. */
+/** Returns undefined if the partition has no checkpoint. */
 export async function readCheckpoint(parts: SegmentParts, directory: string): Promise<Checkpoint | undefined> {
   const path = `${directory}/${CHECKPOINT_FILE}`
   const content = await readLogFile(parts.files, path)
   return content && parseCheckpoint(content, path)
 }
 
-/**
- * Stands in for the checkpoint of a partition that has none: it is new, or somebody has moved the file away. Nothing counts as durable
- * then.
- */
+/** Builds a substitute checkpoint for a partition that is new or whose checkpoint was removed. It treats no data as durable. */
 export function withoutCheckpoint(names: readonly string[]): Checkpoint {
   const ids = names.flatMap((name) => segmentOfName(name, LOG_SUFFIX) ?? [])
   const first = ids.length === 0 ? 0 : Math.min(...ids.map(({ baseOffset }) => baseOffset))
-  // Compaction leaves gaps, and only the checkpoint knew how far they reach.
+  // Only the checkpoint recorded the extent of compaction gaps, so allow them anywhere in a compacted log.
   const sparseBelow = ids.some(({ generation }) => generation > 0) ? Number.MAX_SAFE_INTEGER : 0
   const compaction = { ...NEVER_COMPACTED, sparseBelow }
   return { logStartOffset: first, recoveryOffset: first, activeSinceMs: 0, segments: [], compaction }
 }
 
-/** The segments that the checkpoint names and those that were begun after it, by base offset. */
+/** Returns the segments listed in the checkpoint and those created after it, keyed by base offset. */
 export function chooseSegments(names: readonly string[], start: Checkpoint): ReadonlyMap<number, SegmentId> {
   const marked = new Set(start.segments.map(({ baseOffset }) => baseOffset))
   const chosen = new Map<number, SegmentId>(start.segments.map((mark) => [mark.baseOffset, mark]))
   for (const one of names.flatMap((name) => segmentOfName(name, LOG_SUFFIX) ?? [])) {
-    // Without a checkpoint compaction may have left several generations of a segment. The latest counts.
+    // Without a checkpoint there may be several generations of a segment. Use the latest.
     const isLater = one.baseOffset >= start.recoveryOffset && !marked.has(one.baseOffset)
     if (isLater && one.generation >= (chosen.get(one.baseOffset)?.generation ?? 0)) chosen.set(one.baseOffset, one)
   }
   return new Map([...chosen].sort(([a], [b]) => a - b))
 }
 
-/** Whether a file was left over by work that was interrupted. It is not part of the log, and the next start removes it. */
+/** Whether a file is left over from an interrupted operation. Such a file is not part of the log and is removed at startup. */
 export function isStray(name: string, chosen: ReadonlyMap<number, SegmentId>): boolean {
   if (isTemporary(name) || name.endsWith(CLEANED_SUFFIX) || name.endsWith(DELETED_SUFFIX)) return true
   const [id] = SEGMENT_SUFFIXES.flatMap((suffix) => segmentOfName(name, suffix) ?? [])
@@ -67,8 +64,7 @@ export function isStray(name: string, chosen: ReadonlyMap<number, SegmentId>): b
 }
 
 /**
- * The segments of a log in order, with their sizes on disk. Throws `CORRUPT_LOG` when one that the checkpoint names is missing or too
- * short.
+ * Returns the log's segments in order, with their sizes on disk. Throws `CORRUPT_LOG` if a checkpointed segment is missing or too short.
  */
 export async function findSegments(
   parts: SegmentParts,
@@ -79,7 +75,7 @@ export async function findSegments(
   const present = new Set(names)
   const missing = start.segments.find((mark) => !present.has(segmentName(mark, LOG_SUFFIX)))
   if (missing !== undefined)
-    throw damaged(`${directory}/${segmentName(missing, LOG_SUFFIX)} is missing, ${missing.sizeBytes} bytes of it were durable`)
+    throw corruptLogError(`${directory}/${segmentName(missing, LOG_SUFFIX)} is missing, ${missing.sizeBytes} bytes of it were durable`)
   const marks = new Map(start.segments.map((mark) => [mark.baseOffset, mark]))
   const chosen = chooseSegments(names, start)
   const segments = await Promise.all(
@@ -87,9 +83,8 @@ export async function findSegments(
       const segment = new Segment(parts, directory, baseOffset, 0, generation)
       const fileBytes = (await parts.files.stat(segment.path))?.sizeBytes ?? 0
       const durableBytes = marks.get(baseOffset)?.sizeBytes ?? 0
-      if (fileBytes < durableBytes) throw damaged(`${segment.path} has ${fileBytes} bytes, ${durableBytes} were durable`)
-      // A sealed segment counts as far as it reached when it was sealed; the active one, and those begun later, as far as their files
-      // reach.
+      if (fileBytes < durableBytes) throw corruptLogError(`${segment.path} has ${fileBytes} bytes, ${durableBytes} were durable`)
+      // A sealed segment keeps its checkpointed size. The checkpoint's active segment and later ones use their file size.
       segment.sizeBytes = baseOffset >= (start.segments.at(-1)?.baseOffset ?? 0) ? fileBytes : durableBytes
       segment.lateAppendMs = marks.get(baseOffset)?.lateAppendMs ?? 0
       return segment
@@ -98,14 +93,14 @@ export async function findSegments(
   return { segments, strays: names.filter((name) => isStray(name, chosen)).map((name) => `${directory}/${name}`) }
 }
 
-/** Throws `CORRUPT_LOG` when the log does not begin where the checkpoint says. Reads nothing. */
+/** Throws `CORRUPT_LOG` if the first segment does not cover the checkpoint's log start offset. Performs no I/O. */
 export function checkBegin(directory: string, { logStartOffset, recoveryOffset, segments, compaction }: Checkpoint): void {
   const first = segments[0]?.baseOffset ?? recoveryOffset
   if (first > logStartOffset && !follows(first, logStartOffset, compaction.sparseBelow))
-    throw damaged(`${directory} begins with offset ${first}, its checkpoint says ${logStartOffset}`)
+    throw corruptLogError(`${directory} starts at offset ${first}, but its checkpoint says ${logStartOffset}`)
 }
 
-/** Throws `CORRUPT_LOG` when what was durable does not end where the checkpoint says. */
+/** Throws `CORRUPT_LOG` if the durable data does not end at the checkpoint's recovery offset. */
 export async function checkEnd(parts: SegmentParts, directory: string, { recoveryOffset, segments }: Checkpoint): Promise<void> {
   const mark = segments.at(-1)
   if (mark === undefined) return
@@ -113,14 +108,16 @@ export async function checkEnd(parts: SegmentParts, directory: string, { recover
   const segment = new Segment(parts, directory, baseOffset, sizeBytes, generation)
   const end = sizeBytes === 0 ? baseOffset : await endOf(parts, segment)
   if (end !== recoveryOffset)
-    throw damaged(`${segment.path} ends after ${sizeBytes} bytes at offset ${end ?? '(none)'}, its checkpoint says ${recoveryOffset}`)
+    throw corruptLogError(
+      `${segment.path} ends after ${sizeBytes} bytes at offset ${end ?? '(none)'}, its checkpoint says ${recoveryOffset}`,
+    )
 }
 
-/** The offset behind the last batch of a segment. Undefined when no batch ends where the segment does. */
+/** Returns the offset after the segment's last batch, or undefined if the segment does not end at a batch boundary. */
 async function endOf({ files }: SegmentParts, segment: Segment): Promise<number | undefined> {
   const content = await readLogFile(files, segment.pathOf(OFFSET_INDEX_SUFFIX))
   const from = (content && OffsetIndex.parse(content, segment.sizeBytes))?.lookup(RELATIVE_OFFSET_MAX) ?? 0
-  // The index may be wrong. Then the log itself decides.
+  // The index may be wrong, so fall back to scanning the whole segment.
   return (await walk(segment, from)) ?? (from > 0 ? walk(segment, 0) : undefined)
 }
 
@@ -131,13 +128,13 @@ async function walk(segment: Segment, from: number): Promise<number | undefined>
     end = readLastOffset(batch) + 1
     return true
   })
-  if (damage?.isUnreadable === true) throw damaged(`${segment.path} at byte ${damage.position}: ${damage.what}`)
+  if (damage?.isUnreadable === true) throw corruptLogError(`${segment.path} at byte ${damage.position}: ${damage.what}`)
   return damage === undefined ? end : undefined
 }
 
-export function damaged(what: string): TidemarkError {
+export function corruptLogError(detail: string): TidemarkError {
   return new TidemarkError(
     'CORRUPT_LOG',
-    `${what}. Nothing was changed. \`tidemark log verify\` tells more; put the file back from a backup, or delete the topic`,
+    `${detail}. Nothing was changed. Run \`tidemark log verify\` for details, then restore the file from a backup or delete the topic`,
   )
 }

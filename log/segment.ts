@@ -1,9 +1,8 @@
 /**
- * One segment: a `.log` file of batches back to back, with its two indexes.
+ * A log segment: a `.log` file of consecutive batches, with its offset index and time index.
  *
- * The indexes of the active segment are in memory. They are written to their files when the segment is sealed or a checkpoint is made. The
- * indexes of sealed segments are read when a look-up needs them, and kept in a cache that is bounded over the whole data directory. Sealed
- * segments never change.
+ * The active segment's indexes are in memory, and are written to disk when it is sealed or checkpointed. A sealed segment's indexes are
+ * loaded on demand into a bounded cache shared by the data directory. Sealed segments are immutable.
  */
 import { BATCH_HEADER_BYTES, readLastOffset, readMaxTimestamp } from '../protocol/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -11,14 +10,14 @@ import type { Files } from '../runtime/runtime.ts'
 import { replaceFile } from '../runtime/atomic-file.ts'
 import {
   batchChunks,
-  cutBatches,
+  extractBatches,
   type Damage,
-  type Found,
+  type ReadResult,
   type PlacedBatch,
   readChunk,
   type ScanEnd,
   type ScanRange,
-  type Wanted,
+  type ReadRange,
 } from './batch-walk.ts'
 import type { SegmentMark } from './checkpoint.ts'
 import { allOf, readLogFile } from './data-dir-files.ts'
@@ -32,25 +31,25 @@ import { type TimeEntry, TimeIndex } from './time-index.ts'
 /** Indexes hold offsets relative to the segment's base in 31 bits. */
 export const RELATIVE_OFFSET_MAX: number = 2 ** 31 - 1
 
-/** A read takes so much more than was asked for, because the index usually points up to this far before the wanted batch. */
+/** Extra bytes per read, because the index entry usually points up to this far before the requested batch. */
 const READ_SLACK_BYTES = 8 * 1024
 
-/** What a segment needs of its data directory. */
+/** The services that the data directory provides to a segment. */
 export interface SegmentParts {
   readonly files: Files
   readonly pool: LogFiles
   readonly indexes: IndexCache
 }
 
-/** How many readers of one segment are followed from read to read. */
+/** Maximum number of sequential readers whose positions a segment tracks. */
 const READ_ENDS_MAX = 16
 
-/** Sees a whole batch, in a view that is valid until it returns. False ends the walk before this batch. */
+/** Receives each batch as a view that is valid only during the call. Returning false stops the scan before that batch. */
 export type BatchVisitor = (batch: Buffer, position: number) => boolean | undefined
 
 const LATE_MS = 60_000
 
-/** Whether the records of a batch are much older than its append. Retention counts their age from the append. */
+/** Whether a batch is late, meaning that its timestamps are much older than its append time. Retention measures its age from the append. */
 export function isLate(batch: Buffer, appendMs: number): boolean {
   return appendMs - readMaxTimestamp(batch) > LATE_MS
 }
@@ -58,14 +57,14 @@ export function isLate(batch: Buffer, appendMs: number): boolean {
 export class Segment {
   readonly directory: string
   readonly baseOffset: number
-  /** How often compaction has written the segment. */
+  /** Number of times compaction has rewritten the segment. */
   readonly generation: number
   readonly #parts: SegmentParts
   /** Bytes of whole, valid batches. */
   sizeBytes: number
-  /** When the first batch was appended, wall clock; undefined while empty. */
+  /** Wall-clock time of the first append. Undefined while the segment is empty. */
   firstAppendMs: number | undefined
-  /** When late records (already old when they came) were last appended, wall clock; 0: never. */
+  /** Wall-clock time of the last late append (see `isLate`), or 0 if there was none. */
   lateAppendMs = 0
   /** The indexes while the segment is active. Those of a sealed segment are in the cache or on disk. */
   active: SegmentIndexes | undefined
@@ -73,10 +72,10 @@ export class Segment {
   maxTimestamp: number | undefined
   #maxTimestampOffset = 0
   #bytesSinceIndexEntry = 0
-  /** This process has rebuilt the indexes from the log. When a read finds something wrong, the log is at fault. */
+  /** Whether this process has rebuilt the indexes. If so, a failed lookup means that the log file itself is corrupt. */
   #isIndexRebuilt = false
   #readEnds: ReadEnds | undefined
-  /** Damage that was found while the indexes were rebuilt. Every look-up that needs them reports it. */
+  /** Corruption found while rebuilding the indexes. Every lookup that needs them throws it. */
   #damage: TidemarkError | undefined
 
   constructor(parts: SegmentParts, directory: string, baseOffset: number, sizeBytes: number, generation = 0) {
@@ -89,7 +88,7 @@ export class Segment {
 
   get mark(): SegmentMark {
     const { baseOffset, sizeBytes, generation, lateAppendMs } = this
-    // Records with a later timestamp keep the segment for as long by themselves.
+    // The late append time can be omitted if a newer record timestamp already determines retention.
     return { baseOffset, sizeBytes, generation, lateAppendMs: lateAppendMs > (this.maxTimestamp ?? 0) ? lateAppendMs : undefined }
   }
 
@@ -101,25 +100,25 @@ export class Segment {
     return `${this.directory}/${segmentName(this, suffix)}`
   }
 
-  /** A lease of the log file, for writing. A missing file is made. */
+  /** Leases the log file for writing, creating it if necessary. */
   leaseLog(): Promise<FileLease> {
     return this.#parts.pool.lease(this.path, 'create')
   }
 
-  /** Drops the files from the pool and the cache, because they are about to be renamed or removed, or are no longer needed. */
+  /** Evicts the segment from the file pool and the index cache, before its files are renamed or removed or when it is closed. */
   forgetFiles(): void {
     this.#parts.pool.forget(this.path)
     this.#parts.indexes.forget(this.path)
   }
 
-  /** Makes the segment active: it is written to, and its indexes grow in memory. */
+  /** Makes this the active segment, whose indexes are updated in memory. */
   activate(indexes: SegmentIndexes): void {
     this.active = indexes
     this.maxTimestamp = indexes.times.maxTimestamp
     this.#parts.indexes.forget(this.path)
   }
 
-  /** Notes a batch that was written at the end, at `position`. At least `intervalBytes` of log lie between two index entries. */
+  /** Updates the size and indexes for a batch appended at `position`. Index entries are at least `intervalBytes` apart. */
   noteBatch(batch: Buffer, position: number, intervalBytes: number, nowMs: number): void {
     this.firstAppendMs ??= nowMs
     this.sizeBytes = position + batch.length
@@ -138,8 +137,8 @@ export class Segment {
   }
 
   /**
-   * Writes the indexes of the active segment to their files, which are durable once the caller has synced the directory. The last time
-   * entry is then the largest timestamp of the segment.
+   * Writes the active segment's indexes, with the segment's largest timestamp as the last time index entry. They are durable once the
+   * caller syncs the directory.
    */
   async writeIndexes(): Promise<void> {
     if (this.active === undefined) return
@@ -148,18 +147,18 @@ export class Segment {
     await allOf([this.#writeIndex(OFFSET_INDEX_SUFFIX, offsets.bytes), this.#writeIndex(TIME_INDEX_SUFFIX, times.bytes)])
   }
 
-  /** Makes the active segment a sealed one. Its indexes must be on disk. */
+  /** Seals the active segment. Its indexes must already be on disk. */
   seal(): void {
     if (this.active !== undefined) this.#parts.indexes.put(this.path, this.active)
     this.active = undefined
   }
 
-  /** The indexes from memory, the cache or the files. They are rebuilt from the log when the files are missing or wrong. */
+  /** Returns the indexes from memory, the cache or disk. Rebuilds them from the log if the files are missing or invalid. */
   async indexes(intervalBytes: number): Promise<SegmentIndexes> {
     const present = this.active ?? this.#parts.indexes.get(this.path)
     if (present !== undefined) return present
     const loaded = await this.loadIndexes(intervalBytes)
-    // The segment may have become active while the files were read. Its own indexes are ahead of them.
+    // The segment may have become active while the files were being read. Its in-memory indexes are then newer.
     if (this.active !== undefined) return this.active
     this.maxTimestamp ??= loaded.times.maxTimestamp
     this.#parts.indexes.put(this.path, loaded)
@@ -167,8 +166,7 @@ export class Segment {
   }
 
   /**
-   * Reads the indexes from the files, or rebuilds them when those are missing or cannot be right. Times at or behind `endOffset` are left
-   * out.
+   * Loads the indexes from disk, or rebuilds them if they are missing or invalid. Time index entries at or above `endOffset` are dropped.
    */
   async loadIndexes(intervalBytes: number, endOffset = Number.POSITIVE_INFINITY): Promise<SegmentIndexes> {
     const [offsetBytes, timeBytes] = await Promise.all([
@@ -178,74 +176,75 @@ export class Segment {
     const offsets = offsetBytes && OffsetIndex.parse(offsetBytes, this.sizeBytes)
     const times = timeBytes && TimeIndex.parse(timeBytes)
     times?.truncate(endOffset - this.baseOffset)
-    // A segment with batches has a largest timestamp. Retention relies on it: one that is too small would delete the segment too early.
-    const isSound =
+    // Verify the largest timestamp, which every non-empty segment must have. If it were too small, retention would delete the segment
+    // early.
+    const isValid =
       offsets !== undefined &&
       times !== undefined &&
       times.entryCount > 0 === this.sizeBytes > 0 &&
-      (times.last === undefined || (await this.#isTrue(times.last, offsets)))
-    return isSound ? { offsets, times } : this.#rebuildIndexes(intervalBytes)
+      (times.last === undefined || (await this.#matchesBatch(times.last, offsets)))
+    return isValid ? { offsets, times } : this.#rebuildIndexes(intervalBytes)
   }
 
   /** An offset at or before the first record whose timestamp is `timestampMs` or later. */
   async lookUpTime(timestampMs: number, intervalBytes: number): Promise<number> {
     const { offsets, times } = await this.indexes(intervalBytes)
     const entry = times.lastBefore(timestampMs)
-    const isOlder = entry !== undefined && (await this.#isTrue(entry, offsets))
+    const isOlder = entry !== undefined && (await this.#matchesBatch(entry, offsets))
     return this.baseOffset + (isOlder ? entry.relativeOffset + 1 : 0)
   }
 
-  /** Whether a batch ends where an entry of the time index says, and has its timestamp. */
-  async #isTrue({ timestampMs, relativeOffset }: TimeEntry, offsets: OffsetIndex): Promise<boolean> {
+  /** Whether a batch ends at the time index entry's offset and has the entry's timestamp. */
+  async #matchesBatch({ timestampMs, relativeOffset }: TimeEntry, offsets: OffsetIndex): Promise<boolean> {
     const offset = this.baseOffset + relativeOffset
-    const wanted = { offset, maxBytes: 1, endOffset: offset + 1, sparseBelow: 0, checkCrc: false }
-    const found = await this.#readFrom(offsets.lookup(relativeOffset), wanted)
+    const range = { offset, maxBytes: 1, endOffset: offset + 1, sparseBelow: 0, checkCrc: false }
+    const found = await this.#readFrom(offsets.lookup(relativeOffset), range)
     return found.kind === 'batches' && found.nextOffset === offset + 1 && readMaxTimestamp(found.batches) === timestampMs
   }
 
   /**
-   * Reads whole batches, as `Wanted` says, from the first that ends at or behind `offset`. Undefined when there are none. Throws
-   * `CORRUPT_LOG` when lengths or offsets cannot be right, or when a checksum that is compared is wrong.
+   * Reads whole batches, starting with the first that ends at or after `range.offset`. Returns undefined if there are none. Throws
+   * `CORRUPT_LOG` for invalid lengths or offsets, or for a wrong checksum if `checkCrc` is set.
    */
-  async read(wanted: Wanted, intervalBytes: number): Promise<Buffer | undefined> {
-    const end = this.#readEnds?.take(wanted.offset)
-    const start = end ?? (await this.indexes(intervalBytes)).offsets.lookup(wanted.offset - this.baseOffset)
-    const found = await this.#readFrom(start, wanted)
-    // The batch is certainly the first: none lies before it, or the one before was seen to end too early.
+  async read(range: ReadRange, intervalBytes: number): Promise<Buffer | undefined> {
+    const end = this.#readEnds?.take(range.offset)
+    const start = end ?? (await this.indexes(intervalBytes)).offsets.lookup(range.offset - this.baseOffset)
+    const found = await this.#readFrom(start, range)
+    // No matching batch was skipped if the scan started at a previous read's end or at the segment start, or passed over an earlier batch.
     const isCertain = end !== undefined || start === 0 || found.position > start
-    const missing = missingOf(found, wanted, isCertain)
-    if (missing === undefined) return found.kind === 'batches' ? found.batches : undefined
-    const isIndexSure = this.active !== undefined || this.#isIndexRebuilt
-    if (isIndexSure) throw this.#damaged(missing)
-    // The index has no checksum. When it leads to the wrong place, it is rebuilt, and then the log is at fault if it happens again.
+    const damage = validateRead(found, range, isCertain)
+    if (damage === undefined) return found.kind === 'batches' ? found.batches : undefined
+    const isIndexTrusted = this.active !== undefined || this.#isIndexRebuilt
+    if (isIndexTrusted) throw this.#corruptLogError(damage)
+    // The index has no checksum, so it may be the cause. Rebuild it and retry; a second failure means that the log file is corrupt.
     this.#parts.indexes.put(this.path, await this.#rebuildIndexes(intervalBytes))
-    // The wrong files must not come back when the cache drops the right indexes. A disk that accepts no changes keeps them; then the cache
-    // has to do.
+    // Remove the bad index files, so that they are not reloaded after a cache eviction. If the disk is read-only, only the cached copy is
+    // correct.
     for (const suffix of [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX]) await this.#parts.files.remove(this.pathOf(suffix)).catch(() => {})
-    return this.read(wanted, intervalBytes)
+    return this.read(range, intervalBytes)
   }
 
   /**
-   * Walks the batches of a part of the file. Stops at the first damage, or at the first batch that `visit` refuses. `taken` gets the
-   * batches before that, a chunk at a time.
+   * Scans the batches in a range of the file. Stops at the first corruption, or at the first batch for which `visit` returns false.
+   * `onAccepted` receives the accepted batches, one chunk at a time.
    */
-  async scan(range: ScanRange, visit: BatchVisitor, taken?: (batches: readonly PlacedBatch[]) => Promise<void>): Promise<ScanEnd> {
+  async scan(range: ScanRange, visit: BatchVisitor, onAccepted?: (batches: readonly PlacedBatch[]) => Promise<void>): Promise<ScanEnd> {
     const lease = await this.#parts.pool.lease(this.path)
     try {
       const chunks = batchChunks(lease.handle, range)
       for (let chunk = await chunks.next(); ; chunk = await chunks.next()) {
         if (chunk.done) return chunk.value
         const at = chunk.value.findIndex(({ batch, position }) => visit(batch, position) === false)
-        const refused = chunk.value[at]
-        await taken?.(refused === undefined ? chunk.value : chunk.value.slice(0, at))
-        if (refused !== undefined) return { position: refused.position, damage: undefined }
+        const rejected = chunk.value[at]
+        await onAccepted?.(rejected === undefined ? chunk.value : chunk.value.slice(0, at))
+        if (rejected !== undefined) return { position: rejected.position, damage: undefined }
       }
     } finally {
       lease.release()
     }
   }
 
-  /** Throws `CORRUPT_LOG` when the log itself is damaged. */
+  /** Throws `CORRUPT_LOG` if the log file itself is corrupt. */
   async #rebuildIndexes(intervalBytes: number): Promise<SegmentIndexes> {
     if (this.#damage !== undefined) throw this.#damage
     const scratch = new Segment(this.#parts, this.directory, this.baseOffset, 0)
@@ -259,7 +258,7 @@ export class Segment {
       },
     )
     if (damage !== undefined) {
-      this.#damage = this.#damaged(damage)
+      this.#damage = this.#corruptLogError(damage)
       throw this.#damage
     }
     scratch.#finishTimes(indexes.times)
@@ -272,11 +271,11 @@ export class Segment {
     if (this.maxTimestamp !== undefined && this.maxTimestamp >= 0) times.append(this.maxTimestamp, this.#maxTimestampOffset)
   }
 
-  async #readFrom(start: number, wanted: Wanted): Promise<Found> {
+  async #readFrom(start: number, range: ReadRange): Promise<ReadResult> {
     const fileBytes = this.sizeBytes
     let position = start
     let nextOffset = this.baseOffset
-    let chunkBytes = Math.max(wanted.maxBytes, BATCH_HEADER_BYTES) + READ_SLACK_BYTES
+    let chunkBytes = Math.max(range.maxBytes, BATCH_HEADER_BYTES) + READ_SLACK_BYTES
     const lease = await this.#parts.pool.lease(this.path)
     try {
       while (position < fileBytes) {
@@ -284,15 +283,15 @@ export class Segment {
         const chunk = await readChunk(lease.handle, position, length, memoryForRead(length))
         if (!Buffer.isBuffer(chunk)) return { kind: 'damage', ...chunk }
         if (chunk.length < length) return { kind: 'damage', position: position + chunk.length, what: 'the file ends early' }
-        const cut = cutBatches(chunk, position, fileBytes, nextOffset, wanted)
-        if (cut.kind === 'batches') {
+        const result = extractBatches(chunk, position, fileBytes, nextOffset, range)
+        if (result.kind === 'batches') {
           this.#readEnds ??= new ReadEnds()
-          this.#readEnds.note(cut.nextOffset, cut.position + cut.batches.length)
+          this.#readEnds.add(result.nextOffset, result.position + result.batches.length)
         }
-        if (cut.kind !== 'more') return cut
-        position = cut.position
-        nextOffset = cut.nextOffset
-        chunkBytes = Math.max(cut.neededBytes, chunkBytes)
+        if (result.kind !== 'more') return result
+        position = result.position
+        nextOffset = result.nextOffset
+        chunkBytes = Math.max(result.neededBytes, chunkBytes)
       }
       return { kind: 'none', position, firstOffset: undefined }
     } finally {
@@ -300,21 +299,21 @@ export class Segment {
     }
   }
 
-  #damaged(damage: Damage): TidemarkError {
+  #corruptLogError(damage: Damage): TidemarkError {
     return new TidemarkError('CORRUPT_LOG', `${this.path} at byte ${damage.position}: ${damage.what}`)
   }
 
   async #writeIndex(suffix: string, bytes: Buffer): Promise<void> {
     const { files } = this.#parts
     const path = this.pathOf(suffix)
-    // A crash may leave a part of a new file, which could look like a whole index. So a new file is replaced atomically. A file that is
-    // already there only grows, and is written in place.
+    // A crash could leave a partial new file that looks like a complete index, so new files are written atomically. An existing file only
+    // grows and is written in place.
     if (bytes.length > 0 && (this.#isIndexRebuilt || (await files.stat(path)) === undefined))
       return replaceFile(files, this.directory, path.slice(this.directory.length + 1), bytes)
     const handle = await files.open(path, 'create')
     try {
       const { sizeBytes } = await handle.stat()
-      // An empty index in an empty file: there is nothing to make durable.
+      // The index and the file are both empty, so there is nothing to sync.
       if (bytes.length === 0 && sizeBytes === 0) return
       await handle.truncate(bytes.length)
       await handle.write([bytes], 0)
@@ -325,8 +324,8 @@ export class Segment {
   }
 }
 
-/** Says what is wrong with the batches that were found. Undefined when they are the wanted ones. */
-function missingOf(found: Found, { offset, sparseBelow }: Wanted, isCertain: boolean): Damage | undefined {
+/** Returns the corruption that a read result indicates, or undefined if the result is valid for the requested offset. */
+function validateRead(found: ReadResult, { offset, sparseBelow }: ReadRange, isCertain: boolean): Damage | undefined {
   if (found.kind === 'damage') return found
   const { firstOffset = offset } = found
   if (firstOffset <= Math.max(offset, sparseBelow) && (isCertain || (found.kind === 'batches' && firstOffset <= offset))) return undefined
@@ -334,20 +333,20 @@ function missingOf(found: Found, { offset, sparseBelow }: Wanted, isCertain: boo
 }
 
 /**
- * Where the latest reads of a segment ended. A reader that goes on from there needs no look-up in the index, which would point one batch
- * too far back.
+ * The end positions of a segment's recent reads. A sequential reader resumes from there and avoids the index lookup, which would start one
+ * batch too early.
  */
 class ReadEnds {
   /** Oldest first. */
   readonly #ends: { readonly offset: number; readonly position: number }[] = []
 
-  /** A read ended before the batch at `offset`, which begins at `position`. */
-  note(offset: number, position: number): void {
+  /** Records that a read ended just before the batch at `offset`, which starts at `position`. */
+  add(offset: number, position: number): void {
     if (this.#ends.length >= READ_ENDS_MAX) this.#ends.shift()
     this.#ends.push({ offset, position })
   }
 
-  /** Where the batch at `offset` begins, if a read ended there. */
+  /** Returns and removes the position of the batch at `offset`, if a read ended there. */
   take(offset: number): number | undefined {
     const at = this.#ends.findIndex((end) => end.offset === offset)
     return at < 0 ? undefined : this.#ends.splice(at, 1)[0]?.position

@@ -1,23 +1,23 @@
 /**
- * The newest batches of all partitions, in the buffers that were written. Consumers at the tail and followers need no disk read and no
+ * Caches the newest batches of all partitions in their original buffers, so that followers and caught-up consumers need no disk read or
  * copy.
  *
- * The cache is bounded in bytes over the whole data directory, and drops the batch that was written first. A batch that is not written yet
- * stays, because it exists nowhere else; callers of `append` bound how many of those there are.
+ * The cache has one size limit for the whole data directory and evicts in write order. Unwritten batches are never evicted, because the
+ * cache holds their only copy. Callers of `append` limit their total size.
  */
 import { readLastOffsetDelta } from '../protocol/batch-header.ts'
 import { invariant } from '../runtime/invariant.ts'
 
-/** Stands in for a buffer that was dropped while its entry waits to be cut off the queue. */
-const NOTHING = Buffer.alloc(0)
+/** Replaces the buffer of an evicted batch whose entry is still in the queue. */
+const EVICTED = Buffer.alloc(0)
 
-/** A list is moved to the front once it has so many empty slots there. */
+/** A list is compacted only once it has more than this many unused slots. */
 const SLACK_MAX = 64
 
-/** Memory for the objects that hold a batch, besides its bytes. */
+/** Estimated memory overhead per cached batch. */
 const ENTRY_BYTES = 256
 
-/** A batch in memory, its offsets assigned. */
+/** A cached batch with its assigned offsets. */
 export interface CachedBatch {
   readonly owner: LogTail
   buffer: Buffer
@@ -28,50 +28,50 @@ export interface CachedBatch {
 export class TailCache {
   readonly maxBytes: number
   #usedBytes = 0
-  /** Written batches of all partitions, in the order in which they were written. Those before `#head` are gone. */
+  /** The eviction queue: written batches of all partitions, in write order. Entries before `#head` have been evicted. */
   #queue: CachedBatch[] = []
   #head = 0
-  /** Entries of the queue whose batches were dropped for another reason than age. */
+  /** Queue entries whose batches were removed other than by eviction. */
   #deadCount = 0
 
   constructor(maxBytes: number) {
     this.maxBytes = maxBytes
   }
 
-  /** Unwritten batches included. */
+  /** Includes unwritten batches. */
   get usedBytes(): number {
     return this.#usedBytes
   }
 
-  /** The part of the cache that belongs to one log. */
+  /** Creates the part of the cache for one log. */
   createTail(): LogTail {
     return new LogTail(this)
   }
 
-  /** For `LogTail`: counts memory that was taken or given back. */
-  resized(bytes: number): void {
+  /** For `LogTail`: adjusts the memory in use by `bytes`, which may be negative. */
+  adjustUsedBytes(bytes: number): void {
     this.#usedBytes += bytes
   }
 
-  /** For `LogTail`: the batch is written and may be dropped from now on. */
-  written(batch: CachedBatch): void {
+  /** For `LogTail`: makes a written batch eligible for eviction. */
+  markEvictable(batch: CachedBatch): void {
     this.#queue.push(batch)
   }
 
-  /** For `LogTail`: batches in the queue are no longer cached. */
-  died(count: number): void {
+  /** For `LogTail`: reports that `count` batches in the eviction queue were removed from the cache. */
+  noteRemoved(count: number): void {
     this.#deadCount += count
     if (this.#deadCount <= SLACK_MAX || this.#deadCount * 2 < this.#queue.length - this.#head) return
-    this.#queue = this.#queue.filter((batch, at) => at >= this.#head && batch.buffer !== NOTHING)
+    this.#queue = this.#queue.filter((batch, at) => at >= this.#head && batch.buffer !== EVICTED)
     this.#head = 0
     this.#deadCount = 0
   }
 
-  /** Drops the oldest written batches until the bound holds. */
+  /** Evicts the oldest written batches until the cache is within its limit. */
   evict(): void {
     while (this.#usedBytes > this.maxBytes && this.#head < this.#queue.length) {
       const oldest = this.#queue[this.#head++] as CachedBatch
-      if (oldest.buffer === NOTHING) this.#deadCount--
+      if (oldest.buffer === EVICTED) this.#deadCount--
       else oldest.owner.drop(oldest)
     }
     if (this.#head > SLACK_MAX && this.#head * 2 > this.#queue.length) {
@@ -96,23 +96,23 @@ export class LogTail {
   add(buffer: Buffer, baseOffset: number): CachedBatch {
     const batch = { owner: this, buffer, baseOffset, lastOffset: baseOffset + readLastOffsetDelta(buffer) }
     this.#batches.push(batch)
-    this.#cache.resized(buffer.length + ENTRY_BYTES)
+    this.#cache.adjustUsedBytes(buffer.length + ENTRY_BYTES)
     return batch
   }
 
-  /** Notes that the batches below `offset` are written. They may be dropped from now on. */
+  /** Marks the batches below `offset` as written, and therefore evictable. */
   setWritten(offset: number): void {
     for (; this.#unwritten < this.#batches.length; this.#unwritten++) {
       const batch = this.#batches[this.#unwritten] as CachedBatch
       if (batch.lastOffset >= offset) break
-      this.#cache.written(batch)
+      this.#cache.markEvictable(batch)
     }
     this.#cache.evict()
   }
 
   /**
-   * The cached batches from the one that holds `offset` on: at least one, up to `maxBytes`, below `endOffset`. Undefined when the first is
-   * not cached.
+   * Returns cached batches, starting with the one that contains `offset`: at least one, up to `maxBytes`, all below `endOffset`. Returns
+   * undefined if the first is not cached.
    */
   read(offset: number, maxBytes: number, endOffset: number): Buffer[] | undefined {
     const oldest = this.#batches[this.#head]
@@ -135,12 +135,12 @@ export class LogTail {
       this.#dropOldest()
       count++
     }
-    this.#cache.died(count)
+    this.#cache.noteRemoved(count)
   }
 
-  /** For `TailCache`: drops `batch`, which is the oldest. */
+  /** For `TailCache`: evicts `batch`, which must be the oldest. */
   drop(batch: CachedBatch): void {
-    invariant(this.#batches[this.#head] === batch && this.#head < this.#unwritten, 'the oldest written batch of a log goes first')
+    invariant(this.#batches[this.#head] === batch && this.#head < this.#unwritten, "a log's oldest written batch is evicted first")
     this.#dropOldest()
   }
 
@@ -160,7 +160,7 @@ export class LogTail {
     }
     const queuedCount = Math.max(0, this.#unwritten - this.#batches.length)
     this.#unwritten -= queuedCount
-    this.#cache.died(queuedCount)
+    this.#cache.noteRemoved(queuedCount)
   }
 
   clear(): void {
@@ -171,8 +171,8 @@ export class LogTail {
   }
 
   #release(batch: CachedBatch): void {
-    this.#cache.resized(-batch.buffer.length - ENTRY_BYTES)
-    batch.buffer = NOTHING
+    this.#cache.adjustUsedBytes(-batch.buffer.length - ENTRY_BYTES)
+    batch.buffer = EVICTED
   }
 
   /** The first cached batch that ends at or after `offset`. */

@@ -1,13 +1,13 @@
 /**
- * The time index of a segment: where to start looking for records of a given time.
+ * A segment's time index, which maps a timestamp to the offset at which to start scanning.
  *
  * ```
  * entry = int64 timestamp, int32 offset - base offset                        (12 bytes, big-endian)
  * ```
- * An entry (T, O) says that T is the largest timestamp up to here, and that the batch that ends at O has it. Timestamps strictly increase.
- * An entry is added together with one of the offset index when the maximum has grown, and once more when the segment is sealed: the last
- * entry is the largest timestamp of the segment. The index has no checksum, so `Segment` compares an entry with its batch before it relies
- * on it.
+ *
+ * An entry (T, O) means that T is the largest timestamp so far and belongs to the batch that ends at O. Timestamps strictly increase. An
+ * entry is added with an offset index entry if the maximum has grown, and again when the segment is sealed, so the last entry holds the
+ * segment's largest timestamp. The index has no checksum, so `Segment` verifies an entry against its batch before using it.
  */
 const ENTRY_BYTES = 12
 const INITIAL_ENTRIES = 16
@@ -26,7 +26,7 @@ export class TimeIndex {
     this.#count = count
   }
 
-  /** Reads the bytes of a file. Undefined when they cannot be a time index. */
+  /** Parses a time index file. Returns undefined if it is invalid. */
   static parse(bytes: Buffer): TimeIndex | undefined {
     if (bytes.length % ENTRY_BYTES !== 0) return undefined
     const index = new TimeIndex(bytes, bytes.length / ENTRY_BYTES)
@@ -44,7 +44,7 @@ export class TimeIndex {
     return this.#count
   }
 
-  /** The content of the file. A view, valid until the next `append`. */
+  /** The file content, as a view that is valid until the next `append`. */
   get bytes(): Buffer {
     return this.#bytes.subarray(0, this.#count * ENTRY_BYTES)
   }
@@ -67,7 +67,7 @@ export class TimeIndex {
     this.#count++
   }
 
-  /** The last entry that is older than `timestampMs`. Everything up to its offset is older too. */
+  /** Returns the last entry older than `timestampMs`. All records up to its offset are also older. */
   lastBefore(timestampMs: number): TimeEntry | undefined {
     let low = 0
     let high = this.#count
@@ -79,7 +79,7 @@ export class TimeIndex {
     return low === 0 ? undefined : this.#entry(low - 1)
   }
 
-  /** The last entry: the largest timestamp of what is indexed. */
+  /** The entry with the largest indexed timestamp. */
   get last(): TimeEntry | undefined {
     return this.#count === 0 ? undefined : this.#entry(this.#count - 1)
   }

@@ -1,4 +1,4 @@
-/** Finds the offset of a time, exact to the record. */
+/** Finds the exact record offset for a timestamp. */
 import { readBaseOffset, readBatchSize, readLastOffset, readMaxTimestamp } from '../protocol/batch-header.ts'
 import { scanBatch } from '../protocol/record-scanner.ts'
 import type { Segment } from './segment.ts'
@@ -8,14 +8,14 @@ export interface TimedOffset {
   readonly timestampMs: number
 }
 
-/** The offsets `[startOffset, endOffset)` are searched. Some may be missing below `sparseBelow`. */
+/** The offsets to search, `[startOffset, endOffset)`. Compaction gaps are allowed below `sparseBelow`. */
 export interface OffsetRange {
   readonly startOffset: number
   readonly endOffset: number
   readonly sparseBelow: number
 }
 
-/** Bytes of one read in the search for a batch. */
+/** Read size while scanning for a batch. */
 const STEP_BYTES = 128 * 1024
 
 /** The first record in the range whose timestamp is `timestampMs` or later. */
@@ -33,7 +33,7 @@ export async function findTimestamp(
     for await (const batch of batchesOf(segment, { ...range, startOffset: from }, intervalBytes)) {
       if (readMaxTimestamp(batch) < timestampMs) continue
       const found = await findInBatch(batch, range, (_, recordMs) => recordMs >= timestampMs)
-      // The maximum that a producer has sent may be larger than the timestamp of any record.
+      // The producer-supplied maximum timestamp may exceed that of every record, in which case the scan continues.
       if (found !== undefined) return found
     }
   }
@@ -53,7 +53,7 @@ export async function findMaxTimestamp(
     largest = Math.max(largest, segment.maxTimestamp ?? times.maxTimestamp)
   }
   if (largest < 0) return undefined
-  // The record with the largest timestamp may be deleted, or not committed yet. Then all batches of the range are searched.
+  // The record with the largest timestamp may be deleted or uncommitted. In that case, scan the whole range.
   return (await findTimestamp(segments, largest, range, intervalBytes)) ?? scanForMax(segments, range, intervalBytes)
 }
 
@@ -71,7 +71,7 @@ async function scanForMax(segments: readonly Segment[], range: OffsetRange, inte
   return best
 }
 
-/** The first record in the range that matches. No record is decoded. */
+/** Returns the first matching record in the range, without decoding keys or values. */
 async function findInBatch(
   batch: Buffer,
   { startOffset, endOffset }: OffsetRange,

@@ -1,4 +1,6 @@
-/** Deleted files that may still be read for a while. They are renamed now and removed later; the next start removes what is left. */
+/**
+ * Delays the removal of deleted files that may still have readers. Files are renamed immediately and removed later, or at the next start.
+ */
 import type { Files, Log, Timer, Timers } from '../runtime/runtime.ts'
 
 export class Trash {
@@ -14,23 +16,23 @@ export class Trash {
     this.#log = log
   }
 
-  /** Renames `path` to `aside` and removes it after `delayMs`. Fine when there is nothing at `path`. */
-  async remove(path: string, aside: string, delayMs: number): Promise<void> {
+  /** Renames `path` to `trashPath` and removes it after `delayMs`. Does nothing if `path` does not exist. */
+  async remove(path: string, trashPath: string, delayMs: number): Promise<void> {
     try {
-      await this.#files.rename(path, aside)
+      await this.#files.rename(path, trashPath)
     } catch (error) {
       if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return
       throw error
     }
     const timer = this.#timers.after(delayMs, () => {
       this.#pending.delete(timer)
-      const removing = this.removeNow(aside).finally(() => this.#removing.delete(removing))
+      const removing = this.removeNow(trashPath).finally(() => this.#removing.delete(removing))
       this.#removing.add(removing)
     })
     this.#pending.add(timer)
   }
 
-  /** Removes a file or directory now. A failure only costs space, until the next start. */
+  /** Removes a file or directory immediately. A failure is only logged, because the next start tries again. */
   async removeNow(path: string): Promise<void> {
     try {
       await this.#files.removeTree(path)

@@ -1,9 +1,10 @@
 /**
- * Truncates a closed log: removes the records that this replica has and its leader has not.
+ * Truncates a closed log, to remove records that diverge from the leader's.
  *
- * The steps have an order in which a crash between any two leaves a log that can be opened. First the checkpoint covers only what stays.
- * Then the later segments go, the last one first, then the end of the segment that is cut. A start in between finds some of the old records
- * again, and the replica asks its leader again. Producers and leader epochs are rebuilt from what is left.
+ * The steps are ordered so that a crash between any two leaves a log that can be opened. First the checkpoint is rewritten to cover only
+ * the retained data. Then the later segments are deleted, newest first, and finally the segment with the truncation point is shortened.
+ * After a crash, recovery may restore some of the old records, and the replica checks for divergence again. The producer state and leader
+ * epochs are rebuilt from the remaining data.
  */
 import { readLastOffset } from '../protocol/batch-header.ts'
 import { TidemarkError } from '../protocol/errors.ts'
@@ -23,48 +24,51 @@ import {
 import { Segment, type SegmentParts } from './segment.ts'
 import { checkEnd, readCheckpoint } from './segment-files.ts'
 
-/** Where a log is cut: the segment, the byte in it, and the offset that comes next. */
-interface Cut {
+/** The segment and byte position at which to truncate, and the resulting log end offset. */
+interface TruncationPoint {
   readonly segment: Segment
   readonly position: number
   readonly endOffset: number
 }
 
-/** Removes every batch that reaches `offset`. The log must be closed and durable as a whole. */
+/** Removes every batch that ends at or above `offset`. The log must be closed and fully durable. */
 export async function truncateOnDisk(parts: SegmentParts, directory: string, offset: number): Promise<void> {
   const { files } = parts
   const checkpoint = await readCheckpoint(parts, directory)
   // A log without a checkpoint was never written to.
   if (checkpoint === undefined) return
   if (offset < checkpoint.logStartOffset)
-    throw new TidemarkError('OFFSET_OUT_OF_RANGE', `${directory} starts at ${checkpoint.logStartOffset}, it cannot be cut at ${offset}`)
-  await checkEnd(parts, directory, checkpoint)
-  const cut = await findCut(parts, directory, checkpoint, offset)
-  if (cut === undefined) return
-  if (cut.endOffset < checkpoint.logStartOffset)
     throw new TidemarkError(
       'OFFSET_OUT_OF_RANGE',
-      `${directory} starts at ${checkpoint.logStartOffset}, in the middle of what would be cut`,
+      `cannot truncate ${directory} at offset ${offset}: it starts at ${checkpoint.logStartOffset}`,
     )
-  await writeFileAtomic(files, directory, CHECKPOINT_FILE, serializeCheckpoint(checkpointOf(cut, checkpoint)))
+  await checkEnd(parts, directory, checkpoint)
+  const point = await findTruncationPoint(parts, directory, checkpoint, offset)
+  if (point === undefined) return
+  if (point.endOffset < checkpoint.logStartOffset)
+    throw new TidemarkError(
+      'OFFSET_OUT_OF_RANGE',
+      `cannot truncate ${directory}: its start offset ${checkpoint.logStartOffset} is inside the batch to be removed`,
+    )
+  await writeFileAtomic(files, directory, CHECKPOINT_FILE, serializeCheckpoint(checkpointOf(point, checkpoint)))
   const names = await files.list(directory)
-  const later = names.flatMap((name) => segmentOfName(name, LOG_SUFFIX) ?? []).filter((id) => id.baseOffset > cut.segment.baseOffset)
+  const later = names.flatMap((name) => segmentOfName(name, LOG_SUFFIX) ?? []).filter((id) => id.baseOffset > point.segment.baseOffset)
   for (const { baseOffset, generation } of later.sort((a, b) => b.baseOffset - a.baseOffset)) {
     await removeSegment(parts, new Segment(parts, directory, baseOffset, 0, generation))
-    // The segments must disappear from the disk in this order too: a log with a gap could not be opened.
+    // The deletions must become durable in this order, because a log with a missing middle segment cannot be opened.
     await files.syncDirectory(directory)
   }
-  if (isGone(cut)) await removeSegment(parts, cut.segment)
-  else await shorten(cut)
+  if (removesSegment(point)) await removeSegment(parts, point.segment)
+  else await shorten(point)
   const state = names.filter((name) => name === LEADER_EPOCHS_FILE || offsetOfName(name, SNAPSHOT_SUFFIX) !== undefined)
   for (const name of state) await files.remove(`${directory}/${name}`)
-  for (const suffix of [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX]) await files.remove(cut.segment.pathOf(suffix))
+  for (const suffix of [OFFSET_INDEX_SUFFIX, TIME_INDEX_SUFFIX]) await files.remove(point.segment.pathOf(suffix))
   await files.syncDirectory(directory)
 }
 
-/** The checkpoint of what is left. */
-function checkpointOf(cut: Cut, checkpoint: Checkpoint): Checkpoint {
-  const { segment, position, endOffset } = cut
+/** The checkpoint of the truncated log. */
+function checkpointOf(point: TruncationPoint, checkpoint: Checkpoint): Checkpoint {
+  const { segment, position, endOffset } = point
   const { baseOffset, generation } = segment
   const lateAppendMs = checkpoint.segments.find((mark) => mark.baseOffset === baseOffset)?.lateAppendMs
   const kept = checkpoint.segments.filter((mark) => mark.baseOffset < baseOffset)
@@ -72,13 +76,13 @@ function checkpointOf(cut: Cut, checkpoint: Checkpoint): Checkpoint {
     ...checkpoint,
     recoveryOffset: endOffset,
     activeSinceMs: position > 0 ? checkpoint.activeSinceMs : 0,
-    segments: isGone(cut) ? kept : [...kept, { baseOffset, sizeBytes: position, generation, lateAppendMs }],
-    // `sparseBelow` stays: until the old end is gone, a start may find it again, with its gaps.
+    segments: removesSegment(point) ? kept : [...kept, { baseOffset, sizeBytes: position, generation, lateAppendMs }],
+    // Keep `sparseBelow`: until the old tail is deleted, recovery may restore it, including its gaps.
     compaction: { ...checkpoint.compaction, cleanOffset: Math.min(checkpoint.compaction.cleanOffset, endOffset) },
   }
 }
 
-/** Makes an empty log that begins at `offset`, in an empty directory. */
+/** Initializes an empty directory as an empty log that starts at `offset`. */
 export async function beginAt(parts: SegmentParts, directory: string, offset: number): Promise<void> {
   const checkpoint: Checkpoint = {
     logStartOffset: offset,
@@ -90,8 +94,13 @@ export async function beginAt(parts: SegmentParts, directory: string, offset: nu
   await writeFileAtomic(parts.files, directory, CHECKPOINT_FILE, serializeCheckpoint(checkpoint))
 }
 
-/** Finds where to cut. Undefined when no batch reaches `offset`. */
-async function findCut(parts: SegmentParts, directory: string, { segments }: Checkpoint, offset: number): Promise<Cut | undefined> {
+/** Returns undefined if no batch ends at or above `offset`. */
+async function findTruncationPoint(
+  parts: SegmentParts,
+  directory: string,
+  { segments }: Checkpoint,
+  offset: number,
+): Promise<TruncationPoint | undefined> {
   const mark = segments.findLast(({ baseOffset }, at) => baseOffset <= offset || at === 0)
   if (mark === undefined) return undefined
   const segment = new Segment(parts, directory, mark.baseOffset, mark.sizeBytes, mark.generation)
@@ -109,12 +118,12 @@ async function findCut(parts: SegmentParts, directory: string, { segments }: Che
   return isWhole ? undefined : { segment, position, endOffset }
 }
 
-/** True when the log begins with a gap and is cut within it. Then not even an empty segment stays. */
-function isGone({ segment, endOffset }: Cut): boolean {
+/** Whether the truncation point is in a gap before the first segment. In that case the segment is removed rather than emptied. */
+function removesSegment({ segment, endOffset }: TruncationPoint): boolean {
   return segment.baseOffset > endOffset
 }
 
-async function shorten({ segment, position }: Cut): Promise<void> {
+async function shorten({ segment, position }: TruncationPoint): Promise<void> {
   const lease = await segment.leaseLog()
   try {
     await lease.handle.truncate(position)

@@ -1,8 +1,8 @@
 /**
- * Checks all files of partitions that nobody has open, for `tidemark log verify`. Never writes.
+ * Verifies the files of closed partitions for `tidemark log verify`. It never writes.
  *
- * A finding is `damage` when data is lost or a node would refuse the partition. It is `repairable` when the next start repairs it by
- * itself: an index that can be rebuilt, or a tail that was never acknowledged as durable.
+ * A finding has severity `damage` if data is lost or a node would refuse to open the partition. It is `repairable` if the next start fixes
+ * it automatically, such as an index that can be rebuilt or a tail that was never acknowledged as durable.
  */
 import type { Files } from '../runtime/runtime.ts'
 import { follows } from './batch-walk.ts'
@@ -31,7 +31,7 @@ import { TimeIndex } from './time-index.ts'
 
 export interface Finding {
   readonly file: string
-  /** In the file. Undefined when the finding is about the whole file. */
+  /** The byte position, or undefined if the finding applies to the whole file. */
   readonly position: number | undefined
   readonly severity: 'damage' | 'repairable'
   readonly problem: string
@@ -46,7 +46,7 @@ export interface VerifiedPartition {
   readonly findings: readonly Finding[]
 }
 
-/** Verifies every partition of a data directory, one after the other. */
+/** Verifies the partitions of a data directory sequentially. */
 export async function* verifyDataDir(files: Files, path: string): AsyncGenerator<VerifiedPartition> {
   const topics = `${path}/topics`
   for (const name of (await files.list(topics)).sort()) {
@@ -84,10 +84,15 @@ class Verifier {
     let expectedBase: number | undefined
     for (const [at, id] of ids.entries()) {
       if (expectedBase !== undefined && !follows(id.baseOffset, expectedBase, start.compaction.sparseBelow))
-        this.#note(segmentName(id, LOG_SUFFIX), undefined, 'damage', `begins at offset ${id.baseOffset} where ${expectedBase} is expected`)
+        this.#report(
+          segmentName(id, LOG_SUFFIX),
+          undefined,
+          'damage',
+          `begins at offset ${id.baseOffset} where ${expectedBase} is expected`,
+        )
       expectedBase = await this.#checkSegment(id, at === ids.length - 1, start)
     }
-    for (const name of names) if (isStray(name, chosen)) this.#note(name, undefined, 'repairable', 'is a leftover and will be removed')
+    for (const name of names) if (isStray(name, chosen)) this.#report(name, undefined, 'repairable', 'is a leftover and will be removed')
     return {
       directory: this.#directory,
       segmentCount: ids.length,
@@ -98,7 +103,7 @@ class Verifier {
     }
   }
 
-  #note(name: string, position: number | undefined, severity: Finding['severity'], problem: string): void {
+  #report(name: string, position: number | undefined, severity: Finding['severity'], problem: string): void {
     this.#findings.push({ file: `${this.#directory}/${name}`, position, severity, problem })
   }
 
@@ -109,9 +114,9 @@ class Verifier {
   async #checkPartitionFile(): Promise<void> {
     try {
       const present = await readPartitionFile(this.#files, this.#directory)
-      if (present === undefined) this.#note(PARTITION_FILE, undefined, 'damage', 'is missing')
+      if (present === undefined) this.#report(PARTITION_FILE, undefined, 'damage', 'is missing')
     } catch {
-      this.#note(PARTITION_FILE, undefined, 'damage', 'is damaged')
+      this.#report(PARTITION_FILE, undefined, 'damage', 'is damaged')
     }
   }
 
@@ -121,32 +126,32 @@ class Verifier {
     try {
       return parseCheckpoint(content, CHECKPOINT_FILE)
     } catch {
-      this.#note(CHECKPOINT_FILE, undefined, 'damage', 'is damaged')
+      this.#report(CHECKPOINT_FILE, undefined, 'damage', 'is damaged')
       return undefined
     }
   }
 
-  /** Checks the producers and leader epochs, which a start can rebuild from the log. */
+  /** Checks the producer snapshot and leader epochs, both of which recovery can rebuild from the log. */
   async #checkState(checkpoint: Checkpoint | undefined): Promise<void> {
     if (checkpoint === undefined || checkpoint.segments.length === 0) return
     const epochs = await this.#read(LEADER_EPOCHS_FILE)
     if (epochs === undefined || LeaderEpochs.parse(epochs) === undefined)
-      this.#note(LEADER_EPOCHS_FILE, undefined, 'repairable', epochs === undefined ? 'is missing' : 'is damaged')
+      this.#report(LEADER_EPOCHS_FILE, undefined, 'repairable', epochs === undefined ? 'is missing' : 'is damaged')
     const name = offsetName(checkpoint.recoveryOffset, SNAPSHOT_SUFFIX)
     const snapshot = await this.#read(name)
     if (snapshot === undefined || ProducerState.parse(snapshot) === undefined)
-      this.#note(name, undefined, 'repairable', snapshot === undefined ? 'is missing' : 'is damaged')
+      this.#report(name, undefined, 'repairable', snapshot === undefined ? 'is missing' : 'is damaged')
   }
 
   async #checkMarks({ segments }: Checkpoint, names: readonly string[]): Promise<void> {
     for (const mark of segments) {
       const name = segmentName(mark, LOG_SUFFIX)
       const fileBytes = names.includes(name) ? ((await this.#files.stat(`${this.#directory}/${name}`))?.sizeBytes ?? 0) : 0
-      if (fileBytes < mark.sizeBytes) this.#note(name, fileBytes, 'damage', `has ${fileBytes} bytes, ${mark.sizeBytes} were durable`)
+      if (fileBytes < mark.sizeBytes) this.#report(name, fileBytes, 'damage', `has ${fileBytes} bytes, ${mark.sizeBytes} were durable`)
     }
   }
 
-  /** Returns the offset with which the next segment must begin. Undefined when damage hides it. */
+  /** Returns the expected base offset of the next segment, or undefined if corruption prevents determining it. */
   async #checkSegment(id: SegmentId, isLast: boolean, { segments, compaction, recoveryOffset }: Checkpoint): Promise<number | undefined> {
     const base = id.baseOffset
     const name = segmentName(id, LOG_SUFFIX)
@@ -159,44 +164,44 @@ class Verifier {
     let expected = base
     let end = 0
     for await (const item of dumpSegment(this.#files, `${this.#directory}/${name}`)) {
-      // A start cuts the last segment at the first fault beyond its durable part, because a crash may leave such a tail.
+      // Recovery truncates the last segment at the first error after its durable part, because a crash can leave such a tail.
       const severity = isLast && item.position >= durableBytes ? 'repairable' : 'damage'
       if (item.kind === 'damage') {
-        this.#note(name, item.position, item.isOtherFormat === true || item.isUnreadable === true ? 'damage' : severity, item.what)
+        this.#report(name, item.position, item.isOtherFormat === true || item.isUnreadable === true ? 'damage' : severity, item.what)
         return undefined
       }
       const { header, position } = item
-      if (!item.isChecksumRight) this.#note(name, position, severity, `the checksum of the batch at offset ${header.baseOffset} is wrong`)
+      if (!item.isChecksumRight) this.#report(name, position, severity, `the checksum of the batch at offset ${header.baseOffset} is wrong`)
       if (!follows(header.baseOffset, expected, compaction.sparseBelow))
-        this.#note(name, position, severity, `offset ${header.baseOffset} where ${expected} is expected`)
-      indexes.sawBatch(position, header.lastOffset, header.maxTimestamp)
+        this.#report(name, position, severity, `offset ${header.baseOffset} where ${expected} is expected`)
+      indexes.checkBatch(position, header.lastOffset, header.maxTimestamp)
       expected = header.lastOffset + 1
       end = position + header.sizeBytes
       if (end === durableBytes && base === segments.at(-1)?.baseOffset && expected !== recoveryOffset)
-        this.#note(
+        this.#report(
           CHECKPOINT_FILE,
           undefined,
           'damage',
-          `says that offset ${recoveryOffset} follows on what was durable, it is ${expected}`,
+          `has recovery offset ${recoveryOffset}, but the durable data ends at offset ${expected}`,
         )
       this.#batchCount++
       this.#recordCount += header.recordCount
       this.#sizeBytes += header.sizeBytes
     }
     for (const [suffix, problem] of indexes.problems(end, end <= durableBytes))
-      this.#note(segmentName(id, suffix), undefined, 'repairable', problem)
+      this.#report(segmentName(id, suffix), undefined, 'repairable', problem)
     return expected
   }
 }
 
-/** Compares the indexes of a segment with its batches, one after the other. */
+/** Validates a segment's indexes against its batches, which are supplied in order. */
 class IndexCheck {
   readonly #base: number
   readonly #offsetBytes: Buffer | undefined
   readonly #timeBytes: Buffer | undefined
   readonly #offsets: { readonly relativeOffset: number; readonly position: number }[]
   readonly #times: { readonly timestampMs: number; readonly relativeOffset: number }[]
-  readonly #wrong: [suffix: string, problem: string][] = []
+  readonly #problems: [suffix: string, problem: string][] = []
   #largestMs = -1
   #lastTimeMs = -1
 
@@ -206,21 +211,21 @@ class IndexCheck {
     this.#timeBytes = timeBytes
     const offsets = offsetBytes && OffsetIndex.parse(offsetBytes, Number.POSITIVE_INFINITY)
     const times = timeBytes && TimeIndex.parse(timeBytes)
-    if (offsetBytes !== undefined && offsets === undefined) this.#wrong.push([OFFSET_INDEX_SUFFIX, 'is damaged'])
-    if (timeBytes !== undefined && times === undefined) this.#wrong.push([TIME_INDEX_SUFFIX, 'is damaged'])
+    if (offsetBytes !== undefined && offsets === undefined) this.#problems.push([OFFSET_INDEX_SUFFIX, 'is damaged'])
+    if (timeBytes !== undefined && times === undefined) this.#problems.push([TIME_INDEX_SUFFIX, 'is damaged'])
     this.#offsets = [...(offsets?.entries() ?? [])]
     this.#times = [...(times?.entries() ?? [])]
   }
 
-  sawBatch(position: number, lastOffset: number, maxTimestampMs: number): void {
+  checkBatch(position: number, lastOffset: number, maxTimestampMs: number): void {
     const entry = this.#offsets[0]
     if (entry !== undefined && entry.position <= position) {
       this.#offsets.shift()
       const isRight = entry.position === position && entry.relativeOffset === lastOffset - this.#base
       if (!isRight)
-        this.#wrong.push([
+        this.#problems.push([
           OFFSET_INDEX_SUFFIX,
-          `says that offset ${this.#base + entry.relativeOffset} is at byte ${entry.position}, the batch there or behind it ends at ${lastOffset}`,
+          `maps offset ${this.#base + entry.relativeOffset} to byte ${entry.position}, but the batch at or after that byte ends at offset ${lastOffset}`,
         ])
     }
     const time = this.#times[0]
@@ -230,22 +235,22 @@ class IndexCheck {
       const isRight =
         time.relativeOffset === lastOffset - this.#base && time.timestampMs === maxTimestampMs && maxTimestampMs > this.#largestMs
       if (!isRight)
-        this.#wrong.push([
+        this.#problems.push([
           TIME_INDEX_SUFFIX,
-          `says that ${time.timestampMs} is the largest timestamp up to offset ${this.#base + time.relativeOffset}`,
+          `wrongly lists ${time.timestampMs} as the largest timestamp up to offset ${this.#base + time.relativeOffset}`,
         ])
     }
     this.#largestMs = Math.max(this.#largestMs, maxTimestampMs)
   }
 
-  /** Everything that is wrong in the indexes of a segment that ends at `end`. With `isComplete` they must cover all of it. */
+  /** Yields all problems in the indexes of a segment of `end` bytes. If `isComplete`, the indexes must cover the whole segment. */
   *problems(end: number, isComplete: boolean): Generator<[suffix: string, problem: string]> {
-    yield* this.#wrong
+    yield* this.#problems
     if (!isComplete || end === 0) return
     if (this.#offsetBytes === undefined) yield [OFFSET_INDEX_SUFFIX, 'is missing']
     if (this.#timeBytes === undefined) yield [TIME_INDEX_SUFFIX, 'is missing']
-    else if (this.#wrong.length === 0 && this.#lastTimeMs !== this.#largestMs)
-      yield [TIME_INDEX_SUFFIX, `ends with ${this.#lastTimeMs}, the largest timestamp is ${this.#largestMs}`]
+    else if (this.#problems.length === 0 && this.#lastTimeMs !== this.#largestMs)
+      yield [TIME_INDEX_SUFFIX, `ends with timestamp ${this.#lastTimeMs}, but the largest timestamp is ${this.#largestMs}`]
     if (this.#offsets.length > 0) yield [OFFSET_INDEX_SUFFIX, `has ${this.#offsets.length} entries beyond the end of the log`]
   }
 }

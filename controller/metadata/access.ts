@@ -1,28 +1,20 @@
-/** Who may come in and what they may do, as the metadata has it: credentials, tokens, rules and quotas. Pure. */
+/** Credentials, tokens, ACLs and quotas in the cluster metadata. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { AccessRecord, type MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { AlterAccessRequest } from '../requests.ts'
+import type { AccessChange, AccessEntry } from './access-entry.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { markOwners } from './push.ts'
 
 export { AccessRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export type { AccessToken, Acl, Quota, ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'
+export type { AccessChange, AccessEntry } from './access-entry.ts'
 
-export type AccessEntry = NonNullable<AccessRecord['entry']>
-
-export interface AccessChange {
-  readonly key: string
-  /** Undefined: there was none. */
-  readonly before: AccessEntry | undefined
-  /** Undefined: there is none any more. */
-  readonly after: AccessEntry | undefined
-}
-
-/** Of all kinds together. Every node has all of them in memory. */
+/** Limit on entries of all kinds combined, because every node keeps them all in memory. */
 export const ACCESS_ENTRIES_MAX = 200_000
 
-/** Stands for an entry: two with the same key cannot both exist. */
+/** Returns the entry's unique key. */
 export function accessKey({ $case, value }: AccessEntry): string {
   switch ($case) {
     case 'scram':
@@ -45,22 +37,22 @@ export function isSameEntry(one: AccessEntry | undefined, other: AccessEntry | u
   return Buffer.compare(bytes as Uint8Array, others as Uint8Array) === 0
 }
 
-/** Changes everything that the request names. Throws `LIMIT_EXCEEDED`. */
+/** Applies all changes in the request atomically. Throws `LIMIT_EXCEEDED`. */
 export function alterAccess(image: MetadataImage, { records, removedUsers }: AlterAccessRequest): Decision<Record<string, never>> {
-  const gone = new Set(removedUsers)
-  const ofGone = gone.size === 0 ? [] : [...image.access.values()].filter((entry) => gone.has(ownerOf(entry) ?? ''))
-  const changes = [...ofGone.map((entry) => ({ entry, removed: true })), ...records]
+  const deleted = new Set(removedUsers)
+  const removedUsersEntries = deleted.size === 0 ? [] : [...image.access.values()].filter((entry) => deleted.has(ownerOf(entry) ?? ''))
+  const changes = [...removedUsersEntries.map((entry) => ({ entry, removed: true })), ...records]
   const grownBy = records.filter(({ entry, removed }) => !removed && entry !== undefined && !image.access.has(accessKey(entry))).length
   if (grownBy > 0 && image.access.size + grownBy > ACCESS_ENTRIES_MAX)
-    throw new TidemarkError('LIMIT_EXCEEDED', `the cluster keeps at most ${ACCESS_ENTRIES_MAX} credentials, rules and quotas`)
-  const marks = image.pushes.size === 0 ? [] : markOwners(image.pushes, deletedUsers(image, changes, gone))
+    throw new TidemarkError('LIMIT_EXCEEDED', `the cluster stores at most ${ACCESS_ENTRIES_MAX} credentials, ACLs and quotas`)
+  const marks = image.pushes.size === 0 ? [] : markOwners(image.pushes, deletedUsers(image, changes, deleted))
   return { records: [...changes.map((value): MetadataRecord => ({ record: { $case: 'access', value } })), ...marks], response: {} }
 }
 
 /**
- * For each principal that is removed or whose credentials change: whether it counts as deleted afterwards. A user whose password is removed
- * and who has no other credential does, because that is how Kafka's tools delete a user. Revoking the last token is no deletion: the user
- * may have a client certificate or an OIDC account.
+ * Determines, for each principal that is removed or whose credentials change, whether it counts as deleted afterwards. Removing a password
+ * deletes a user who has no other credential, because that is how Kafka's tools delete users. Revoking the last token does not, because the
+ * user may have a client certificate or an OIDC account.
  */
 function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[], removed: ReadonlySet<string>): Map<string, boolean> {
   const isCredential = (entry: AccessEntry | undefined) => entry?.$case === 'scram' || entry?.$case === 'token'
@@ -80,7 +72,7 @@ function deletedUsers({ access }: MetadataImage, changes: readonly AccessRecord[
   return isDeleted
 }
 
-/** The user whom an entry is about; undefined: it is about others too. */
+/** Returns the user that an entry belongs to, or undefined if it is not specific to a user. */
 function ownerOf({ $case, value }: AccessEntry): string | undefined {
   if ($case !== 'acl') return value.user
   return value.principal.startsWith('User:') ? value.principal.slice('User:'.length) : undefined
@@ -88,7 +80,7 @@ function ownerOf({ $case, value }: AccessEntry): string | undefined {
 
 export function compareAccess(before: MetadataImage['access'], after: MetadataImage['access']): AccessChange[] {
   if (before === after) return []
-  const gone = [...before].filter(([key]) => !after.has(key)).map(([key, entry]) => ({ key, before: entry, after: undefined }))
+  const deleted = [...before].filter(([key]) => !after.has(key)).map(([key, entry]) => ({ key, before: entry, after: undefined }))
   const present = [...after].map(([key, entry]) => ({ key, before: before.get(key), after: entry }))
-  return [...gone, ...present.filter((change) => !isSameEntry(change.before, change.after))]
+  return [...deleted, ...present.filter((change) => !isSameEntry(change.before, change.after))]
 }

@@ -10,21 +10,21 @@ import { nextMoveThrottle } from './throttles.ts'
 
 export function alterNodes(image: MetadataImage, request: AlterNodesRequest): Decision<AlterNodesResponse> {
   const records: MetadataRecord[] = []
-  const refuseRepeated = repeatChecker(
+  const checkUnique = repeatChecker(
     'node',
     request.nodes.map(({ nodeId }) => String(nodeId)),
   )
-  // Nodes that one request drains cannot take each other's replicas.
+  // Nodes drained by the same request cannot receive each other's replicas.
   const drained = request.nodes.filter(({ action }) => action === 'drain').map(({ nodeId }) => nodeId)
-  const nodes = request.nodes.map((wanted) =>
+  const nodes = request.nodes.map((entry) =>
     decideEntry<AlterNodeResult>(
       () => {
-        refuseRepeated(String(wanted.nodeId))
-        checkUnchanged(`node ${wanted.nodeId}`, existingNode(image, wanted.nodeId).changedVersion, request.asOfVersion)
-        records.push(...alterNode(image, wanted, drained))
-        return { nodeId: wanted.nodeId, error: undefined }
+        checkUnique(String(entry.nodeId))
+        checkUnchanged(`node ${entry.nodeId}`, existingNode(image, entry.nodeId).changedVersion, request.asOfVersion)
+        records.push(...alterNode(image, entry, drained))
+        return { nodeId: entry.nodeId, error: undefined }
       },
-      (error) => ({ nodeId: wanted.nodeId, error }),
+      (error) => ({ nodeId: entry.nodeId, error }),
     ),
   )
   return { records, response: { nodes } }
@@ -42,24 +42,24 @@ function alterNode(
   }
   switch (action) {
     case 'drain':
-      if (!node.draining) checkPlaces(image, nodeId, drained)
+      if (!node.draining) checkEnoughBrokers(image, nodeId, drained)
       return [record(true)]
     case 'undrain':
-      // Recorded also for a node that is not drained: an earlier request to drain it comes too late from here on.
+      // Write a record even if the node is not draining, so that a delayed drain request becomes stale.
       return [record(false)]
     case 'remove':
-      // A node that shuts down in order is fenced only a session later, and is gone before that.
+      // Accept a node in controlled shutdown: it stops a full session timeout before it is fenced.
       if (!node.fenced && !node.shuttingDown) throw new TidemarkError('NODE_IN_USE', `node ${nodeId} is alive; stop it first`)
       checkEmpty(image, nodeId)
       return [{ record: { $case: 'removeNode', value: { nodeId } } }]
     case undefined:
-      throw new TidemarkError('INVALID_REQUEST', `the request does not say what shall become of node ${nodeId}`)
+      throw new TidemarkError('INVALID_REQUEST', `the request has no known action for node ${nodeId}`)
   }
 }
 
-/** Refuses a drain that could not end. */
-function checkPlaces(image: MetadataImage, nodeId: number, drained: readonly number[]): void {
-  const places = [...image.nodes.values()].filter(
+/** Rejects a drain that could not finish because too few brokers would remain. */
+function checkEnoughBrokers(image: MetadataImage, nodeId: number, drained: readonly number[]): void {
+  const brokerCount = [...image.nodes.values()].filter(
     (node) => node.roles.includes('broker') && !node.draining && node.nodeId !== nodeId && !drained.includes(node.nodeId),
   ).length
   for (const { name, partitions } of image.topics.values()) {
@@ -70,10 +70,10 @@ function checkPlaces(image: MetadataImage, nodeId: number, drained: readonly num
         .filter((ids) => ids.includes(nodeId))
         .map((ids) => ids.length),
     )
-    if (replicas > places)
+    if (replicas > brokerCount)
       throw new TidemarkError(
         'NODE_IN_USE',
-        `topic ${name} has ${replicas} replicas, and only ${places} nodes would be left to hold them; add a node or take replicas away first`,
+        `topic ${name} has ${replicas} replicas, and only ${brokerCount} nodes would be left to hold them; add a node or reduce the replication factor first`,
       )
   }
 }

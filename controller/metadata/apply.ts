@@ -1,10 +1,11 @@
 /**
- * Applies records to an image. Pure: every node that applies the same records gets the same image.
+ * Applies records to an image. Pure and deterministic: the same records produce the same image on every node.
  *
- * A record that this version does not know, or that contradicts the image, stops the node. If it went on, it would disagree with the
+ * A record that is unknown to this version, or that contradicts the image, stops the node. Continuing would make its image diverge from the
  * others.
  *
- * The cost of a batch depends on the topics that it names, not on how many there are. A change of a topic default affects all topics.
+ * The cost of a batch depends on the topics that it changes, not on the total number of topics. Changing a topic default changes all
+ * topics.
  */
 import { isTopicDefault } from '../../protocol/cluster-config.ts'
 import type {
@@ -34,12 +35,12 @@ export interface Applied {
   readonly delta: MetadataDelta
 }
 
-/** The image after `batch`, which lies at `offset` of the metadata log. */
+/** Applies the batch at `offset` of the metadata log. */
 export function applyBatch(image: MetadataImage, offset: number, batch: MetadataBatch): Applied {
   return applyBatches(image, offset, [batch])
 }
 
-/** The image after all of `batches`, the first of which lies at `offset`. One call costs less than one for each batch. */
+/** Applies consecutive batches starting at `offset`. Cheaper than calling `applyBatch` for each. */
 export function applyBatches(image: MetadataImage, offset: number, batches: readonly MetadataBatch[]): Applied {
   invariant(offset === image.version, `metadata is applied in order: ${image.version} is next, not ${offset}`)
   const draft = new ImageDraft(image)
@@ -49,7 +50,7 @@ export function applyBatches(image: MetadataImage, offset: number, batches: read
   return draft.finish(offset + batches.length)
 }
 
-/** An image while records are applied to it. Copies what it changes, once. */
+/** A copy-on-write draft of an image. */
 class ImageDraft {
   readonly #base: MetadataImage
   #clusterId: string
@@ -57,19 +58,19 @@ class ImageDraft {
   #nextProducerId: number
   #nodes: Map<number, NodeMetadata> | undefined
   readonly #changedNodes = new Set<number>()
-  /** Names by topic id where they differ from the base; undefined: the topic is gone. */
+  /** Topic names that differ from the base image, by topic id. Undefined marks a deleted topic. */
   readonly #names = new Map<string, string | undefined>()
   /** Topics created or changed, by name. */
   readonly #topics = new Map<string, TopicDraft>()
-  /** Topics of the base that are gone, by name. */
+  /** Topics of the base image that were deleted, by name. */
   readonly #removed = new Map<string, TopicMetadata>()
-  /** The version in which each topic was removed, by name, the newest last. */
+  /** The version in which each topic was deleted, by name, oldest first. */
   readonly #removedVersions = new Map<string, number>()
-  /** Changed entries of who may do what, by their key; undefined: the entry is gone. */
+  /** Changed access entries, by key. Undefined marks a removed entry. */
   readonly #access = new Map<string, AccessEntry | undefined>()
-  /** Undefined: those of the base. */
+  /** Undefined while unchanged from the base image. */
   #pushes: Map<string, StoredSubscription> | undefined
-  /** Changed settings of groups, by their name. */
+  /** Changed group settings, by group name. */
   readonly #groupConfigs = new Map<string, Readonly<Record<string, string>>>()
   #clusterConfigs: MetadataImage['clusterConfigs']
   #clusterConfigsVersion: number
@@ -86,12 +87,12 @@ class ImageDraft {
     this.#nodeConfigs = base.nodeConfigs
   }
 
-  /** `version`: of the image after the record's batch. */
+  /** `version` is the image version after the record's batch. */
   apply({ record }: MetadataRecord, version: number): void {
-    invariant(record !== undefined, 'every metadata record is of a kind this version knows; a newer version wrote this one')
+    invariant(record !== undefined, 'every metadata record has a type known to this version; this one was written by a newer version')
     switch (record.$case) {
       case 'cluster':
-        invariant(this.#clusterId === '', 'a cluster is named once')
+        invariant(this.#clusterId === '', 'the cluster id is assigned once')
         this.#clusterId = record.value.clusterId
         this.#featureLevel = record.value.featureLevel
         return
@@ -190,7 +191,7 @@ class ImageDraft {
     )
   }
 
-  /** Those of `topics` that the base has, as it has them. */
+  /** Returns the base image's version of each topic that existed in it. */
   #replaced(topics: readonly TopicMetadata[]): TopicMetadata[] {
     return topics.flatMap(({ name, topicId }) => {
       const before = this.#base.topics.get(name)
@@ -200,7 +201,7 @@ class ImageDraft {
 
   #registerNode(record: RegisterNodeRecord, version: number): void {
     const before = this.#nodesNow().get(record.nodeId)
-    invariant(record.nodeEpoch > (before?.nodeEpoch ?? 0), `node ${record.nodeId} comes with a larger node epoch than it had`)
+    invariant(record.nodeEpoch > (before?.nodeEpoch ?? 0), `node ${record.nodeId} registers with a higher node epoch than before`)
     const kept = { draining: before?.draining ?? false, moveThrottle: before?.moveThrottle }
     this.#setNode({ ...record, fenced: true, shuttingDown: false, ...kept, diskMissingBytes: undefined, changedVersion: version })
   }
@@ -222,7 +223,7 @@ class ImageDraft {
 
   #removeNode(nodeId: number): void {
     this.#nodes = new Map(this.#nodesNow())
-    invariant(this.#nodes.delete(nodeId), `a node that is removed, node ${nodeId}, was there`)
+    invariant(this.#nodes.delete(nodeId), `the removed node ${nodeId} is registered`)
     this.#replaceNodeConfigs(nodeId, {})
     this.#changedNodes.add(nodeId)
   }
@@ -241,7 +242,7 @@ class ImageDraft {
     const { name, topicId } = record
     const exists = this.#topics.has(name) || (this.#base.topics.has(name) && !this.#removed.has(name))
     invariant(!exists, `topic ${name} is created once`)
-    invariant(!this.#names.has(topicId) && !this.#base.topicNamesById.has(topicId), `topic id ${topicId} is given once`)
+    invariant(!this.#names.has(topicId) && !this.#base.topicNamesById.has(topicId), `topic id ${topicId} is unique`)
     this.#names.set(topicId, name)
     this.#topics.set(name, TopicDraft.create({ ...record, changedVersion: Math.max(record.changedVersion, version) }))
   }
@@ -258,7 +259,8 @@ class ImageDraft {
 
   #setPartition(record: PartitionRecord, version: number): void {
     const nodes = this.#nodesNow()
-    for (const nodeId of record.replicas) invariant(nodes.has(nodeId), `replicas are on nodes of the cluster, node ${nodeId} is none`)
+    for (const nodeId of record.replicas)
+      invariant(nodes.has(nodeId), `replicas are on registered nodes, but node ${nodeId} is not registered`)
     this.#topicOfId(record.topicId).setPartition(record, version)
   }
 
@@ -275,14 +277,14 @@ class ImageDraft {
   #takeProducerIds({ firstProducerId, nextProducerId }: ProducerIdBlockRecord): void {
     invariant(
       firstProducerId === this.#nextProducerId,
-      `producer ids follow on each other: ${this.#nextProducerId} is next, not ${firstProducerId}`,
+      `producer id blocks are contiguous: ${this.#nextProducerId} is next, not ${firstProducerId}`,
     )
     invariant(nextProducerId > firstProducerId, 'a block of producer ids is not empty')
     this.#nextProducerId = nextProducerId
   }
 
   #setAccess({ entry, removed }: AccessRecord): void {
-    invariant(entry !== undefined, 'every entry of who may do what is of a kind this version knows; a newer version wrote this one')
+    invariant(entry !== undefined, 'every access entry has a type known to this version; this one was written by a newer version')
     this.#access.set(accessKey(entry), removed ? undefined : entry)
   }
 
@@ -313,7 +315,7 @@ class ImageDraft {
 
   #topicOfId(topicId: string): TopicDraft {
     const name = this.#names.has(topicId) ? this.#names.get(topicId) : this.#base.topicNamesById.get(topicId)
-    invariant(name !== undefined, `records name topics that exist, topic id ${topicId} does not`)
+    invariant(name !== undefined, `records refer to existing topics, but topic id ${topicId} does not exist`)
     const present = this.#topics.get(name)
     if (present !== undefined) return present
     const base = this.#base.topics.get(name)

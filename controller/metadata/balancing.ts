@@ -1,34 +1,34 @@
 /**
- * What the active controller does unasked to spread leaders and replicas over the nodes. Pure: each call gives the records of one step, and
- * is repeated until there is nothing to do.
+ * Automatic balancing of leaders and replicas. Pure: each function returns the records of one step, and is called repeatedly until no work
+ * is left.
  *
- * - Leadership goes back to the first replica once that is in sync.
- * - Drained nodes lose their replicas and new nodes get their share, a few at a time, because each move copies a whole partition.
- * - Internal topics get the usual number of replicas when nodes come, see `raise-internal.ts`.
+ * - Leadership returns to the preferred replica once it is in sync.
+ * - Replicas are reassigned from drained nodes and to new nodes. Only a few run at a time, because each copies a whole partition.
+ * - Internal topics get the standard replication factor as nodes are added (`raise-internal.ts`).
  *
- * A move replaces one replica by another. The first replica of the target leads once all are in sync.
+ * A reassignment replaces one replica with another. The first target replica becomes the leader once all are in sync.
  */
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { wantsPreferred } from './elections.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
-import { brokersOf, isMoving, targetReplicas } from './lookup.ts'
+import { brokersOf, isReassigning, targetReplicas } from './lookup.ts'
 import { changePartition, type NodeStates, nodeStates } from './partition-change.ts'
-import { moveTo } from './reassign.ts'
+import { reassignmentTo } from './reassign.ts'
 import { ReplicaLoads } from './replica-loads.ts'
 
-/** Leaders that change in one step. Clients have to look for each new one. */
+/** Maximum leader changes per step. Each one forces clients to refresh their metadata. */
 export const ELECTIONS_MAX = 100
 
-/** Partitions on the move at a time. A move that waits for a node that is away does not count. */
-export const MOVES_MAX = 16
+/** Maximum concurrent reassignments, not counting those waiting for a node that is down. */
+export const REASSIGNMENTS_MAX = 16
 
-interface Held {
+interface PartitionEntry {
   readonly topic: TopicMetadata
   readonly partition: number
   readonly state: PartitionMetadata
 }
 
-/** Gives leadership back to preferred leaders. */
+/** Elects preferred leaders. */
 export function preferLeaders(image: MetadataImage): MetadataRecord[] {
   const nodes = nodeStates(image)
   const records: MetadataRecord[] = []
@@ -40,7 +40,7 @@ export function preferLeaders(image: MetadataImage): MetadataRecord[] {
   return records
 }
 
-/** Begins to move replicas off drained nodes. */
+/** Starts reassignments away from draining nodes. */
 export function drainReplicas(image: MetadataImage): MetadataRecord[] {
   const isDraining = (id: number): boolean => image.nodes.get(id)?.draining ?? false
   if (![...image.nodes.keys()].some(isDraining)) return []
@@ -48,10 +48,10 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
   const brokers = brokersOf(image)
   const loads = new ReplicaLoads(image)
   const records: MetadataRecord[] = []
-  let free = freeMoves(image, nodes)
+  let free = freeReassignmentSlots(image, nodes)
   for (const { topic, partition, state } of partitionsOf(image)) {
     if (free <= 0) break
-    // The node that an earlier step chose is gone since, and another one has to be chosen.
+    // A target chosen in an earlier step has since gone down and must be replaced.
     const isLost = (id: number): boolean =>
       !nodes.isAlive(id) && state.addingReplicas.includes(id) && state.removingReplicas.some(isDraining)
     let target = targetReplicas(state)
@@ -60,7 +60,7 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
       if (next === undefined) continue
       target = loads.relieveLeader(target.with(target.indexOf(leaving), next), leaving === target[0])
     }
-    const record = target.some(isDraining) ? undefined : beginMove({ topic, partition, state }, target, nodes)
+    const record = target.some(isDraining) ? undefined : startReassignment({ topic, partition, state }, target, nodes)
     if (record === undefined) continue
     loads.moved(targetReplicas(state), target)
     records.push(record)
@@ -69,25 +69,25 @@ export function drainReplicas(image: MetadataImage): MetadataRecord[] {
   return records
 }
 
-/** Begins to move replicas to the nodes `filling`, up to their share. `filled` are those that have it. */
+/** Starts reassignments to the `filling` nodes, up to their share of replicas. `filled` lists the nodes that need no more. */
 export function fillNodes(image: MetadataImage, filling: Iterable<number>): { records: MetadataRecord[]; filled: number[] } {
   const nodes = nodeStates(image)
   const mayHold = (nodeId: number): boolean => {
     const node = image.nodes.get(nodeId)
     return node !== undefined && !node.draining && node.roles.includes('broker')
   }
-  const wanted = [...filling]
-  const filled = wanted.filter((nodeId) => !mayHold(nodeId))
-  // The others are away or have no room, and are tried again later.
-  const present = wanted.filter((nodeId) => mayHold(nodeId) && nodes.mayLead(nodeId) && nodes.hasRoom(nodeId))
-  if (present.length === 0) return { records: [], filled }
-  const plan: Plan = { nodes, brokers: brokersOf(image), loads: new ReplicaLoads(image), free: freeMoves(image, nodes) }
-  for (const nodeId of present) {
+  const candidates = [...filling]
+  const filled = candidates.filter((nodeId) => !mayHold(nodeId))
+  // Nodes that are down or have a full disk are retried later.
+  const available = candidates.filter((nodeId) => mayHold(nodeId) && nodes.mayLead(nodeId) && nodes.hasRoom(nodeId))
+  if (available.length === 0) return { records: [], filled }
+  const plan: Plan = { nodes, brokers: brokersOf(image), loads: new ReplicaLoads(image), free: freeReassignmentSlots(image, nodes) }
+  for (const nodeId of available) {
     const records = fillNode(image, nodeId, plan)
-    // One node at a time, because a partition must not be moved twice in one step.
+    // Fill one node per step, because a step must not reassign the same partition twice.
     if (records.length > 0) return { records, filled }
-    const isComing = partitionsOf(image).some(({ state }) => state.addingReplicas.includes(nodeId))
-    if (plan.free > 0 && !isComing) filled.push(nodeId)
+    const isReceiving = partitionsOf(image).some(({ state }) => state.addingReplicas.includes(nodeId))
+    if (plan.free > 0 && !isReceiving) filled.push(nodeId)
   }
   return { records: [], filled }
 }
@@ -104,11 +104,11 @@ function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads,
   const records: MetadataRecord[] = []
   for (const { topic, partition, state } of partitionsOf(image)) {
     if (records.length >= free) break
-    if (isMoving(state)) continue
+    if (isReassigning(state)) continue
     const target = targetReplicas(state)
     const next = withNode(target, nodeId, loads, share)
     if (next === undefined || loads.racks(next) < loads.racks(target)) continue
-    const record = beginMove({ topic, partition, state }, next, nodes)
+    const record = startReassignment({ topic, partition, state }, next, nodes)
     if (record === undefined) continue
     loads.moved(target, next)
     records.push(record)
@@ -117,40 +117,46 @@ function fillNode(image: MetadataImage, nodeId: number, { nodes, brokers, loads,
 }
 
 /**
- * `target` with `nodeId` in the place of the node that holds the most replicas, and as the first while `nodeId` leads less than its share.
- * Undefined when that would not spread the load better.
+ * Returns `target` with `nodeId` replacing the node that has the most replicas. `nodeId` goes first if it leads less than its share.
+ * Returns undefined if the change would not improve the balance.
  */
 function withNode(
   target: readonly number[],
   nodeId: number,
   loads: ReplicaLoads,
-  share: { readonly holds: number; readonly leads: number },
+  share: ReturnType<ReplicaLoads['shareOf']>,
 ): number[] | undefined {
   const [first] = target
-  const seat = target.indexOf(nodeId)
-  if (first === undefined || (seat < 0 && loads.holds(nodeId) >= share.holds)) return undefined
-  const wantsLead = first !== nodeId && loads.leads(nodeId) < share.leads && loads.leads(first) > share.leads
-  // The node has a replica already. It changes places with the leader, and nothing is copied.
-  if (seat >= 0) return wantsLead ? target.with(seat, first).with(0, nodeId) : undefined
+  const position = target.indexOf(nodeId)
+  if (first === undefined || (position < 0 && loads.replicaCount(nodeId) >= share.replicaCount)) return undefined
+  const wantsLead = first !== nodeId && loads.leaderCount(nodeId) < share.leaderCount && loads.leaderCount(first) > share.leaderCount
+  // The node already has a replica, so it swaps positions with the leader and no data is copied.
+  if (position >= 0) return wantsLead ? target.with(position, first).with(0, nodeId) : undefined
   const fullest = loads.fullest(wantsLead ? target : target.slice(1))
   if (wantsLead) return [nodeId, ...target.filter((id) => id !== fullest)]
-  return fullest !== undefined && loads.holds(fullest) > share.holds ? target.with(target.indexOf(fullest), nodeId) : undefined
+  return fullest !== undefined && loads.replicaCount(fullest) > share.replicaCount
+    ? target.with(target.indexOf(fullest), nodeId)
+    : undefined
 }
 
-export function beginMove({ topic, partition, state }: Held, target: readonly number[], nodes: NodeStates): MetadataRecord | undefined {
-  const present = targetReplicas(state)
-  if (target.every((id, at) => id === present[at])) return undefined
-  return changePartition(topic, partition, moveTo(state, target), nodes)
+export function startReassignment(
+  { topic, partition, state }: PartitionEntry,
+  target: readonly number[],
+  nodes: NodeStates,
+): MetadataRecord | undefined {
+  const available = targetReplicas(state)
+  if (target.every((id, at) => id === available[at])) return undefined
+  return changePartition(topic, partition, reassignmentTo(state, target), nodes)
 }
 
-/** Moves that may begin in addition to those under way. */
-export function freeMoves(image: MetadataImage, { isAlive }: NodeStates): number {
+/** Returns how many more reassignments may start. */
+export function freeReassignmentSlots(image: MetadataImage, { isAlive }: NodeStates): number {
   return partitionsOf(image).reduce((free, { state }) => {
     const isStuck = state.addingReplicas.some((id) => !isAlive(id) && !state.removingReplicas.includes(id))
-    return isMoving(state) && !isStuck ? free - 1 : free
-  }, MOVES_MAX)
+    return isReassigning(state) && !isStuck ? free - 1 : free
+  }, REASSIGNMENTS_MAX)
 }
 
-function partitionsOf(image: MetadataImage): Held[] {
+function partitionsOf(image: MetadataImage): PartitionEntry[] {
   return [...image.topics.values()].flatMap((topic) => topic.partitions.map((state, partition) => ({ topic, partition, state })))
 }

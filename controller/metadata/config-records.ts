@@ -18,7 +18,7 @@ const NO_CHANGE: Fields = { key: '', value: undefined }
 /** Settings that level 2 added. Level 1 skips their fields. */
 const LEVEL_2_SETTINGS: ReadonlyMap<string, Feature> = new Map([['retention.hold.unfinished', 'retention-hold']])
 
-/** Settings that nodes below level 3 do not know. */
+/** Settings unknown to nodes below level 3. */
 const LEVEL_3_SETTINGS: ReadonlySet<string> = new Set([
   'internal.segment.bytes',
   'message.downconversion.enable',
@@ -46,7 +46,7 @@ const OLD_LIMITS: Readonly<Record<string, { readonly min?: number; readonly max?
   'segment.ms': { min: 1000 },
 }
 
-/** The values of kept settings that nodes below level 3 accept, by kind. */
+/** The syntax that nodes below level 3 accept for kept settings (Kafka settings stored without effect), by kind. */
 const OLD_KEPT_SYNTAX = {
   boolean: /^(true|false)$/,
   integer: /^-?\d{1,19}$/,
@@ -118,7 +118,7 @@ function oldFields(key: string, value: string | undefined): Fields {
   return OLD_ONLY_VALUES.has(key) || keptSetting(key) !== undefined ? { ...NO_CHANGE, keptKey: key, keptValue: value } : { key, value }
 }
 
-/** The closest value that nodes below level 3 accept. Undefined: their default. */
+/** Returns the closest value that nodes below level 3 accept, or undefined for their default. */
 function oldValue(key: string, text: string): string | undefined {
   if (OLD_ONLY_VALUES.has(key)) return OLD_ONLY_VALUES.get(key) === text ? text : undefined
   const kept = keptSetting(key)

@@ -31,29 +31,29 @@ export function alterConfigs(image: MetadataImage, request: AlterConfigsRequest)
       noun,
       request.resources.flatMap(({ resource }) => (resource?.scope === scope ? [resource.name] : [])),
     )
-  const refuseRepeated = { topic: checkerOf('topic', 'topic'), group: checkerOf('group', 'group'), cluster: checkerOf('cluster', 'node') }
-  const alter = (wanted: AlterConfig): MetadataRecord[] => {
-    if (wanted.resource === undefined) throw new TidemarkError('INVALID_REQUEST', 'the change does not say whose settings to change')
-    const { scope, name } = wanted.resource
+  const checkUnique = { topic: checkerOf('topic', 'topic'), group: checkerOf('group', 'group'), cluster: checkerOf('cluster', 'node') }
+  const alter = (entry: AlterConfig): MetadataRecord[] => {
+    if (entry.resource === undefined) throw new TidemarkError('INVALID_REQUEST', 'the settings change does not name a resource')
+    const { scope, name } = entry.resource
     if (scope === undefined || scope === 'node')
       throw new TidemarkError(
         'INVALID_REQUEST',
-        'only settings of topics, groups and the cluster can be changed at run time; those of a node are in its configuration file, environment or flags',
+        "only the settings of topics, groups and the cluster can be changed at run time; a node's settings come from its configuration file, environment or flags",
       )
-    refuseRepeated[scope](name)
-    const both = wanted.reset.find((key) => Object.hasOwn(wanted.set, key))
+    checkUnique[scope](name)
+    const both = entry.reset.find((key) => Object.hasOwn(entry.set, key))
     if (both !== undefined) throw new TidemarkError('INVALID_REQUEST', `${both} is both set and reset`)
-    if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), wanted)
-    checkLengths(wanted.set)
-    return scope === 'group' ? alterGroupConfig(image, wanted) : alterNodeConfig(image, name, wanted, request.asOfVersion)
+    if (scope === 'topic') return alterTopicConfig(image, existingTopic(image, name, request.asOfVersion), entry)
+    checkLengths(entry.set)
+    return scope === 'group' ? alterGroupConfig(image, entry) : alterNodeConfig(image, name, entry, request.asOfVersion)
   }
-  const resources = request.resources.map((wanted) =>
+  const resources = request.resources.map((entry) =>
     decideEntry<AlterConfigResult>(
       () => {
-        records.push(...alter(wanted))
-        return { resource: wanted.resource, error: undefined }
+        records.push(...alter(entry))
+        return { resource: entry.resource, error: undefined }
       },
-      (error) => ({ resource: wanted.resource, error }),
+      (error) => ({ resource: entry.resource, error }),
     ),
   )
   return { records: request.validateOnly ? [] : withRequiredLevel(image, withMinIsrEffects(image, records)), response: { resources } }
@@ -66,7 +66,10 @@ export function checkNewSettings(image: MetadataImage, texts: Texts): void {
   checkSettingsSupported(image, texts)
 }
 
-/** Older nodes refuse all writes to a partition with fewer replicas than `min.insync.replicas`. Throws `UPGRADE_REQUIRED` if there is one. */
+/**
+ * Older nodes reject all writes to a partition with fewer replicas than `min.insync.replicas`. Throws `UPGRADE_REQUIRED` for such a setting
+ * while the cluster has an older node.
+ */
 export function checkMinIsrSupported(image: MetadataImage, texts: Texts, replicas: number): void {
   if (Number(texts[MIN_ISR_KEY]) > replicas) checkAllNodesSupport(image, 'capped-min-isr')
 }
@@ -82,7 +85,7 @@ function checkLengths(texts: Texts): void {
   }
 }
 
-/** Sets how many replicas must be in sync. Internal topics are allowed. */
+/** Sets `min.insync.replicas`. Also works for internal topics. */
 export function setMinIsr(image: MetadataImage, topic: TopicMetadata, minIsr: number): MetadataRecord[] {
   const after = { ...topic, config: { ...topic.config, minInsyncReplicas: minIsr } }
   return [configRecord(topic.topicId, MIN_ISR_KEY, String(minIsr)), ...followMinIsr(image, topic, after)]
@@ -99,35 +102,35 @@ function alterTopicConfig(image: MetadataImage, topic: TopicMetadata, { set, res
   const resetRecord = (key: string): MetadataRecord =>
     key === MIN_ISR_KEY && needsImplicitMinIsr(topic) ? implicitMinIsrRecord(topicId) : configRecord(topicId, key, undefined)
   return [
-    // Also recorded for settings that were not set: an earlier request to set one comes too late from here on.
+    // Record the reset even if the setting was not set, so that a delayed request to set it becomes stale.
     ...[...new Set(reset)].map(resetRecord),
     ...Object.entries(set).map(([key, value]) => configRecord(topicId, key, value)),
   ]
 }
 
-/** Groups with settings of their own. */
+/** Maximum number of groups with their own settings. */
 const GROUPS_MAX = 100_000
 
-/** A group need not exist: its settings count from its first member on. */
-function alterGroupConfig(image: MetadataImage, wanted: AlterConfig): MetadataRecord[] {
+/** The group need not exist. Its settings take effect when its first member joins. */
+function alterGroupConfig(image: MetadataImage, entry: AlterConfig): MetadataRecord[] {
   const { groupConfigs } = image
-  const group = wanted.resource?.name ?? ''
+  const group = entry.resource?.name ?? ''
   validateGroupId(group)
   const before = groupConfigs.get(group)
   if (before === undefined && groupConfigs.size >= GROUPS_MAX)
-    throw new TidemarkError('LIMIT_EXCEEDED', `${GROUPS_MAX} groups have settings of their own, no more are allowed`)
-  parseGroupConfig(changed(before ?? {}, wanted))
-  if (Object.keys(wanted.set).some(isConsumerSetting)) checkAllNodesSupport(image, 'consumer-group-settings')
+    throw new TidemarkError('LIMIT_EXCEEDED', `at most ${GROUPS_MAX} groups can have their own settings`)
+  parseGroupConfig(changed(before ?? {}, entry))
+  if (Object.keys(entry.set).some(isConsumerSetting)) checkAllNodesSupport(image, 'consumer-group-settings')
   const record = (key: string, value: string | undefined): MetadataRecord => ({
     record: { $case: 'groupConfig', value: { group, key, value } },
   })
   return [
-    ...wanted.reset.filter((key) => Object.hasOwn(before ?? {}, key)).map((key) => record(key, undefined)),
-    ...Object.entries(wanted.set).map(([key, value]) => record(key, value)),
+    ...entry.reset.filter((key) => Object.hasOwn(before ?? {}, key)).map((key) => record(key, undefined)),
+    ...Object.entries(entry.set).map(([key, value]) => record(key, value)),
   ]
 }
 
-/** Settings as they are after the change. */
+/** Returns the settings with the change applied. */
 function changed(before: Texts, { set, reset }: AlterConfig): Record<string, string> {
   return { ...Object.fromEntries(Object.entries(before).filter(([key]) => !reset.includes(key))), ...set }
 }
@@ -155,9 +158,9 @@ function restateUsualMinIsr({ topics, clusterConfigs }: MetadataImage): Metadata
   })
 }
 
-/** Changes what depends on the minimum: which replicas are eligible to lead, and whether a move can end. */
+/** Updates the partition state that depends on `min.insync.replicas`: the ELR, and whether a reassignment can complete. */
 function followMinIsr(image: MetadataImage, before: TopicMetadata, after: TopicMetadata): MetadataRecord[] {
   if (before.config.minInsyncReplicas === after.config.minInsyncReplicas) return []
   const nodes = nodeStates(image)
-  return after.partitions.flatMap((_, number) => changePartition(after, number, { isNoted: true }, nodes) ?? [])
+  return after.partitions.flatMap((_, number) => changePartition(after, number, { forceRecord: true }, nodes) ?? [])
 }

@@ -1,7 +1,8 @@
 /**
- * What becomes of a request: records to commit, and the response to give once they are committed.
+ * The result of deciding a request: the records to commit, and the response to send once they are committed.
  *
- * Deciding is pure: it depends on the image and the request alone, and randomness is handed in. A bad entry never fails the others.
+ * Decisions are pure functions of the image and the request, with any randomness passed in. An invalid entry never fails the other entries
+ * of a request.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -11,23 +12,23 @@ export interface Decision<Response> {
   readonly response: Response
 }
 
-/** Decides one entry of a request. `decide` returns its result or throws a `TidemarkError`, and `refuse` makes a result of the error. */
-export function decideEntry<Result>(decide: () => Result, refuse: (error: TidemarkError) => Result): Result {
+/** Decides one entry of a request. If `decide` throws a `TidemarkError`, `onError` converts it to the entry's result. */
+export function decideEntry<Result>(decide: () => Result, onError: (error: TidemarkError) => Result): Result {
   try {
     return decide()
   } catch (error) {
-    // Any other error is a bug, and no answer.
+    // Any other error is a bug and must not become a result.
     if (!TidemarkError.is(error)) throw error
-    return refuse(error)
+    return onError(error)
   }
 }
 
-/** Refuses every entry whose key comes more than once in the request: it would be a guess which of them counts. */
-export function repeatChecker(what: string, keys: readonly string[]): (key: string) => void {
+/** Returns a check that rejects every key that occurs more than once in the request, because it is ambiguous which entry should apply. */
+export function repeatChecker(noun: string, keys: readonly string[]): (key: string) => void {
   const counts = new Map<string, number>()
   for (const key of keys) counts.set(key, (counts.get(key) ?? 0) + 1)
   return (key) => {
     if ((counts.get(key) ?? 0) > 1)
-      throw new TidemarkError('INVALID_REQUEST', `${what} ${JSON.stringify(key)} stands more than once in the request`)
+      throw new TidemarkError('INVALID_REQUEST', `${noun} ${JSON.stringify(key)} appears more than once in the request`)
   }
 }

@@ -1,26 +1,26 @@
-/** Replicas that are damaged, or lack records that they were taken to have. They leave ISR and ELR. Pure. */
+/** Removes replicas that are corrupt or have lost records from the ISR and ELR. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { DistrustedReplica, DistrustReplicaResult, DistrustReplicasRequest, DistrustReplicasResponse } from '../requests.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage } from './image.ts'
 import { topicById } from './lookup.ts'
-import { checkCluster, existingRun } from './nodes.ts'
+import { checkCluster, requireCurrentIncarnation } from './nodes.ts'
 import { changePartition, nodeStates } from './partition-change.ts'
 
 export function distrustReplicas(image: MetadataImage, request: DistrustReplicasRequest): Decision<DistrustReplicasResponse> {
   checkCluster(image, request.clusterId)
-  const { nodeId } = existingRun(image, request.nodeId, request.nodeEpoch)
+  const { nodeId } = requireCurrentIncarnation(image, request.nodeId, request.nodeEpoch)
   const records: MetadataRecord[] = []
-  // A second change of a partition would be made of the same state as the first, and undo it.
+  // Two changes to one partition would start from the same state, so the second would undo the first.
   const keyOf = ({ topicId, partition }: DistrustedReplica): string => `${topicId}-${partition}`
-  const refuseRepeated = repeatChecker('partition', request.replicas.map(keyOf))
-  const replicas = request.replicas.map((wanted) => {
-    const { topicId, partition } = wanted
+  const checkUnique = repeatChecker('partition', request.replicas.map(keyOf))
+  const replicas = request.replicas.map((entry) => {
+    const { topicId, partition } = entry
     return decideEntry<DistrustReplicaResult>(
       () => {
-        refuseRepeated(keyOf(wanted))
-        const record = distrust(image, nodeId, wanted)
+        checkUnique(keyOf(entry))
+        const record = distrust(image, nodeId, entry)
         if (record !== undefined) records.push(record)
         return { topicId, partition, error: undefined }
       },
@@ -30,28 +30,28 @@ export function distrustReplicas(image: MetadataImage, request: DistrustReplicas
   return { records, response: { replicas } }
 }
 
-function distrust(image: MetadataImage, senderId: number, wanted: DistrustedReplica): MetadataRecord | undefined {
-  const { topicId, partition, replicaId, leaderEpoch } = wanted
+function distrust(image: MetadataImage, senderId: number, entry: DistrustedReplica): MetadataRecord | undefined {
+  const { topicId, partition, replicaId, leaderEpoch } = entry
   const topic = topicById(image, topicId)
-  const present = topic?.partitions[partition]
-  if (topic === undefined || present === undefined)
-    throw new TidemarkError('UNKNOWN_TOPIC_ID', `no topic with the id ${topicId} has a partition ${partition}`)
-  const { isr, elr, leader } = present
+  const current = topic?.partitions[partition]
+  if (topic === undefined || current === undefined)
+    throw new TidemarkError('UNKNOWN_TOPIC_ID', `partition ${partition} of topic id ${topicId} does not exist`)
+  const { isr, elr, leader } = current
   const where = `${topic.name}-${partition}`
-  if (replicaId !== senderId && (leader !== senderId || leaderEpoch !== present.leaderEpoch))
+  if (replicaId !== senderId && (leader !== senderId || leaderEpoch !== current.leaderEpoch))
     throw new TidemarkError(
       'FENCED_LEADER_EPOCH',
-      `node ${leader} leads ${where} in epoch ${present.leaderEpoch}, not node ${senderId} in ${leaderEpoch}`,
+      `node ${leader} leads ${where} in epoch ${current.leaderEpoch}, not node ${senderId} in ${leaderEpoch}`,
     )
   const isCounted = isr.includes(replicaId) || elr.includes(replicaId)
-  // The leader may be about to let the replica in, by what its node said before. Only a new leader epoch rules that out.
-  if (!isCounted && (replicaId !== senderId || leaderEpoch < present.leaderEpoch)) return undefined
+  // A replica outside the ISR and ELR still needs a change if it reports itself in the current epoch: the leader may be about to add it
+  // based on an earlier fetch, and only a new leader epoch prevents that.
+  if (!isCounted && (replicaId !== senderId || leaderEpoch < current.leaderEpoch)) return undefined
   const states = nodeStates(image)
-  // Damaged or not, no other replica has as much.
+  // Keep the last available complete replica even if it is corrupt, because no other has as much data.
   if (![...isr, ...elr].some((id) => id !== replicaId && states.mayLead(id)))
-    throw new TidemarkError('ELIGIBLE_LEADERS_NOT_AVAILABLE', `no other node that is alive has everything of ${where}`)
-  // The replica begins anew within the same run of its node. The new leader epoch tells its leader that what it said before does not count
-  // any more.
+    throw new TidemarkError('ELIGIBLE_LEADERS_NOT_AVAILABLE', `no other live node has a complete replica of ${where}`)
+  // The replica starts over without a new node epoch. The new leader epoch makes the leader discard its earlier fetch progress.
   return changePartition(
     topic,
     partition,

@@ -1,4 +1,4 @@
-/** Elections that an operator asks for. Pure. */
+/** Leader elections requested by an operator. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { ElectLeaderResult, ElectLeadersRequest, ElectLeadersResponse } from '../requests.ts'
@@ -16,7 +16,7 @@ export function electLeaders(
   image: MetadataImage,
   { type: election, topics, asOfVersion }: ElectLeadersRequest,
 ): Decision<ElectLeadersResponse> {
-  if (election === undefined) throw new TidemarkError('INVALID_REQUEST', 'there is no such type of election')
+  if (election === undefined) throw new TidemarkError('INVALID_REQUEST', 'unknown election type')
   const nodes = nodeStates(image)
   const records: MetadataRecord[] = []
   const elect = ({ name, partition }: Candidate): ElectLeaderResult => {
@@ -30,13 +30,14 @@ export function electLeaders(
     const numbers = partitions.length > 0 ? partitions : [...(image.topics.get(topic)?.partitions.keys() ?? [0])]
     return numbers.map((partition): Candidate => ({ name: topic, partition }))
   })
-  const candidates = topics.length > 0 ? named : [...image.topics.values()].flatMap((topic) => needyPartitions(topic, election, nodes))
+  const candidates =
+    topics.length > 0 ? named : [...image.topics.values()].flatMap((topic) => partitionsNeedingElection(topic, election, nodes))
   const keyOf = ({ name, partition }: Candidate): string => `${name}-${partition}`
-  const refuseRepeated = repeatChecker('partition', candidates.map(keyOf))
+  const checkUnique = repeatChecker('partition', candidates.map(keyOf))
   const partitions = candidates.map((candidate) =>
     decideEntry(
       () => {
-        refuseRepeated(keyOf(candidate))
+        checkUnique(keyOf(candidate))
         return elect(candidate)
       },
       (error) => ({
@@ -50,15 +51,16 @@ export function electLeaders(
   return { records, response: { partitions } }
 }
 
-/** Whether the first replica could lead, and does not. */
+/** Whether the preferred replica is eligible to lead but is not the leader. */
 export function wantsPreferred({ replicas: [preferred], isr, leader }: PartitionMetadata, { mayLead, hasRoom }: NodeStates): boolean {
   return preferred !== undefined && leader !== preferred && isr.includes(preferred) && mayLead(preferred) && hasRoom(preferred)
 }
 
-function needyPartitions(topic: TopicMetadata, election: Election, nodes: NodeStates): Candidate[] {
+function partitionsNeedingElection(topic: TopicMetadata, election: Election, nodes: NodeStates): Candidate[] {
   return topic.partitions.flatMap((state, partition) => {
-    const isNeedy = election === 'preferred' ? wantsPreferred(state, nodes) : state.leader === -1 && state.replicas.some(nodes.mayLead)
-    return isNeedy ? { name: topic.name, partition } : []
+    const needsElection =
+      election === 'preferred' ? wantsPreferred(state, nodes) : state.leader === -1 && state.replicas.some(nodes.mayLead)
+    return needsElection ? { name: topic.name, partition } : []
   })
 }
 
@@ -72,7 +74,7 @@ function electLeader(
   const where = `${topic.name}-${partition}`
   const { leader, replicas } = existingPartition(topic, partition)
   if (election === 'preferred' ? leader === replicas[0] : leader !== -1)
-    throw new TidemarkError('ELECTION_NOT_NEEDED', `node ${leader} leads ${where}, as it should`)
+    throw new TidemarkError('ELECTION_NOT_NEEDED', `no election is needed: node ${leader} already leads ${where}`)
   const record = changePartition(topic, partition, { election }, nodes)
   const state = record?.record?.$case === 'partition' ? record.record.value : undefined
   const isElected = state !== undefined && (election === 'preferred' ? state.leader === state.replicas[0] : state.leader >= 0)
@@ -80,8 +82,8 @@ function electLeader(
     throw new TidemarkError(
       'ELIGIBLE_LEADERS_NOT_AVAILABLE',
       election === 'preferred'
-        ? `node ${replicas[0]} is not in sync for ${where}, about to stop, or has a full disk`
-        : `of the nodes with a replica of ${where} (${replicas.join(', ')}) none is alive`,
+        ? `node ${replicas[0]} is not in sync for ${where}, is shutting down, or has a full disk`
+        : `none of the nodes with a replica of ${where} (${replicas.join(', ')}) is alive`,
     )
   return { record, state }
 }

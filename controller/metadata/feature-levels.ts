@@ -1,10 +1,10 @@
 /**
- * Feature levels: which features each node supports, and whether all nodes support one. Pure.
+ * Feature levels: which features each node supports, and whether all nodes support a feature. Pure.
  *
- * A feature that older nodes can ignore checks `allNodesSupport`. A feature that stores data they cannot read calls `enableFeature`
- * first, which raises the cluster's level and so excludes them for good.
+ * A feature that older nodes can ignore checks `allNodesSupport`. A feature that stores data they cannot read calls `enableFeature` first,
+ * which raises the cluster's level and permanently excludes them.
  *
- * A node states its level as build metadata of the version in its registration (`0.1.0+level.2`). A field of its own would not survive a
+ * A node declares its level as build metadata in the version that it registers with (`0.1.0+level.2`). A separate field would not survive a
  * rolling upgrade: older controllers drop unknown fields when they encode a registration or a snapshot, but they keep the version.
  */
 import { formatAddress } from '../../protocol/addresses.ts'
@@ -39,7 +39,7 @@ const FEATURES = {
 
 export type Feature = keyof typeof FEATURES
 
-/** The level of a new cluster, and of a node that states none. */
+/** The level of a new cluster, and of a node that declares none. */
 export const BASE_FEATURE_LEVEL = 1
 
 /** The highest level that this version supports. */
@@ -97,7 +97,7 @@ export function raiseFeatureLevel(image: MetadataImage, level: number): Decision
   return { records: [{ record: { $case: 'featureLevel', value: { level } } }], response: {} }
 }
 
-/** Throws `DATA_DIR_INVALID` if a registering node does not support the cluster's level. Nodes of every version know that code and exit. */
+/** Throws `DATA_DIR_INVALID` if a registering node does not support the cluster's level. Nodes of every version exit on that code. */
 export function checkNodeLevel(image: MetadataImage, node: Pick<NodeMetadata, 'nodeId' | 'version'>): void {
   const level = featureLevelOf(node)
   if (level >= image.featureLevel) return
@@ -112,7 +112,7 @@ export function checkFeatureLevel(image: MetadataImage): void {
   if (image.featureLevel <= FEATURE_LEVEL) return
   throw new TidemarkError(
     'DATA_DIR_INVALID',
-    `the metadata is of feature level ${image.featureLevel}, this version knows ${FEATURE_LEVEL}; start the version that wrote it, or a newer one`,
+    `the metadata has feature level ${image.featureLevel}, but this version supports up to ${FEATURE_LEVEL}; start the version that wrote it, or a newer one`,
   )
 }
 
@@ -120,7 +120,7 @@ function nodesBelow({ nodes }: Pick<MetadataImage, 'nodes'>, level: number): Nod
   return [...nodes.values()].filter((node) => featureLevelOf(node) < level)
 }
 
-/** The refusal of a feature, with the nodes that do not support it. */
+/** Creates the `UPGRADE_REQUIRED` error for a feature, listing the nodes that do not support it. */
 export function upgradeRequired(title: string, outdated: readonly NodeMetadata[]): TidemarkError {
   const names = outdated
     .toSorted((a, b) => a.nodeId - b.nodeId)

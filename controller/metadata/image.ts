@@ -1,12 +1,12 @@
 /**
- * The metadata of a cluster as an immutable value: what all records up to `version` amount to.
+ * The metadata image: an immutable view of the cluster's state after all batches below `version`.
  *
- * The same records give the same image on every node. Applying records makes a new image, which shares with the old one what did not
- * change.
+ * The same records produce the same image on every node. Applying records creates a new image that shares its unchanged parts with the old
+ * one.
  */
 import type { PartitionRecord, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
-import type { AccessChange, AccessEntry } from './access.ts'
+import type { AccessChange, AccessEntry } from './access-entry.ts'
 import { NOTHING_REMOVED, type RemovedTopics } from './removed-topics.ts'
 import { SharedMap } from './shared-map.ts'
 
@@ -14,58 +14,58 @@ export interface NodeMetadata {
   readonly nodeId: number
   readonly incarnationId: string
   readonly directoryId: string
-  /** How often the data directory had been started when the node registered; 0: not counted. */
+  /** The data directory's start count at registration, or 0 if not tracked. */
   readonly starts: number
   readonly host: string
   readonly port: number
-  /** Where the node is reached from other networks, as `host:port`. */
+  /** Additional advertised addresses for other networks, as `host:port`. */
   readonly alternatives: readonly string[]
   readonly rack: string
-  /** The release, followed by the node's feature level if it states one: see `feature-levels.ts`. */
+  /** The release, followed by the node's feature level if it declares one. See `feature-levels.ts`. */
   readonly version: string
   readonly roles: readonly string[]
-  /** Stands for this run of the process; larger than that of every earlier registration. */
+  /** Identifies this incarnation of the node. Higher than the epoch of every earlier registration. */
   readonly nodeEpoch: number
-  /** The node leads nothing and is in no ISR: it has not caught up yet, or was silent for longer than its session. */
+  /** A fenced node leads no partition and is in no ISR. A node is fenced until it has caught up, and when its session expires. */
   readonly fenced: boolean
-  /** The node moves its leaderships away in order to stop. */
+  /** The node is in controlled shutdown and is transferring its leaderships. */
   readonly shuttingDown: boolean
-  /** An operator empties the node. It gets no new replicas. */
+  /** An operator is draining the node. It gets no new replicas. */
   readonly draining: boolean
   /**
-   * About what the full disk of the node lacks. It gets no new replicas, and leads only where no replica in sync has room. Undefined: there
-   * is room.
+   * If the node's disk is full, the approximate number of bytes that must be freed. Such a node gets no new replicas, and leads only where
+   * no in-sync replica has free space.
    */
   readonly diskMissingBytes: number | undefined
-  /** Limits the reassignments that drain or fill the node, in bytes per second. Undefined: no limit. */
+  /** Throttle for the reassignments that drain or fill the node, in bytes per second. Undefined means unlimited. */
   readonly moveThrottle?: number | undefined
-  /** The version in which the node changed last. */
+  /** The metadata version of the node's last change. */
   readonly changedVersion: number
 }
 
 export interface PartitionMetadata {
   readonly replicas: readonly number[]
   readonly isr: readonly number[]
-  /** -1: none. */
+  /** -1 if there is no leader. */
   readonly leader: number
   readonly leaderEpoch: number
   readonly partitionEpoch: number
   /**
-   * Eligible leader replicas. They left the ISR when it became too small, and are complete because the high watermark does not move
-   * meanwhile.
+   * Eligible leader replicas: replicas that left the ISR as it fell below `min.insync.replicas`. They have all committed records, because
+   * the high watermark does not advance in that state.
    */
   readonly elr: readonly number[]
   /**
-   * Replicas that a move adds, and those that it removes when it is done; all among `replicas`. One in both was added by a move that was
-   * given up.
+   * The replicas that a reassignment adds, and those that it removes on completion. Both are subsets of `replicas`. A replica in both lists
+   * was added by a reassignment that was then cancelled.
    */
   readonly addingReplicas: readonly number[]
   readonly removingReplicas: readonly number[]
-  /** Limits the copying of `addingReplicas`, in bytes per second. Undefined: no limit, or no reassignment in progress. */
+  /** Throttle for replication to `addingReplicas`, in bytes per second. Undefined if unlimited or no reassignment is in progress. */
   readonly moveThrottle?: number | undefined
-  /** The last leader, while there is none; -1: not known. */
+  /** The previous leader while the partition has none, otherwise -1. Also -1 if unknown. */
   readonly lastKnownLeader: number
-  /** The version in which the partition changed last. */
+  /** The metadata version of the partition's last change. */
   readonly changedVersion: number
 }
 
@@ -73,7 +73,7 @@ export interface TopicMetadata {
   readonly name: string
   readonly topicId: string
   readonly internal: boolean
-  /** The version in which a setting or the number of partitions changed last. */
+  /** The metadata version of the last change to a setting or the partition count. */
   readonly changedVersion: number
   /** The topic's own settings, as written. */
   readonly configs: Readonly<Record<string, string>>
@@ -81,14 +81,14 @@ export interface TopicMetadata {
   readonly hasImplicitMinIsr?: boolean
   /** The effective settings, including defaults. */
   readonly config: TopicConfig
-  /** By number, without gaps. */
+  /** Indexed by partition number. */
   readonly partitions: readonly PartitionMetadata[]
 }
 
 export interface MetadataImage {
   /**
-   * The number of batches applied, which is also the offset of the next one. Clients see it as `metadata_version`, where 0 is "knows
-   * nothing".
+   * The number of batches applied, which is also the offset of the next one. Clients see it as `metadata_version`. The empty image has
+   * version 0.
    */
   readonly version: number
   /** Empty before the first record. */
@@ -96,52 +96,51 @@ export interface MetadataImage {
   /** The feature level that a node must support to join the cluster. */
   readonly featureLevel: number
   readonly nodes: ReadonlyMap<number, NodeMetadata>
-  /** By name, in no order that means anything. */
+  /** Keyed by name. The iteration order is unspecified. */
   readonly topics: SharedMap<TopicMetadata>
   readonly topicNamesById: SharedMap<string>
   readonly removedTopics: RemovedTopics
-  /** Of all topics together. */
+  /** The total across all topics. */
   readonly partitionCount: number
-  /** Producer ids below are taken. */
+  /** The first producer id that has not been allocated. */
   readonly nextProducerId: number
-  /** Who may come in and what they may do, by `accessKey`. */
+  /** Credentials, tokens, ACLs and quotas, keyed by `accessKey`. */
   readonly access: SharedMap<AccessEntry>
-  /** By the name of the group, the settings that differ from their default, as written. */
+  /** Each group's own settings, as written, keyed by group name. */
   readonly groupConfigs: SharedMap<Readonly<Record<string, string>>>
   /** The cluster-wide values of the settings in `protocol/cluster-config.ts`, as written. */
   readonly clusterConfigs: Readonly<Record<string, string>>
-  /** The version in which `clusterConfigs` changed last; 0: never. */
+  /** The metadata version of the last change to `clusterConfigs`, or 0 if there was none. */
   readonly clusterConfigsVersion: number
-  /** By node id, the values that override `clusterConfigs`. */
+  /** Per-node overrides of `clusterConfigs`, keyed by node id. */
   readonly nodeConfigs: ReadonlyMap<number, Readonly<Record<string, string>>>
-  /** Push subscriptions by their names. */
+  /** Webhooks, keyed by name. */
   readonly pushes: ReadonlyMap<string, StoredSubscription>
 }
 
 export interface PartitionChange {
-  /** As it is now. */
+  /** The topic after the change. */
   readonly topic: TopicMetadata
   readonly partition: number
 }
 
 /**
- * What a batch changed. A follower removes first, then creates and changes, because a batch may remove a topic and create one of the same
+ * The changes made by a batch. Subscribers must process removals first, because a batch can delete a topic and create another with the same
  * name.
  */
 export interface MetadataDelta {
-  /** Created or changed, as they are now. */
+  /** Created or changed topics, in their new state. */
   readonly changedTopics: readonly TopicMetadata[]
-  /** Those of `changedTopics` that did not exist before. */
+  /** The subset of `changedTopics` that is new. */
   readonly createdTopics: readonly TopicMetadata[]
-  /** As they were. */
+  /** Deleted topics, in their last state. */
   readonly removedTopics: readonly TopicMetadata[]
-  /** Created or changed, of topics that exist now. */
+  /** Created or changed partitions of topics that still exist. */
   readonly changedPartitions: readonly PartitionChange[]
-  /** Registered, or in another state than before. */
+  /** Nodes that registered or changed state. */
   readonly changedNodes: readonly NodeMetadata[]
-  /** Not part of the cluster any more. */
   readonly removedNodes: readonly number[]
-  /** Credentials, rules and quotas that were set or taken away. */
+  /** Credentials, tokens, ACLs and quotas that were set or removed. */
   readonly changedAccess: readonly AccessChange[]
   /** Names of groups whose settings changed. */
   readonly changedGroups: readonly string[]
@@ -165,7 +164,7 @@ export const EMPTY_IMAGE: MetadataImage = Object.freeze({
   pushes: new Map(),
 })
 
-/** A partition in a record. Its place in the log says since when the partition is like that; only a snapshot has to say it in words. */
+/** A partition's state in a record. `changedVersion` is implied by the record's position in the log, so only snapshots store it. */
 export type PartitionState = Omit<PartitionMetadata, 'changedVersion'> & Partial<Pick<PartitionMetadata, 'changedVersion'>>
 
 export function partitionRecord(topicId: string, partition: number, state: PartitionState): PartitionRecord {

@@ -1,16 +1,15 @@
-/** What requests look up in an image, and the checks that they share. Pure. */
+/** Image lookups and validations shared by the decision functions. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
 
-/** A topic, internal or not. Throws `UNKNOWN_TOPIC`. */
+/** Returns a topic, including internal ones. Throws `UNKNOWN_TOPIC`. */
 export function anyTopic(image: MetadataImage, name: string): TopicMetadata {
   const topic = image.topics.get(name)
   if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(name)}`)
   return topic
 }
 
-/** Undefined: there is none, or none any more. */
 export function topicById({ topics, topicNamesById }: MetadataImage, topicId: string): TopicMetadata | undefined {
   return topics.get(topicNamesById.get(topicId) ?? '')
 }
@@ -19,40 +18,45 @@ export function topicById({ topics, topicNamesById }: MetadataImage, topicId: st
 export function existingPartition(topic: TopicMetadata, partition: number): PartitionMetadata {
   const state = topic.partitions[partition]
   if (state === undefined)
-    throw new TidemarkError('UNKNOWN_PARTITION', `topic ${topic.name} has ${topic.partitions.length} partitions, there is no ${partition}`)
+    throw new TidemarkError(
+      'UNKNOWN_PARTITION',
+      `partition ${partition} does not exist: topic ${topic.name} has ${topic.partitions.length} partitions`,
+    )
   return state
 }
 
 /**
- * Throws `INVALID_UPDATE_VERSION` when `what` was changed after `asOfVersion`; 0: it does not matter. A request that its client gave up may
- * arrive long after others, and is out of date then.
+ * Throws `INVALID_UPDATE_VERSION` if `subject` changed after `asOfVersion`; 0 skips the check. This rejects a timed-out request that
+ * arrives after later ones.
  */
-export function checkUnchanged(what: string, changedVersion: number, asOfVersion = 0): void {
+export function checkUnchanged(subject: string, changedVersion: number, asOfVersion = 0): void {
   if (asOfVersion === 0 || changedVersion <= asOfVersion) return
-  const versions = `in metadata version ${changedVersion}, the request knows ${asOfVersion}`
-  throw new TidemarkError('INVALID_UPDATE_VERSION', `${what} was changed ${versions}`)
+  const versions = `in metadata version ${changedVersion}, but the request is based on version ${asOfVersion}`
+  throw new TidemarkError('INVALID_UPDATE_VERSION', `${subject} was changed ${versions}`)
 }
 
-/** A topic that clients may change. Throws `UNKNOWN_TOPIC`, `INVALID_REQUEST` for an internal topic, and as `checkUnchanged` does. */
+/**
+ * Returns a topic that clients may change. Throws `UNKNOWN_TOPIC`, `INVALID_REQUEST` for an internal topic, or `INVALID_UPDATE_VERSION`.
+ */
 export function existingTopic(image: MetadataImage, name: string, asOfVersion = 0): TopicMetadata {
   const topic = anyTopic(image, name)
-  if (topic.internal) throw new TidemarkError('INVALID_REQUEST', `topic ${name} is kept by tidemark itself and cannot be changed`)
+  if (topic.internal) throw new TidemarkError('INVALID_REQUEST', `topic ${name} is an internal topic and cannot be changed`)
   checkUnchanged(`topic ${name}`, topic.changedVersion, asOfVersion)
   return topic
 }
 
-/** Replicas of each partition of the topic, once all moves are over. */
+/** The topic's replication factor once any reassignment has completed. */
 export function replicaCount(topic: TopicMetadata): number {
   const [first] = topic.partitions
   return first === undefined ? 1 : targetReplicas(first).length
 }
 
-/** The replicas of a partition once the move under way is over, the preferred leader first. */
+/** The partition's replicas once any reassignment has completed, preferred leader first. */
 export function targetReplicas({ replicas, removingReplicas }: PartitionMetadata): number[] {
   return replicas.filter((nodeId) => !removingReplicas.includes(nodeId))
 }
 
-export function isMoving({ addingReplicas, removingReplicas }: PartitionMetadata): boolean {
+export function isReassigning({ addingReplicas, removingReplicas }: PartitionMetadata): boolean {
   return addingReplicas.length > 0 || removingReplicas.length > 0
 }
 
@@ -63,21 +67,21 @@ export function existingNode(image: MetadataImage, nodeId: number): NodeMetadata
   return node
 }
 
-/** Nodes that may get replicas: alive, neither drained nor about to stop, and with room on their disk. */
+/** Brokers that can receive new replicas: unfenced, not draining or shutting down, and with free disk space. */
 export function brokersOf(image: MetadataImage): NodeMetadata[] {
-  return stayingBrokers(image).filter((node) => isPresent(node) && hasRoom(node))
+  return undrainedBrokers(image).filter((node) => isAvailable(node) && hasRoom(node))
 }
 
-/** Brokers that are not drained, also those that are away and expected back. */
-export function stayingBrokers(image: MetadataImage): NodeMetadata[] {
+/** Brokers that are not draining, including those that are currently down. */
+export function undrainedBrokers(image: MetadataImage): NodeMetadata[] {
   return [...image.nodes.values()].filter(({ roles, draining }) => roles.includes('broker') && !draining)
 }
 
-export function isPresent({ fenced, shuttingDown }: NodeMetadata): boolean {
+export function isAvailable({ fenced, shuttingDown }: NodeMetadata): boolean {
   return !fenced && !shuttingDown
 }
 
-/** Whether the node's disk takes records. */
+/** Whether the node's disk has space for appends. */
 export function hasRoom({ diskMissingBytes }: Pick<NodeMetadata, 'diskMissingBytes'>): boolean {
   return diskMissingBytes === undefined
 }

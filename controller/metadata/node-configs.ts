@@ -69,11 +69,14 @@ export function alterNodeConfig(
   ]
 }
 
-/** Topic defaults are the same on every node. A value for one node is stored without effect only if that loses no record and lifts no limit. */
+/**
+ * Topic defaults are the same on every node. A per-node value is stored without effect, and only if ignoring it cannot delete records or
+ * bypass a limit.
+ */
 function isSafeToIgnore({ clusterConfigs }: Configs, key: string, text: string): boolean {
   if (key !== 'cleanup.policy') return keptClusterSetting(key) !== undefined && key !== 'message.timestamp.difference.max.ms'
-  const [wanted, actual] = [parseTopicConfig({ [key]: text }), parseTopicConfig({}, clusterConfigs)]
-  return [isCompacted, isRetentionLimited].every((removesRecords) => removesRecords(wanted) || !removesRecords(actual))
+  const [requested, actual] = [parseTopicConfig({ [key]: text }), parseTopicConfig({}, clusterConfigs)]
+  return [isCompacted, isRetentionLimited].every((removesRecords) => removesRecords(requested) || !removesRecords(actual))
 }
 
 /** All values as records for a snapshot, in the same order on every node. */

@@ -1,31 +1,31 @@
-/** What changes about partitions when a node registers, is unfenced or fenced, has a full disk or shuts down. Pure. */
+/** Computes the partition changes when a node registers, is fenced or unfenced, has a full disk, or shuts down. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { HeartbeatRequest, RegisterNodeRequest } from '../requests.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from './image.ts'
-import { changePartition, type LeadingState, type NodeStates, nodeStates, type WantedChange } from './partition-change.ts'
+import { changePartition, type LeadingState, type NodeStates, nodeStates, type PartitionUpdate } from './partition-change.ts'
 
 const FENCED: LeadingState = { fenced: true, shuttingDown: false, diskMissingBytes: undefined }
 
-/** The nodes lead nothing and are in no ISR from now on. */
+/** Fences the nodes, removing them from leadership and from every ISR. */
 export function fenceNodes(image: MetadataImage, nodeIds: readonly number[]): MetadataRecord[] {
   const nodes = nodeIds.flatMap((nodeId) => image.nodes.get(nodeId) ?? []).filter(({ fenced }) => !fenced)
   if (nodes.length === 0) return []
   const states = nodeStates(image, new Map(nodes.map(({ nodeId }) => [nodeId, FENCED])))
-  const gone = nodes.map(({ nodeId }) => nodeId)
+  const excluded = nodes.map(({ nodeId }) => nodeId)
   return [
     ...nodes.map((node) => stateRecord(node, FENCED)),
     ...changeEach(image, states, (partition) =>
-      gone.some((id) => partition.isr.includes(id) || partition.leader === id) ? { isr: without(partition.isr, gone) } : undefined,
+      excluded.some((id) => partition.isr.includes(id) || partition.leader === id) ? { isr: without(partition.isr, excluded) } : undefined,
     ),
   ]
 }
 
 /**
- * The node may lead, or its disk has become full or has room again.
+ * Unfences a node, or updates its disk-full state.
  *
- * Partitions without a leader may get this one. Partitions whose leader has a full disk cannot be written, and get another leader if a
- * replica in sync has room. Otherwise the leader stays, and they can be read.
+ * The node may become the leader of its leaderless partitions. A partition whose leader has a full disk gets a new leader if an in-sync
+ * replica has free space. Otherwise the leader stays, so that the partition remains readable.
  */
 export function unfenceNode(image: MetadataImage, node: NodeMetadata, diskMissingBytes?: number): MetadataRecord[] {
   const state = { fenced: false, shuttingDown: false, diskMissingBytes }
@@ -38,15 +38,15 @@ export function unfenceNode(image: MetadataImage, node: NodeMetadata, diskMissin
   ]
 }
 
-/** The node shuts down: other replicas take over where they can. */
-export function retireNode(image: MetadataImage, node: NodeMetadata): MetadataRecord[] {
+/** Starts a controlled shutdown. Other replicas take over leadership where possible. */
+export function startControlledShutdown(image: MetadataImage, node: NodeMetadata): MetadataRecord[] {
   const state = { ...node, shuttingDown: true }
   const states = nodeStates(image, new Map([[node.nodeId, state]]))
   return [stateRecord(node, state), ...changeEach(image, states, ({ isr }) => (isr.includes(node.nodeId) ? {} : undefined))]
 }
 
-/** The changes of partitions that a registration brings: the earlier run of the node is over. */
-export function replaceRun(image: MetadataImage, before: NodeMetadata, request: RegisterNodeRequest): MetadataRecord[] {
+/** Returns the partition changes that end a node's previous incarnation when it registers again. */
+export function endPreviousIncarnation(image: MetadataImage, before: NodeMetadata, request: RegisterNodeRequest): MetadataRecord[] {
   const { nodeId } = before
   const isOtherDisk = before.directoryId !== request.directoryId
   const isUnclean = request.cleanShutdownEpoch !== before.nodeEpoch
@@ -55,26 +55,26 @@ export function replaceRun(image: MetadataImage, before: NodeMetadata, request: 
     const { isr, elr, leader } = partition
     if (!isr.includes(nodeId) && !elr.includes(nodeId) && leader !== nodeId) return undefined
     const others = without([...isr, ...elr], [nodeId])
-    // An older image of the disk has a part of the records. Whether that will do is for an operator to decide.
+    // An outdated copy of the same directory is accepted, because it has some of the records. An operator decides whether it may lead.
     if (isOtherDisk && others.length === 0 && request.imageOf !== before.directoryId) {
       throw new TidemarkError(
         'DATA_DIR_INVALID',
-        `node ${nodeId} had the data directory ${before.directoryId} and comes with ${request.directoryId}, and nobody else has everything of topic ${topic.name}; start it with the old one. If that is lost, delete the topic, or let a copy that lacks records lead: \`tidemark cluster leaders elect --unclean\``,
+        `node ${nodeId} was registered with data directory ${before.directoryId} but started with ${request.directoryId}, and no other node has a complete replica of topic ${topic.name}; start it with the old directory. If that is lost, delete the topic, or elect a replica that lacks records: \`tidemark cluster leaders elect --unclean\``,
       )
     }
-    // Records that were only in the page cache may be gone. With fsync there are none. The last complete replica stays eligible: it is
-    // better than none.
+    // An unclean shutdown may lose records that were only in the page cache, unless the durability is `fsync`. The last complete replica
+    // stays eligible anyway, because there is no better candidate.
     const mayLackRecords = isUnclean && topic.config.durability !== 'fsync' && others.length > 0
     return { isr: without(isr, [nodeId]), ...((isOtherDisk || mayLackRecords) && { distrusted: [nodeId] }) }
   })
 }
 
-/** The changes that a heartbeat brings. */
+/** Returns the records for the state change, if any, that a heartbeat causes. */
 export function heartbeatRecords(image: MetadataImage, node: NodeMetadata, request: HeartbeatRequest): MetadataRecord[] {
   const { wantFence, wantShutdown, metadataVersion, nodeEpoch, nodeId } = request
   if (wantFence) return node.fenced ? [] : fenceNodes(image, [nodeId])
-  if (wantShutdown) return node.fenced || node.shuttingDown ? [] : retireNode(image, node)
-  const diskMissingBytes = aboutMissing(node.diskMissingBytes, request.diskMissingBytes)
+  if (wantShutdown) return node.fenced || node.shuttingDown ? [] : startControlledShutdown(image, node)
+  const diskMissingBytes = roundMissingBytes(node.diskMissingBytes, request.diskMissingBytes)
   const isChanged = node.fenced ? metadataVersion >= nodeEpoch : node.shuttingDown || node.diskMissingBytes !== diskMissingBytes
   return isChanged ? unfenceNode(image, node, diskMissingBytes) : []
 }
@@ -82,38 +82,38 @@ export function heartbeatRecords(image: MetadataImage, node: NodeMetadata, reque
 const MiB = 2 ** 20
 
 /**
- * Rounded up to a power of two, and kept while it is not far off, so that a disk that fills slowly does not cost a record with every
- * heartbeat.
+ * Rounds the missing bytes up to a power of two, and keeps the stored value while it is close. Otherwise a slowly filling disk would cause
+ * a record with every heartbeat.
  */
-function aboutMissing(known: number | undefined, missing: number | undefined): number | undefined {
+function roundMissingBytes(known: number | undefined, missing: number | undefined): number | undefined {
   if (missing === undefined) return undefined
   if (known !== undefined && missing <= known && missing > known / 4) return known
   return 2 ** Math.ceil(Math.log2(Math.max(MiB, missing)))
 }
 
-/** The records of the changes that `wish` wants. Undefined: the partition is not concerned. */
+/** Applies `changeFor` to every partition and returns the resulting records. `changeFor` returns undefined to skip a partition. */
 export function changeEach(
   image: MetadataImage,
   nodes: NodeStates,
-  wish: (partition: PartitionMetadata, topic: TopicMetadata, number: number) => WantedChange | undefined,
+  changeFor: (partition: PartitionMetadata, topic: TopicMetadata, number: number) => PartitionUpdate | undefined,
 ): MetadataRecord[] {
   const records: MetadataRecord[] = []
   for (const topic of image.topics.values()) {
     for (const [number, partition] of topic.partitions.entries()) {
-      const wanted = wish(partition, topic, number)
-      const record = wanted && changePartition(topic, number, wanted, nodes)
+      const change = changeFor(partition, topic, number)
+      const record = change && changePartition(topic, number, change, nodes)
       if (record !== undefined) records.push(record)
     }
   }
   return records
 }
 
-/** Begins or ends the drain of a node. `drainReplicas` and `fillNodes` do the rest. */
+/** Starts or stops draining a node. `drainReplicas` and `fillNodes` perform the reassignments. */
 export function setDraining(node: NodeMetadata, draining: boolean): MetadataRecord {
   return stateRecord({ ...node, draining }, node)
 }
 
-/** Removes the throttle of a node that has been filled, so that it does not slow down later moves to the node. */
+/** Removes the throttle of a node that has been filled, so that it does not slow down later reassignments to the node. */
 export function endFillThrottle(node: NodeMetadata | undefined): MetadataRecord[] {
   return node === undefined || !hasFillThrottle(node) ? [] : [stateRecord({ ...node, moveThrottle: undefined }, node)]
 }
@@ -127,6 +127,6 @@ function stateRecord({ nodeId, nodeEpoch, draining, moveThrottle }: NodeMetadata
   return { record: { $case: 'nodeState', value: { nodeId, nodeEpoch, fenced, shuttingDown, draining, diskMissingBytes, moveThrottle } } }
 }
 
-function without(ids: readonly number[], gone: readonly number[]): number[] {
-  return ids.filter((id) => !gone.includes(id))
+function without(ids: readonly number[], excluded: readonly number[]): number[] {
+  return ids.filter((id) => !excluded.includes(id))
 }

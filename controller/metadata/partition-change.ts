@@ -1,20 +1,20 @@
 /**
- * How a partition changes: which replicas are in sync, and which one leads. Pure.
+ * Computes every change to a partition's ISR, ELR and leader. Pure.
  *
- * These may lead, in this order:
- * 1. a replica in sync, in the order of the replicas;
- * 2. an eligible one (ELR): it left the ISR when that became too small, and so has everything below the high watermark;
- * 3. nobody.
+ * The leader is chosen in this order:
  *
- * A replica with a full disk leads only where no other can, because the partition can be read then, and not be written. A replica that may
- * lack records leads only when an operator asks for it.
+ * 1. an ISR member, in replica order;
+ * 2. an eligible leader replica (ELR), which left the ISR as it fell below the minimum and so has all records below the high watermark;
+ * 3. no leader.
+ *
+ * A replica with a full disk leads only if no other can, which keeps the partition readable. A replica that may lack records leads only
+ * after an unclean election requested by an operator.
  *
  * ```
- * every change:             partition epoch + 1
- * another leader, or none,
- * or a replica less, or one
- * that begins anew:         leader epoch + 1
- * |ISR| >= min ISR:         ELR is empty
+ * any change:                               partition epoch + 1
+ * the leader changes or becomes none,
+ * or a replica is removed or distrusted:    leader epoch + 1
+ * |ISR| >= min ISR:                         the ELR is empty
  * ```
  */
 import type { MetadataRecord, PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -29,49 +29,50 @@ import {
 import { minInsyncOf } from './lookup.ts'
 
 export type Election =
-  /** The leader stays if it may lead. */
+  /** Keeps the current leader if it is still eligible. */
   | 'keep'
-  /** The first replica, if it is in sync and its disk has room. */
+  /** Elects the first replica, if it is in sync and its disk is not full. */
   | 'preferred'
-  /** Where no complete replica may lead: the one that led last, else the first that is alive. */
+  /** If no complete replica is available, elects the last known leader, or else the first live replica. */
   | 'unclean'
 
-export interface WantedChange {
-  /** Replicas, the preferred leader first. */
+export interface PartitionUpdate {
+  /** The new replicas, preferred leader first. */
   readonly replicas?: readonly number[]
   readonly isr?: readonly number[]
   readonly addingReplicas?: readonly number[]
   readonly removingReplicas?: readonly number[]
-  /** The throttle of the move from now on, if the property is present. It is dropped when the move ends. */
+  /** The new reassignment throttle, if the property is present. It is cleared when the reassignment ends. */
   readonly moveThrottle?: number | undefined
-  /** Replicas that do not count as complete any more, neither in sync nor eligible. */
+  /** Replicas that may have lost records. They are removed from both the ISR and the ELR. */
   readonly distrusted?: readonly number[]
-  /** Begins a leader epoch: what replicas said before that they have does not count any more. */
+  /** Forces a new leader epoch, which invalidates the fetch progress that followers reported earlier. */
   readonly startsEpoch?: boolean
   /**
-   * Makes a record even when nothing changes. Requests that know the partition as it was before are refused from then on:
-   * - after a change of the minimum in sync, a leader that knows the former minimum. With a smaller ISR it would commit records alone that
-   *   the replicas which the new minimum makes eligible do not have;
-   * - after a request of an operator, an earlier request that is still on its way.
+   * Writes a record even if nothing changes, so that requests based on the previous state are rejected. This is needed in two cases:
+   *
+   * - After a change to `min.insync.replicas`, a leader still using the old minimum could shrink the ISR and commit records that the new
+   *   ELR members lack.
+   * - After an operator's request, an earlier request may still be in flight.
    */
-  readonly isNoted?: boolean
+  readonly forceRecord?: boolean
   readonly election?: Election
 }
 
-/** The states of the nodes when the change takes effect. */
+/** The node states at the time the change takes effect. */
 export interface NodeStates {
-  /** Alive: may go on leading. */
+  /** Unfenced, so the node may remain a leader. */
   readonly isAlive: (nodeId: number) => boolean
-  /** Alive and not about to stop: may begin to lead. */
+  /** Unfenced and not shutting down, so the node may become a leader. */
   readonly mayLead: (nodeId: number) => boolean
-  /** Its disk takes records. */
+  /** The node's disk is not full. */
   readonly hasRoom: (nodeId: number) => boolean
 }
 
 /** The part of a node's state that decides whether it may lead. */
 export type LeadingState = Pick<NodeMetadata, 'fenced' | 'shuttingDown' | 'diskMissingBytes'>
 
-/** The states in the image, but for `changes`. */
+/** Returns the node states of the image, overridden by `changes`. */
 export function nodeStates(image: MetadataImage, changes: ReadonlyMap<number, LeadingState> = new Map()): NodeStates {
   const stateOf = (nodeId: number): LeadingState | undefined => changes.get(nodeId) ?? image.nodes.get(nodeId)
   return {
@@ -84,20 +85,20 @@ export function nodeStates(image: MetadataImage, changes: ReadonlyMap<number, Le
   }
 }
 
-/** The record of a change; undefined when nothing changes. */
+/** Returns the record for a change, or undefined if nothing changes. */
 export function changePartition(
   topic: TopicMetadata,
   partition: number,
-  wanted: WantedChange,
+  update: PartitionUpdate,
   nodes: NodeStates,
 ): MetadataRecord | undefined {
   const before = topic.partitions[partition] as PartitionMetadata
-  const draft = new PartitionDraft(topic, before, wanted)
-  draft.releaseRetiring(nodes)
+  const draft = new PartitionDraft(topic, before, update)
+  draft.removeShuttingDown(nodes)
   draft.finishReassignment(nodes)
-  draft.chooseEligible()
-  draft.elect(wanted.election ?? 'keep', nodes)
-  const value = draft.record(topic.topicId, partition, wanted.isNoted ?? false)
+  draft.updateElr()
+  draft.elect(update.election ?? 'keep', nodes)
+  const value = draft.record(topic.topicId, partition, update.forceRecord ?? false)
   return value === undefined ? undefined : { record: { $case: 'partition', value } }
 }
 
@@ -114,30 +115,30 @@ class PartitionDraft {
   #removing: readonly number[]
   #leader: number
 
-  constructor(topic: TopicMetadata, before: PartitionMetadata, wanted: WantedChange) {
+  constructor(topic: TopicMetadata, before: PartitionMetadata, update: PartitionUpdate) {
     this.#topic = topic
     this.#before = before
-    this.#distrusted = wanted.distrusted ?? []
-    this.#startsEpoch = wanted.startsEpoch ?? false
-    this.#moveThrottle = 'moveThrottle' in wanted ? wanted.moveThrottle : before.moveThrottle
-    this.#replicas = wanted.replicas ?? before.replicas
-    this.#isr = (wanted.isr ?? before.isr).filter((id) => this.#replicas.includes(id) && !this.#distrusted.includes(id))
-    this.#adding = wanted.addingReplicas ?? before.addingReplicas
-    this.#removing = wanted.removingReplicas ?? before.removingReplicas
+    this.#distrusted = update.distrusted ?? []
+    this.#startsEpoch = update.startsEpoch ?? false
+    this.#moveThrottle = 'moveThrottle' in update ? update.moveThrottle : before.moveThrottle
+    this.#replicas = update.replicas ?? before.replicas
+    this.#isr = (update.isr ?? before.isr).filter((id) => this.#replicas.includes(id) && !this.#distrusted.includes(id))
+    this.#adding = update.addingReplicas ?? before.addingReplicas
+    this.#removing = update.removingReplicas ?? before.removingReplicas
     this.#leader = before.leader
   }
 
-  /** A node that shuts down stays in sync only while no other could lead. */
-  releaseRetiring({ mayLead }: NodeStates): void {
+  /** Removes nodes that are shutting down from the ISR, unless no other member could lead. */
+  removeShuttingDown({ mayLead }: NodeStates): void {
     if (this.#isr.some(mayLead)) this.#isr = this.#isr.filter(mayLead)
   }
 
-  /** Once all added replicas are in sync, those to be removed go: in one step, and never below the minimum. */
+  /** Completes a reassignment in one step once all added replicas are in sync, provided that the ISR stays at or above the minimum. */
   finishReassignment({ mayLead }: NodeStates): void {
     if (this.#adding.length === 0 && this.#removing.length === 0) return
     const targets = this.#replicas.filter((id) => !this.#removing.includes(id))
     const isr = this.#isr.filter((id) => targets.includes(id))
-    // A move that was given up for another leaves its new replicas among those to be added and removed. They go again.
+    // Replicas added by a superseded reassignment are in both lists and need not catch up.
     const hasAll = this.#adding.every((id) => isr.includes(id) || this.#removing.includes(id))
     if (!hasAll || isr.length < minInsyncOf(this.#topic.config, targets.length) || !isr.some(mayLead)) return
     this.#replicas = targets
@@ -147,10 +148,10 @@ class PartitionDraft {
   }
 
   /**
-   * A replica that leaves an ISR which becomes too small stays complete, because nothing is committed while the ISR is that small, whatever
-   * the minimum was before. Once the ISR reaches the minimum, the leader commits without that replica, and the ELR is emptied.
+   * Computes the ELR. A replica that leaves an ISR below the minimum stays complete, because nothing is committed in that state, regardless
+   * of any earlier minimum. Once the ISR reaches the minimum, the leader commits without that replica, so the ELR is cleared.
    */
-  chooseEligible(): void {
+  updateElr(): void {
     const { isr, elr } = this.#before
     if (this.#isr.length >= minInsyncOf(this.#topic.config, this.#replicas.length)) return
     const complete = new Set([...elr, ...isr])
@@ -164,35 +165,35 @@ class PartitionDraft {
       this.#leader = preferred
       return
     }
-    const present = this.#before.leader
+    const current = this.#before.leader
     const firstOf = (ids: readonly number[]): number | undefined => {
       const able = ids.filter(mayLead)
       return able.find(hasRoom) ?? able[0]
     }
-    const next = firstOf([present, ...this.#replicas].filter(inSync))
+    const next = firstOf([current, ...this.#replicas].filter(inSync))
     if (next !== undefined) {
       this.#leader = next
       return
     }
-    // The leader shuts down and no other could take over, so it leads to the end.
-    if (inSync(present) && isAlive(present)) return
+    // The leader is shutting down but no other replica can take over, so it leads until it stops.
+    if (inSync(current) && isAlive(current)) return
     const eligible = firstOf(this.#replicas.filter((id) => this.#elr.includes(id)))
     if (eligible !== undefined) this.#leadAlone(eligible)
     else if (election === 'unclean') this.#electUnclean(mayLead)
     else this.#leader = -1
   }
 
-  record(topicId: string, partition: number, isNoted: boolean): PartitionRecord | undefined {
+  record(topicId: string, partition: number, forceRecord: boolean): PartitionRecord | undefined {
     const before = this.#before
     const isLeaderNew = this.#leader !== before.leader
-    // A replica that is removed must not take part in the old epoch any more.
-    const isSmaller = before.replicas.some((id) => !this.#replicas.includes(id))
+    // Removing a replica starts a new leader epoch, which fences that replica.
+    const removesReplica = before.replicas.some((id) => !this.#replicas.includes(id))
     const lastLeader = before.leader >= 0 ? before.leader : before.lastKnownLeader
     const after: PartitionState = {
       replicas: this.#replicas,
       isr: this.#isr,
       leader: this.#leader,
-      leaderEpoch: before.leaderEpoch + (isLeaderNew || isSmaller || this.#startsEpoch ? 1 : 0),
+      leaderEpoch: before.leaderEpoch + (isLeaderNew || removesReplica || this.#startsEpoch ? 1 : 0),
       partitionEpoch: before.partitionEpoch + 1,
       elr: this.#elr,
       addingReplicas: this.#adding,
@@ -200,7 +201,7 @@ class PartitionDraft {
       moveThrottle: this.#adding.length > 0 ? this.#moveThrottle : undefined,
       lastKnownLeader: this.#leader >= 0 ? -1 : lastLeader,
     }
-    return !isNoted && isSame(before, after) ? undefined : partitionRecord(topicId, partition, after)
+    return !forceRecord && isSame(before, after) ? undefined : partitionRecord(topicId, partition, after)
   }
 
   #electUnclean(mayLead: (nodeId: number) => boolean): void {
@@ -209,7 +210,7 @@ class PartitionDraft {
     if (next === undefined) this.#leader = -1
     else {
       this.#leadAlone(next)
-      // Records that only other replicas have are lost, so none of them is complete.
+      // Records that only other replicas have are now lost, so those replicas are no longer eligible.
       this.#elr = []
     }
   }

@@ -1,4 +1,4 @@
-/** Push subscriptions: which records the cluster sends to which address. Pure. */
+/** Webhook definitions in the cluster metadata, where they are stored as push subscriptions. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type MetadataRecord, StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import type { AlterPushRequest } from '../requests.ts'
@@ -7,33 +7,29 @@ import type { MetadataImage } from './image.ts'
 
 export type { StoredSubscription } from '../../protocol/gen/tidemark/v1/metadata.ts'
 
-/** Every node has all of them in memory, and keeps a request waiting for each. */
-export const SUBSCRIPTIONS_MAX = 10_000
+/** Every node keeps all webhooks in memory, with a parked request for each. */
+export const WEBHOOKS_MAX = 10_000
 
-/**
- * Sets a subscription, or removes it. Throws `INVALID_UPDATE_VERSION` when it is not any more what the change was worked out from, and
- * `LIMIT_EXCEEDED`.
- */
+/** Creates, updates or deletes a webhook. Throws `INVALID_UPDATE_VERSION` if its current state is not `before`, or `LIMIT_EXCEEDED`. */
 export function alterPush({ pushes }: MetadataImage, { name, before, after }: AlterPushRequest): Decision<Record<string, never>> {
-  const present = pushes.get(name)
-  // The request came twice.
-  if (isSame(present, after)) return { records: [], response: {} }
-  if (!isSame(present, before))
-    throw new TidemarkError('INVALID_UPDATE_VERSION', `subscription ${name} was changed by somebody else at the same time`)
-  if (present === undefined && after !== undefined && pushes.size >= SUBSCRIPTIONS_MAX)
-    throw new TidemarkError('LIMIT_EXCEEDED', `the cluster has ${pushes.size} push subscriptions, no more are allowed`)
+  const current = pushes.get(name)
+  // The change has already been applied, so this is a retry.
+  if (isSame(current, after)) return { records: [], response: {} }
+  if (!isSame(current, before)) throw new TidemarkError('INVALID_UPDATE_VERSION', `webhook ${name} was changed by a concurrent request`)
+  if (current === undefined && after !== undefined && pushes.size >= WEBHOOKS_MAX)
+    throw new TidemarkError('LIMIT_EXCEEDED', `the cluster has reached its limit of ${pushes.size} webhooks`)
   return { records: [{ record: { $case: 'push', value: { name, subscription: after } } }], response: {} }
 }
 
-/** Precedes the owner of a subscription while that user is deleted. It is part of `owner` because older versions drop new fields. */
+/** Prefix of a webhook's `owner` while that user is deleted. It is part of `owner` because older versions drop new fields. */
 const DELETED = 'Deleted:'
 
-/** The principal of the subscription's owner, if that user is deleted. */
+/** Returns the principal of the webhook's owner if that user is deleted. */
 export function deletedOwnerOf({ owner }: StoredSubscription): string | undefined {
   return owner.startsWith(DELETED) ? owner.slice(DELETED.length) : undefined
 }
 
-/** Marks the subscriptions of users as deleted (true), or removes the mark (false). `isDeleted` is keyed by principal. */
+/** Marks webhook owners as deleted (true) or removes the mark (false). `isDeleted` is keyed by principal. */
 export function markOwners(pushes: MetadataImage['pushes'], isDeleted: ReadonlyMap<string, boolean>): MetadataRecord[] {
   return [...pushes].flatMap(([name, subscription]): MetadataRecord[] => {
     const principal = deletedOwnerOf(subscription) ?? subscription.owner
@@ -48,8 +44,8 @@ function isSame(one: StoredSubscription | undefined, other: StoredSubscription |
   return Buffer.compare(StoredSubscription.encode(one).finish(), StoredSubscription.encode(other).finish()) === 0
 }
 
-/** For a snapshot. */
-export function pushRecords(pushes: MetadataImage['pushes']): MetadataRecord[] {
+/** Returns all webhooks as snapshot records, sorted by name. */
+export function webhookRecords(pushes: MetadataImage['pushes']): MetadataRecord[] {
   const sorted = [...pushes].sort(([a], [b]) => (a < b ? -1 : 1))
   return sorted.map(([name, subscription]) => ({ record: { $case: 'push', value: { name, subscription } } }))
 }

@@ -1,13 +1,13 @@
 /**
- * Moving replicas to other nodes. Pure.
+ * Partition reassignment. Pure.
  *
  * ```
- * replicas 1 2 3, wanted 1 2 4:  replicas 1 2 4 3   adding 4   removing 3      grows
- * 4 is in sync:                  replicas 1 2 4                                shrinks, in the change that brings 4 into the ISR
+ * replicas 1 2 3, target 1 2 4:  replicas 1 2 4 3   adding 4   removing 3      the replica set grows
+ * 4 is in sync:                  replicas 1 2 4                                it shrinks, in the change that adds 4 to the ISR
  * ```
  *
- * `replicas` without `adding` is where they were, and to give a move up is to move back there. A replica that had come into sync for the
- * move goes like any other: not before enough others are in sync. Until then it is in both `adding` and `removing`.
+ * The original replicas are `replicas` minus `adding`, and cancelling is a reassignment back to them. An added replica that is already in
+ * sync is removed like any other, only once enough others are in sync. Until then it is in both `adding` and `removing`.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { MetadataRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -16,45 +16,41 @@ import { applyBatch } from './apply.ts'
 import { setMinIsr } from './configs.ts'
 import { type Decision, decideEntry, repeatChecker } from './decision.ts'
 import type { MetadataImage, PartitionMetadata, TopicMetadata } from './image.ts'
-import { anyTopic, checkUnchanged, existingPartition, isMoving, minInsyncOf, targetReplicas } from './lookup.ts'
-import { changePartition, nodeStates, type WantedChange } from './partition-change.ts'
+import { anyTopic, checkUnchanged, existingPartition, isReassigning, minInsyncOf, targetReplicas } from './lookup.ts'
+import { changePartition, nodeStates, type PartitionUpdate } from './partition-change.ts'
 import { nextMoveThrottle, reassignmentRateOf } from './throttles.ts'
 
 export function reassign(image: MetadataImage, request: ReassignRequest): Decision<ReassignResponse> {
   const records: MetadataRecord[] = []
   const nodes = nodeStates(image)
-  /** The image with the minimum in sync that the entries so far have given to internal topics. */
-  let present = image
+  /** The image including the `min.insync.replicas` changes that earlier entries made to internal topics. */
+  let draft = image
   const keyOf = ({ topic, partition }: ReassignPartition): string => `${topic}-${partition}`
-  const refuseRepeated = repeatChecker('partition', request.partitions.map(keyOf))
-  const partitions = request.partitions.map((wanted) =>
+  const checkUnique = repeatChecker('partition', request.partitions.map(keyOf))
+  const partitions = request.partitions.map((entry) =>
     decideEntry<ReassignResult>(
       () => {
-        refuseRepeated(keyOf(wanted))
-        const before = existingPartition(anyTopic(present, wanted.topic), wanted.partition)
-        checkUnchanged(
-          keyOf(wanted),
-          existingPartition(anyTopic(image, wanted.topic), wanted.partition).changedVersion,
-          request.asOfVersion,
-        )
-        if (wanted.replicas.length > 0) checkTarget(image, wanted)
-        else if (!isMoving(before))
-          throw new TidemarkError('NO_REASSIGNMENT_IN_PROGRESS', `${keyOf(wanted)} is not being moved, there is nothing to give up`)
-        const target = wanted.replicas.length > 0 ? wanted.replicas : originalReplicas(before)
-        const moveThrottle = nextMoveThrottle(image, before.moveThrottle, wanted.throttleBytesPerSecond)
-        const lowered = lowerMinIsr(present, anyTopic(present, wanted.topic), wanted.partition, target)
-        if (lowered.length > 0) present = applyBatch(present, present.version, { records: lowered }).image
-        const topic = anyTopic(present, wanted.topic)
+        checkUnique(keyOf(entry))
+        const before = existingPartition(anyTopic(draft, entry.topic), entry.partition)
+        checkUnchanged(keyOf(entry), existingPartition(anyTopic(image, entry.topic), entry.partition).changedVersion, request.asOfVersion)
+        if (entry.replicas.length > 0) checkTarget(image, entry)
+        else if (!isReassigning(before))
+          throw new TidemarkError('NO_REASSIGNMENT_IN_PROGRESS', `${keyOf(entry)} has no reassignment in progress to cancel`)
+        const target = entry.replicas.length > 0 ? entry.replicas : originalReplicas(before)
+        const moveThrottle = nextMoveThrottle(image, before.moveThrottle, entry.throttleBytesPerSecond)
+        const lowered = lowerMinIsr(draft, anyTopic(draft, entry.topic), entry.partition, target)
+        if (lowered.length > 0) draft = applyBatch(draft, draft.version, { records: lowered }).image
+        const topic = anyTopic(draft, entry.topic)
         const record = changePartition(
           topic,
-          wanted.partition,
-          { ...moveTo(existingPartition(topic, wanted.partition), target), moveThrottle, isNoted: true },
+          entry.partition,
+          { ...reassignmentTo(existingPartition(topic, entry.partition), target), moveThrottle, forceRecord: true },
           nodes,
         )
         records.push(...lowered, ...(record === undefined ? [] : [record]))
-        return { topic: wanted.topic, partition: wanted.partition, error: undefined }
+        return { topic: entry.topic, partition: entry.partition, error: undefined }
       },
-      (error) => ({ topic: wanted.topic, partition: wanted.partition, error }),
+      (error) => ({ topic: entry.topic, partition: entry.partition, error }),
     ),
   )
   return { records, response: { partitions } }
@@ -64,7 +60,7 @@ export function listReassignments(image: MetadataImage): ListReassignmentsRespon
   const topics = [...image.topics.values()].sort((a, b) => (a.name < b.name ? -1 : 1))
   const partitions = topics.flatMap((topic) =>
     topic.partitions.flatMap((state, partition) =>
-      isMoving(state)
+      isReassigning(state)
         ? {
             topic: topic.name,
             partition,
@@ -80,27 +76,27 @@ export function listReassignments(image: MetadataImage): ListReassignmentsRespon
   return { partitions }
 }
 
-/** The change that begins to move the replicas to `target`, the preferred leader first, whatever move is under way. */
-export function moveTo(before: PartitionMetadata, target: readonly number[]): WantedChange {
+/** Returns the update that starts a reassignment to `target` (preferred leader first), replacing any reassignment in progress. */
+export function reassignmentTo(before: PartitionMetadata, target: readonly number[]): PartitionUpdate {
   const origin = originalReplicas(before)
-  const mayHaveAll = (id: number): boolean => before.isr.includes(id) || before.elr.includes(id)
-  // Replicas that never came into sync go at once.
-  const others = before.replicas.filter((id) => !target.includes(id) && (origin.includes(id) || mayHaveAll(id)))
+  const isComplete = (id: number): boolean => before.isr.includes(id) || before.elr.includes(id)
+  // Added replicas that are in neither the ISR nor the ELR are removed immediately.
+  const others = before.replicas.filter((id) => !target.includes(id) && (origin.includes(id) || isComplete(id)))
   const replicas = [...target, ...others]
   return { replicas, addingReplicas: replicas.filter((id) => !origin.includes(id)), removingReplicas: others }
 }
 
 /**
- * The replicas before the move under way. Those to be removed have come last in the order since, so the former preferred leader is not
- * known any more.
+ * Returns the replicas before the current reassignment. Their original order, and so the preferred leader, is lost, because replicas being
+ * removed are listed last.
  */
 function originalReplicas({ replicas, addingReplicas }: PartitionMetadata): number[] {
   return replicas.filter((id) => !addingReplicas.includes(id))
 }
 
 /**
- * Throws `INVALID_REPLICA_ASSIGNMENT` when the move would lower the effective `min.insync.replicas`. For an internal topic, whose settings an
- * operator cannot change, returns the records that lower the minimum instead.
+ * Throws `INVALID_REPLICA_ASSIGNMENT` if the reassignment would lower the effective `min.insync.replicas`. For an internal topic, whose
+ * settings an operator cannot change, returns the records that lower the minimum instead.
  */
 function lowerMinIsr(image: MetadataImage, topic: TopicMetadata, partition: number, target: readonly number[]): MetadataRecord[] {
   if (topic.internal) return target.length < topic.config.minInsyncReplicas ? setMinIsr(image, topic, target.length) : []
@@ -114,19 +110,19 @@ function lowerMinIsr(image: MetadataImage, topic: TopicMetadata, partition: numb
   )
 }
 
-/** Throws `INVALID_REPLICA_ASSIGNMENT` when one of the nodes cannot have a replica. */
+/** Throws `INVALID_REPLICA_ASSIGNMENT` if one of the nodes cannot host a replica. */
 export function checkTarget(image: MetadataImage, { topic, partition, replicas }: ReassignPartition): void {
-  const refuse = (problem: string): never => {
+  const reject = (problem: string): never => {
     throw new TidemarkError(
       'INVALID_REPLICA_ASSIGNMENT',
       `${topic}-${partition} cannot have its replicas on ${replicas.join(', ')}: ${problem}`,
     )
   }
-  if (new Set(replicas).size !== replicas.length) refuse('a node is named more than once')
+  if (new Set(replicas).size !== replicas.length) reject('a node is named more than once')
   for (const nodeId of replicas) {
     const node = image.nodes.get(nodeId)
-    if (node === undefined) refuse(`node ${nodeId} is not part of the cluster`)
-    else if (!node.roles.includes('broker')) refuse(`node ${nodeId} is no broker`)
-    else if (node.draining) refuse(`node ${nodeId} is being drained`)
+    if (node === undefined) reject(`node ${nodeId} is not part of the cluster`)
+    else if (!node.roles.includes('broker')) reject(`node ${nodeId} is not a broker`)
+    else if (node.draining) reject(`node ${nodeId} is being drained`)
   }
 }

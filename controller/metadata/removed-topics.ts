@@ -1,17 +1,17 @@
 /**
- * The topics that were deleted last. Pure.
+ * Tracks the most recently deleted topics. Pure.
  *
- * A request to create a topic may arrive long after its client gave it up, and must not bring back a topic that was deleted meanwhile. The
- * list is part of the image, so that every controller decides the same.
+ * A create request can arrive long after its client has timed out, and must not recreate a topic that was deleted in the meantime. The list
+ * is part of the image, so that every controller makes the same decision.
  */
 
-/** Topics that are remembered: more than requests to create one can wait at a time. */
+/** Number of deletions to track. It exceeds the number of create requests that can be queued at once. */
 export const REMOVED_MAX = 1000
 
 export interface RemovedTopics {
-  /** Deletions up to this version are forgotten. */
+  /** Deletions up to this version are no longer tracked. */
   readonly forgottenVersion: number
-  /** The version in which each topic was deleted, by name, the oldest first. */
+  /** The version in which each topic was deleted, by name, oldest first. */
   readonly versions: ReadonlyMap<string, number>
 }
 
@@ -31,7 +31,7 @@ export function withRemoved({ forgottenVersion, versions }: RemovedTopics, remov
   return { forgottenVersion: forgotten, versions: next }
 }
 
-/** The version in which a topic of this name was deleted, or a later one if that is forgotten; 0: there never was such a topic. */
+/** Returns the version in which the topic was deleted, or an upper bound if that is no longer tracked. 0 means that it never existed. */
 export function removedVersion({ forgottenVersion, versions }: RemovedTopics, name: string): number {
   return versions.get(name) ?? forgottenVersion
 }

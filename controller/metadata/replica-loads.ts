@@ -1,11 +1,11 @@
-/** How many replicas each node holds, and how many partitions it leads as the preferred leader, once all moves are over. */
+/** Counts each node's replicas and preferred leaderships, assuming that all reassignments complete. */
 import type { MetadataImage } from './image.ts'
 import { targetReplicas } from './lookup.ts'
 
 export class ReplicaLoads {
   readonly #image: MetadataImage
-  readonly #holds = new Map<number, number>()
-  readonly #leads = new Map<number, number>()
+  readonly #replicaCounts = new Map<number, number>()
+  readonly #leaderCounts = new Map<number, number>()
   #replicas = 0
 
   constructor(image: MetadataImage) {
@@ -15,18 +15,18 @@ export class ReplicaLoads {
     }
   }
 
-  holds(nodeId: number): number {
-    return this.#holds.get(nodeId) ?? 0
+  replicaCount(nodeId: number): number {
+    return this.#replicaCounts.get(nodeId) ?? 0
   }
 
-  leads(nodeId: number): number {
-    return this.#leads.get(nodeId) ?? 0
+  leaderCount(nodeId: number): number {
+    return this.#leaderCounts.get(nodeId) ?? 0
   }
 
-  /** What each of `nodes` has at least when replicas and leaders are spread evenly. */
-  shareOf(nodes: readonly unknown[]): { readonly holds: number; readonly leads: number } {
+  /** The minimum counts per node if replicas and leaders are spread evenly over `nodes`. */
+  shareOf(nodes: readonly unknown[]): { readonly replicaCount: number; readonly leaderCount: number } {
     const count = Math.max(1, nodes.length)
-    return { holds: Math.floor(this.#replicas / count), leads: Math.floor(this.#image.partitionCount / count) }
+    return { replicaCount: Math.floor(this.#replicas / count), leaderCount: Math.floor(this.#image.partitionCount / count) }
   }
 
   moved(from: readonly number[], to: readonly number[]): void {
@@ -39,15 +39,13 @@ export class ReplicaLoads {
     return new Set(nodeIds.map((id) => this.#rackOf(id))).size
   }
 
-  /**
-   * The best of `nodes` to take the place of `leaving` in `target`: one on a rack of its own if there is one, then the one with the least.
-   */
+  /** Picks the node to replace `leaving` in `target`. It prefers rack diversity, then the lowest load. */
   bestFor(nodes: readonly { readonly nodeId: number }[], target: readonly number[], leaving: number): number | undefined {
-    const seat = target.indexOf(leaving)
+    const position = target.indexOf(leaving)
     const rank = (id: number): readonly [number, number, number] => [
-      -this.racks(target.with(seat, id)),
-      seat === 0 ? this.leads(id) : this.holds(id),
-      this.holds(id),
+      -this.racks(target.with(position, id)),
+      position === 0 ? this.leaderCount(id) : this.replicaCount(id),
+      this.replicaCount(id),
     ]
     const ranked = nodes
       .filter(({ nodeId }) => !target.includes(nodeId))
@@ -57,26 +55,26 @@ export class ReplicaLoads {
   }
 
   fullest(nodeIds: readonly number[]): number | undefined {
-    return nodeIds.toSorted((a, b) => this.holds(b) - this.holds(a))[0]
+    return nodeIds.toSorted((a, b) => this.replicaCount(b) - this.replicaCount(a))[0]
   }
 
-  /** `target`, led by the node that leads the fewest partitions if its first replica is new. */
+  /** If the first replica of `target` is new, moves the node with the fewest leaderships to the front. */
   relieveLeader(target: number[], isFirstNew: boolean): number[] {
     const [first] = target
     if (!isFirstNew || first === undefined) return target
-    const least = target.reduce((best, id) => (this.leads(id) < this.leads(best) ? id : best), first)
+    const least = target.reduce((best, id) => (this.leaderCount(id) < this.leaderCount(best) ? id : best), first)
     return target.with(target.indexOf(least), first).with(0, least)
   }
 
   #count(nodeIds: readonly number[], by: number): void {
     const [first] = nodeIds
-    if (first !== undefined) this.#leads.set(first, this.leads(first) + by)
-    for (const id of nodeIds) this.#holds.set(id, this.holds(id) + by)
+    if (first !== undefined) this.#leaderCounts.set(first, this.leaderCount(first) + by)
+    for (const id of nodeIds) this.#replicaCounts.set(id, this.replicaCount(id) + by)
     this.#replicas += nodeIds.length * by
   }
 
   #rackOf(nodeId: number): string {
-    // A node without a rack counts as a rack of its own.
+    // A node without a rack counts as its own rack.
     return this.#image.nodes.get(nodeId)?.rack || `node ${nodeId}`
   }
 }

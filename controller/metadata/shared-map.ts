@@ -1,18 +1,18 @@
 /**
- * An immutable map with texts as keys, whose successors share with it what they do not change.
+ * An immutable map with string keys and structural sharing between versions.
  *
- * The entries lie in buckets by a hash of their key; a change copies the buckets it touches and the list of buckets.
- * Iterates bucket by bucket: maps with the same history have the same order, but it means nothing.
+ * Entries are stored in hash buckets. An update copies the bucket list and the buckets that it changes. Iteration goes bucket by bucket, so
+ * maps with the same history have the same order, but callers must not rely on it.
  */
 
-/** Most maps of most clusters have next to nothing in them, and looking through empty buckets would be a good part of what a start does. */
-const BUCKETS_OF_FEW = 8
+/** Bucket count of a small map. Most maps are nearly empty, and iterating over many empty buckets would noticeably slow startup. */
+const SMALL_BUCKET_COUNT = 8
 
-/** A map with more has the other number of buckets, from then on. */
-const FEW = 64
+/** A map that grows beyond this size switches permanently to the large bucket count. */
+const SMALL_SIZE_MAX = 64
 
-/** With 100,000 entries a bucket has a hundred: copying one, and the list, takes microseconds. */
-const BUCKETS_OF_MANY = 1024
+/** With 100,000 entries, a bucket holds about a hundred. Copying one bucket and the list then takes microseconds. */
+const LARGE_BUCKET_COUNT = 1024
 
 type Bucket<Value> = ReadonlyMap<string, Value>
 
@@ -26,14 +26,14 @@ export class SharedMap<Value> implements ReadonlyMap<string, Value> {
   }
 
   static empty<Value>(): SharedMap<Value> {
-    return SharedMap.#withBuckets(BUCKETS_OF_FEW)
+    return SharedMap.#withBuckets(SMALL_BUCKET_COUNT)
   }
 
   static #withBuckets<Value>(count: number): SharedMap<Value> {
     return new SharedMap(Array<Bucket<Value>>(count).fill(new Map()), 0)
   }
 
-  /** This map without the keys `removed`, then with the entries `set`. Itself when there are none of either. */
+  /** Returns a map with the `removed` keys deleted and then the `set` entries added. Returns this map if both are empty. */
   with(removed: Iterable<string>, set: Iterable<readonly [string, Value]>): SharedMap<Value> {
     const copies = new Map<number, Map<string, Value>>()
     const copyFor = (key: string): Map<string, Value> => {
@@ -52,7 +52,9 @@ export class SharedMap<Value> implements ReadonlyMap<string, Value> {
       buckets[number] = copy
     }
     const next = new SharedMap(buckets, size)
-    return size > FEW && buckets.length === BUCKETS_OF_FEW ? SharedMap.#withBuckets<Value>(BUCKETS_OF_MANY).with([], next) : next
+    return size > SMALL_SIZE_MAX && buckets.length === SMALL_BUCKET_COUNT
+      ? SharedMap.#withBuckets<Value>(LARGE_BUCKET_COUNT).with([], next)
+      : next
   }
 
   get(key: string): Value | undefined {
@@ -83,7 +85,7 @@ export class SharedMap<Value> implements ReadonlyMap<string, Value> {
     return this.entries()
   }
 
-  /** FNV-1a. The same on every node, though nothing depends on it. */
+  /** FNV-1a. It is the same on every node, although nothing depends on that. */
   #bucketOf(key: string): number {
     let hash = 0x811c9dc5
     for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193)

@@ -1,11 +1,11 @@
-/** Snapshots: an image as records that make the same image from an empty one. Pure. */
+/** Converts between images and snapshots. A snapshot is a list of records that rebuilds the image from an empty one. Pure. */
 import type { MetadataRecord, MetadataSnapshot } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { compareAccess } from './access.ts'
 import { applyBatch } from './apply.ts'
 import { configRecord, implicitMinIsrRecord } from './config-records.ts'
 import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage, type NodeMetadata, partitionRecord, type TopicMetadata } from './image.ts'
 import { nodeConfigRecords } from './node-configs.ts'
-import { pushRecords } from './push.ts'
+import { webhookRecords } from './push.ts'
 
 export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
   const { version, clusterId, featureLevel, nextProducerId } = image
@@ -13,14 +13,14 @@ export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
   if (clusterId !== '' || featureLevel > 0) records.push({ record: { $case: 'cluster', value: { clusterId, featureLevel } } })
   if (nextProducerId > 0) records.push({ record: { $case: 'producerIdBlock', value: { nodeId: -1, firstProducerId: 0, nextProducerId } } })
   for (const node of [...image.nodes.values()].sort((a, b) => a.nodeId - b.nodeId)) records.push(...nodeRecords(node))
-  // By name: the same image gives the same bytes on every node.
+  // Sort by name, so that the same image serializes identically on every node.
   for (const topic of [...image.topics.values()].sort((a, b) => (a.name < b.name ? -1 : 1))) records.push(...topicRecords(topic))
   for (const [, entry] of [...image.access].sort(([a], [b]) => (a < b ? -1 : 1)))
     records.push({ record: { $case: 'access', value: { entry, removed: false } } })
   for (const [group, configs] of [...image.groupConfigs].sort(([a], [b]) => (a < b ? -1 : 1)))
     for (const [key, value] of Object.entries(configs).sort(([a], [b]) => (a < b ? -1 : 1)))
       records.push({ record: { $case: 'groupConfig', value: { group, key, value } } })
-  records.push(...pushRecords(image.pushes), ...nodeConfigRecords(image))
+  records.push(...webhookRecords(image.pushes), ...nodeConfigRecords(image))
   const { forgottenVersion, versions } = image.removedTopics
   const topics = [...versions].map(([name, removed]) => ({ name, version: removed }))
   return { version, records, removedTopics: { forgottenVersion, topics }, clusterConfigsVersion: image.clusterConfigsVersion || undefined }
@@ -38,13 +38,13 @@ export function imageFromSnapshot({
   return { ...image, version, removedTopics, clusterConfigsVersion }
 }
 
-/** What changed from one image to a later one of the same log, where a snapshot stands for the records in between. */
+/** Computes the delta between two images of the same log, for when a snapshot replaces the records in between. */
 export function compareImages(before: MetadataImage, after: MetadataImage): MetadataDelta {
   const isSame = (topic: TopicMetadata): boolean => before.topics.get(topic.name)?.topicId === topic.topicId
   const topics = [...after.topics.values()]
   const createdTopics = topics.filter((topic) => !isSame(topic))
   return {
-    // Topics that did not change are named as well: a follower finds nothing to do for them.
+    // Unchanged topics are included too, which is harmless for subscribers.
     changedTopics: topics,
     createdTopics,
     removedTopics: [...before.topics.values()].filter(({ name, topicId }) => after.topics.get(name)?.topicId !== topicId),
@@ -52,7 +52,7 @@ export function compareImages(before: MetadataImage, after: MetadataImage): Meta
     changedNodes: [...after.nodes.values()],
     removedNodes: [...before.nodes.keys()].filter((nodeId) => !after.nodes.has(nodeId)),
     changedAccess: compareAccess(before.access, after.access),
-    // Groups whose settings did not change are named as well.
+    // Groups with unchanged settings are included too.
     changedGroups: [...new Set([...before.groupConfigs.keys(), ...after.groupConfigs.keys()])],
   }
 }

@@ -1,10 +1,11 @@
 /**
- * Which rate limits the replication to a replica that is not in sync. Pure.
+ * Determines the replication throttle for a replica that is not in sync. Pure.
  *
  * There are two sources, and the lower rate applies:
- * - Kafka's settings: a rate per node and direction, for the replicas that a topic lists. They stay until somebody removes them.
- * - The throttle of a reassignment, or of the node that it drains or fills. It limits only the replicas being added, in both directions, and
- *   so ends with the reassignment.
+ *
+ * - Kafka's settings: a rate per node and direction, for the replicas that a topic lists. They apply until they are removed.
+ * - The throttle of a reassignment, or of the node being drained or filled. It limits only the replicas being added, in both directions,
+ *   and so ends with the reassignment.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { checkAllNodesSupport } from './feature-levels.ts'
@@ -21,13 +22,13 @@ export interface ReplicaLink {
   readonly followerId: number
 }
 
-/** In bytes per second, at one end of the link. Undefined: no limit. */
+/** The throttle at one end of the link, in bytes per second. Undefined means unlimited. */
 export function throttleRateOf(image: MetadataImage, link: ReplicaLink, direction: ThrottleDirection): number | undefined {
   const state = link.topic.partitions[link.partition]
   return lowest([configuredRate(image, link, direction), state && moveRate(image, state, link.followerId)])
 }
 
-/** The lowest rate that limits a replica which the reassignment has yet to copy. Undefined: no limit. */
+/** The lowest throttle among the replicas that the reassignment is still copying. Undefined means unlimited. */
 export function reassignmentRateOf(image: MetadataImage, topic: TopicMetadata, partition: number): number | undefined {
   const { addingReplicas, isr, leader: leaderId } = topic.partitions[partition] as PartitionMetadata
   const links = addingReplicas.filter((id) => !isr.includes(id)).map((followerId) => ({ topic, partition, leaderId, followerId }))
@@ -35,8 +36,8 @@ export function reassignmentRateOf(image: MetadataImage, topic: TopicMetadata, p
 }
 
 /**
- * The throttle to store for a request. `requested` undefined keeps `current`, and 0 removes it. Throws `UPGRADE_REQUIRED` while a node
- * would ignore the throttle.
+ * Returns the throttle to store for a request. An undefined `requested` keeps `current`, and 0 removes it. Throws `UPGRADE_REQUIRED` while
+ * a node would ignore the throttle.
  */
 export function nextMoveThrottle(image: MetadataImage, current: number | undefined, requested: number | undefined): number | undefined {
   if (requested === undefined) return current
@@ -63,7 +64,7 @@ function configuredRate(image: MetadataImage, link: ReplicaLink, direction: Thro
 
 type ThrottledReplicas = Readonly<Record<ThrottleDirection, ReadonlySet<string>>>
 
-/** A list can have an entry for every replica of a topic, and is consulted for every fetch. */
+/** Caches the parsed lists, which can have an entry for every replica of a topic and are consulted on every fetch. */
 const parsedLists = new WeakMap<TopicMetadata['configs'], ThrottledReplicas>()
 
 function listsOf({ configs }: TopicMetadata): ThrottledReplicas {

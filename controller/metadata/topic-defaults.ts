@@ -8,7 +8,7 @@ import { targetReplicas } from './lookup.ts'
 type Texts = Readonly<Record<string, string>>
 
 export const MIN_ISR_KEY = 'min.insync.replicas'
-/** With three replicas one may be lost while another is being repaired. */
+/** The standard replication factor. With three replicas, one may be lost while another is being repaired. */
 export const REPLICAS_USUAL = 3
 /** With three replicas, every acknowledged record is on at least two. */
 export const USUAL_MIN_ISR = 2
@@ -27,7 +27,7 @@ export function configLayers(clusterConfigs: Texts, topic: TopicMetadata): Confi
   return { own: topic.configs, cluster: inheritedConfigs(clusterConfigs, topic), builtIn: needsImplicitMinIsr(topic) ? IMPLICIT : {} }
 }
 
-/** The layers of a new topic, which this node may not know yet. */
+/** The layers of a new topic that may not be in this node's image yet. */
 export function plannedLayers(clusterConfigs: Texts, name: string, own: Texts, replicas: number): ConfigLayers {
   return { own, cluster: inheritedConfigs(clusterConfigs, { name, internal: false }), builtIn: builtInDefaults(replicas) }
 }
@@ -48,7 +48,9 @@ export function needsImplicitMinIsr({ configs, hasImplicitMinIsr = false, partit
   return partitions.every((state) => targetReplicas(state).length >= REPLICAS_USUAL)
 }
 
-/** The `configs` of a topic description. Clients have always found an implicit minimum there, so its effective value is included. */
+/**
+ * The `configs` of a topic description. For compatibility with existing clients, it includes the effective value of an implicit minimum.
+ */
 export function listedConfigs({ configs, config, hasImplicitMinIsr }: TopicMetadata): Record<string, string> {
   return { ...configs, ...(hasImplicitMinIsr && { [MIN_ISR_KEY]: String(config.minInsyncReplicas) }) }
 }

@@ -1,4 +1,4 @@
-/** A topic while records are applied to it. Copies its partitions once and parses its settings once, however many records there are. */
+/** A copy-on-write draft of a topic. It copies the partitions and parses the settings at most once, regardless of the number of records. */
 import type { PartitionRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { DEFAULT_TOPIC_CONFIG } from '../../protocol/topic-config.ts'
 import { invariant } from '../../runtime/invariant.ts'
@@ -37,13 +37,13 @@ export class TopicDraft {
     return this.#base.topicId
   }
 
-  /** `version`: of the image with the record applied. */
+  /** `version` is the image version with the record applied. */
   setPartition(record: PartitionRecord, version: number): void {
     this.#partitions ??= [...this.#base.partitions]
     const { partition } = record
     if (partition === this.#partitions.length) this.#changed(version)
     const where = `partition ${partition} of ${this.name}`
-    invariant(partition >= 0 && partition <= this.#partitions.length, `${where}: partitions are made in order`)
+    invariant(partition >= 0 && partition <= this.#partitions.length, `${where}: partitions are created in order`)
     checkPartition(record, this.#partitions[partition], where)
     const { topicId: _topicId, partition: _partition, ...state } = record
     this.#partitions[partition] = { ...state, changedVersion: Math.max(record.changedVersion ?? 0, version) }
@@ -63,7 +63,7 @@ export class TopicDraft {
     this.#hasImplicitMinIsr = true
   }
 
-  /** `hasNewDefaults`: the settings must be resolved even if they did not change. Throws `INVALID_CONFIG` for an unknown setting. */
+  /** `hasNewDefaults` forces the settings to be resolved again. Throws `INVALID_CONFIG` for an unknown setting. */
   finish(clusterConfigs: Readonly<Record<string, string>>, hasNewDefaults: boolean): TopicMetadata {
     const topic = {
       ...this.#base,
@@ -75,7 +75,7 @@ export class TopicDraft {
     return this.#configs === undefined && !hasNewDefaults ? topic : { ...topic, config: effectiveConfig(clusterConfigs, topic) }
   }
 
-  /** Never goes back: a snapshot has the topic with its version first, then its settings and partitions. */
+  /** Never lowers the version, because a snapshot lists the topic with its real version before its settings and partitions. */
   #changed(version: number): void {
     this.#changedVersion = Math.max(this.#changedVersion, version)
   }
@@ -88,9 +88,9 @@ function checkPartition(record: PartitionRecord, before: PartitionMetadata | und
   invariant(new Set(isr).size === isr.length, `${where} has each replica in the ISR once`)
   invariant(
     isr.every((nodeId) => replicas.includes(nodeId)),
-    `${where}: the ISR are replicas`,
+    `${where}: the ISR is a subset of the replicas`,
   )
   invariant(leader === -1 || replicas.includes(leader), `${where}: the leader is a replica`)
-  invariant(leaderEpoch >= (before?.leaderEpoch ?? 0), `${where}: leader epochs do not go back`)
-  invariant(partitionEpoch > (before?.partitionEpoch ?? -1), `${where}: every change has a partition epoch of its own`)
+  invariant(leaderEpoch >= (before?.leaderEpoch ?? 0), `${where}: the leader epoch does not decrease`)
+  invariant(partitionEpoch > (before?.partitionEpoch ?? -1), `${where}: every change increases the partition epoch`)
 }

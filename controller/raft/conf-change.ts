@@ -1,11 +1,8 @@
-/**
- * Changes of the voters and learners. They come one at a time, so that a majority before a change and a majority after it always have a
- * node in common.
- */
+/** Membership changes. Only one member changes at a time, so that the majorities before and after a change always overlap. */
 import { invariant } from './invariant.ts'
 import type { ConfChange, ConfState } from './messages.ts'
 
-/** The members after `change`. */
+/** Returns the membership after `change`. */
 export function changeMembers({ voters, learners }: ConfState, { type, nodeId }: ConfChange): ConfState {
   const otherVoters = voters.filter((id) => id !== nodeId)
   const otherLearners = learners.filter((id) => id !== nodeId)
@@ -19,7 +16,7 @@ export function changeMembers({ voters, learners }: ConfState, { type, nodeId }:
   }
 }
 
-/** Whether a voter is left after `change`. */
+/** Whether at least one voter remains after `change`. */
 export function keepsVoters({ voters }: ConfState, { type, nodeId }: ConfChange): boolean {
   return type === 'addVoter' || voters.some((id) => id !== nodeId)
 }

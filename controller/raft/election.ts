@@ -1,4 +1,4 @@
-/** How nodes give votes and count them. */
+/** Grants and counts votes. */
 import { campaign } from './campaign.ts'
 import { stepFollower } from './follower.ts'
 import { becomeLeading } from './leader.ts'
@@ -7,9 +7,9 @@ import { voteResult } from './quorum.ts'
 import type { Raft } from './raft.ts'
 
 export function stepVoteRequest(raft: Raft, { type, from, term, index, logTerm }: Message): void {
-  const isFree = raft.vote === from || (raft.vote === NO_NODE && raft.leader === NO_NODE) || (type === 'preVote' && term > raft.term)
-  // A learner votes too: an entry that it has not seen yet may have made it a voter.
-  if (!isFree || !raft.log.isUpToDate(index, logTerm)) {
+  const canVote = raft.vote === from || (raft.vote === NO_NODE && raft.leader === NO_NODE) || (type === 'preVote' && term > raft.term)
+  // A learner also votes, because an entry that it has not received yet may have promoted it.
+  if (!canVote || !raft.log.isUpToDate(index, logTerm)) {
     raft.send({ type: `${type === 'vote' ? 'vote' : 'preVote'}Response`, to: from, reject: true })
     return
   }
@@ -36,7 +36,7 @@ export function stepCandidate(raft: Raft, message: Message): void {
       if (raft.role === 'candidate') countVote(raft, from, !reject)
       return
     case 'preVoteResponse':
-      // A pre-vote that was granted carries the term that would begin.
+      // A granted pre-vote carries the proposed term.
       if (raft.role === 'preCandidate' && (reject || term === raft.term + 1)) countVote(raft, from, !reject)
       return
     default:

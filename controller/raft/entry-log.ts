@@ -1,5 +1,5 @@
 /**
- * The log as the core sees it: what is durable (`storage`) and what is not yet (`unstable`) as one sequence.
+ * The core's view of the Raft log: the durable entries (`storage`) followed by those not yet durable (`unstable`).
  *
  * ```
  * applied <= committed <= last      committed entries are never replaced
@@ -47,7 +47,7 @@ export class EntryLog {
     return this.unstable.offset - 1
   }
 
-  /** Undefined: the entry is beyond the end, or compacted. */
+  /** Returns undefined if the entry is compacted or beyond the end of the log. */
   term(index: number): number | undefined {
     if (index < this.firstIndex - 1 || index > this.lastIndex) return undefined
     return this.unstable.term(index) ?? this.#storage.term(index)
@@ -58,8 +58,8 @@ export class EntryLog {
   }
 
   /**
-   * Takes entries from a leader, which follow on the entry `prevIndex` of term `prevTerm`, and adds those that are new. Returns the index
-   * of the last one. Undefined: the log does not have the entry before them.
+   * Appends the new entries from a leader's append, which follow the entry (`prevIndex`, `prevTerm`). Returns the index of the append's
+   * last entry, or undefined if the log does not contain the preceding entry.
    */
   acceptAppend(prevIndex: number, prevTerm: number, entries: readonly Entry[], commit: number): number | undefined {
     if (this.term(prevIndex) !== prevTerm) return undefined
@@ -76,13 +76,13 @@ export class EntryLog {
   append(entries: readonly Entry[]): void {
     const [first] = entries
     if (first === undefined) return
-    invariant(first.index > this.committed, `entry ${first.index} is behind the committed ones`)
+    invariant(first.index > this.committed, `entry ${first.index} comes after the committed entries`)
     this.unstable.append(entries)
   }
 
   /**
-   * The last entry at or below `index` whose term is not above `term`. The logs of two nodes may agree up to there. Its term is 0 when it
-   * is compacted.
+   * Finds the last entry at or below `index` whose term is at most `term`, which is the highest point at which two logs can match. The
+   * returned term is 0 if that entry is compacted.
    */
   findConflictByTerm(index: number, term: number): { readonly index: number; readonly term: number } {
     for (let at = Math.min(index, this.lastIndex); at > 0; at--) {
@@ -95,7 +95,7 @@ export class EntryLog {
 
   commitTo(index: number): void {
     if (index <= this.committed) return
-    invariant(index <= this.lastIndex, `what is committed, up to ${index}, is in the log, which ends at ${this.lastIndex}`)
+    invariant(index <= this.lastIndex, `the commit index ${index} is within the log, which ends at ${this.lastIndex}`)
     this.committed = index
   }
 
@@ -114,24 +114,24 @@ export class EntryLog {
     return this.unstable.snapshot ?? this.#storage.snapshot()
   }
 
-  /** The entries in `[from, to)`, or as many of the first ones as fit. All of them must be in the log. */
+  /** Returns the entries in `[from, to)`, limited to `maxBytes`. The whole range must be in the log. */
   slice(from: number, to: number, maxBytes: number): readonly Entry[] {
     if (from >= to) return []
     invariant(from >= this.firstIndex && to <= this.lastIndex + 1, `entries ${from} to ${to} are in the log`)
     const { offset, entries } = this.unstable
     const stable = from < offset ? this.#storage.entries(from, Math.min(to, offset), maxBytes) : []
-    // The storage returned fewer entries than were asked for. To continue with the unstable part would leave a gap.
+    // The storage hit the size limit. Continuing with the unstable entries would leave a gap.
     if (from < offset && stable.length < Math.min(to, offset) - from) return stable
     const rest = entries.slice(Math.max(from, offset) - offset, Math.max(to, offset) - offset)
     return limitBytes([...stable, ...rest], maxBytes)
   }
 
-  /** Undefined: entry `from - 1` or `from` is compacted. */
+  /** Returns undefined if entry `from` is compacted. */
   entriesFrom(from: number, maxBytes: number): readonly Entry[] | undefined {
     return from < this.firstIndex ? undefined : this.slice(from, this.lastIndex + 1, maxBytes)
   }
 
-  /** Entries that are committed and not applied. There are none while a snapshot waits to be installed. */
+  /** Returns the committed entries that have not been applied, or none while a snapshot is waiting to be installed. */
   nextCommitted(maxBytes: number): readonly Entry[] {
     if (this.unstable.snapshot !== undefined) return []
     return this.slice(Math.max(this.applied + 1, this.firstIndex), this.committed + 1, maxBytes)

@@ -1,6 +1,6 @@
 /**
- * What a follower does: it takes entries, heartbeats and snapshots from its leader. It drops messages that only a leader can answer,
- * because their senders ask again.
+ * The follower role: handles appends, heartbeats and snapshots from the leader. Messages that only a leader can handle are dropped, and
+ * their senders retry.
  */
 import { hup } from './campaign.ts'
 import type { Message } from './messages.ts'
@@ -10,22 +10,21 @@ import type { Raft } from './raft.ts'
 export function stepFollower(raft: Raft, message: Message): void {
   switch (message.type) {
     case 'append':
-      hearLeader(raft, message.from)
-      takeEntries(raft, message)
+      recordLeaderContact(raft, message.from)
+      handleAppend(raft, message)
       return
     case 'heartbeat':
-      hearLeader(raft, message.from)
-      // The leader never commits more here than this node has acknowledged. If the log ends before that, the node has lost entries that
-      // were durable.
+      recordLeaderContact(raft, message.from)
+      // A heartbeat commits only entries that this node has acknowledged. If the log is shorter, the node has lost durable entries.
       raft.log.commitTo(message.commit)
       raft.send({ type: 'heartbeatResponse', to: message.from, context: message.context })
       return
     case 'snapshot':
-      hearLeader(raft, message.from)
-      takeSnapshot(raft, message)
+      recordLeaderContact(raft, message.from)
+      handleSnapshot(raft, message)
       return
     case 'timeoutNow':
-      // No pre-vote is needed: the leader has seen that this node is up to date.
+      // Skip the pre-vote, because the leader has verified that this node is up to date.
       hup(raft, true)
       return
     case 'readIndexResponse':
@@ -36,15 +35,15 @@ export function stepFollower(raft: Raft, message: Message): void {
   }
 }
 
-function hearLeader(raft: Raft, leader: number): void {
+function recordLeaderContact(raft: Raft, leader: number): void {
   raft.electionElapsed = 0
   raft.leader = leader
 }
 
-function takeEntries(raft: Raft, { from, index, logTerm, entries, commit }: Message): void {
+function handleAppend(raft: Raft, { from, index, logTerm, entries, commit }: Message): void {
   const { log } = raft
   if (index < log.committed) {
-    // An old append. Its entries are committed already.
+    // A stale append. Report the commit index, so that the leader continues from there.
     raft.send({ type: 'appendResponse', to: from, index: log.committed })
     return
   }
@@ -54,23 +53,23 @@ function takeEntries(raft: Raft, { from, index, logTerm, entries, commit }: Mess
     raft.send({ type: 'appendResponse', to: from, index: last })
     return
   }
-  // Where the logs may agree. Terms above the leader's are skipped as a whole, which saves many attempts.
+  // Hint at the last index where the logs can match. Skipping all entries with a term above the leader's saves many round trips.
   const hint = log.findConflictByTerm(Math.min(index, log.lastIndex), logTerm)
   raft.send({ type: 'appendResponse', to: from, index, reject: true, rejectHint: hint.index, logTerm: hint.term })
 }
 
-function takeSnapshot(raft: Raft, { from, snapshot }: Message): void {
-  const isTaken = snapshot !== undefined && restore(raft, snapshot)
-  raft.send({ type: 'appendResponse', to: from, index: isTaken ? raft.log.lastIndex : raft.log.committed })
+function handleSnapshot(raft: Raft, { from, snapshot }: Message): void {
+  const isRestored = snapshot !== undefined && restore(raft, snapshot)
+  raft.send({ type: 'appendResponse', to: from, index: isRestored ? raft.log.lastIndex : raft.log.committed })
 }
 
-/** Returns false when the snapshot is older than the log, or is not for this node. */
+/** Installs a snapshot. Returns false if the log already covers it, or if it does not list this node as a member. */
 export function restore(raft: Raft, snapshot: NonNullable<Message['snapshot']>): boolean {
   const { index, term, confState } = snapshot.meta
   const { log } = raft
   if (index <= log.committed || !isMember(confState, raft.id)) return false
   if (log.term(index) === term) {
-    // The log has the entries of the snapshot already.
+    // The log already contains the snapshot's entries.
     log.commitTo(index)
     return false
   }

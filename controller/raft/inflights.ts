@@ -1,8 +1,8 @@
-/** The appends that are under way to one follower. Their number and size are limited, and the answers of the follower make room again. */
+/** The window of unacknowledged appends to one follower, limited by count and size. */
 export class Inflights {
   readonly #maxCount: number
   readonly #maxBytes: number
-  /** In the order in which they were sent. `index` is the last entry of an append. */
+  /** In send order. `index` is the last entry of the append. */
   #sent: { readonly index: number; readonly bytes: number }[] = []
   #bytes = 0
 
@@ -15,7 +15,7 @@ export class Inflights {
     return this.#sent.length
   }
 
-  /** One append may be larger than the limit. Otherwise a large entry could never be sent. */
+  /** The last append may exceed the size limit. Otherwise a large entry could never be sent. */
   get isFull(): boolean {
     return this.#sent.length >= this.#maxCount || this.#bytes >= this.#maxBytes
   }
@@ -25,7 +25,7 @@ export class Inflights {
     this.#bytes += bytes
   }
 
-  /** The follower has everything up to `index`. */
+  /** Frees the appends acknowledged up to `index`. */
   freeUpTo(index: number): void {
     let count = 0
     while (count < this.#sent.length && (this.#sent[count]?.index ?? 0) <= index) this.#bytes -= this.#sent[count++]?.bytes ?? 0

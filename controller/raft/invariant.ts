@@ -1,4 +1,4 @@
-/** A bug in this code, or in the code that drives it. The process must end, because going on could lose committed entries. */
+/** Indicates a bug in the core or its driver. The process must exit, because continuing could lose committed entries. */
 export class RaftInvariantError extends Error {
   override readonly name = 'RaftInvariantError'
 }

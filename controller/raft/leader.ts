@@ -1,7 +1,4 @@
-/**
- * What a leader does: it replicates and commits entries, answers reads, checks that a majority still follows it, and hands over its
- * leadership.
- */
+/** The leader role: replicates and commits entries, serves reads, checks that a majority is still active, and transfers leadership. */
 import { type Entry, entryBytes, type Message, NO_NODE, payloadBytes } from './messages.ts'
 import type { Progress } from './progress.ts'
 import { committedIndex, majority } from './quorum.ts'
@@ -9,7 +6,7 @@ import type { Raft } from './raft.ts'
 
 const NO_DATA = new Uint8Array(0)
 
-/** A candidate has won. It begins its term with an empty entry, because a leader may count replicas only of entries of its own term. */
+/** Makes a winning candidate the leader. It appends an empty entry, because a leader can commit only entries of its own term directly. */
 export function becomeLeading(raft: Raft): void {
   raft.becomeLeader()
   appendEntry(raft, { index: 0, term: 0, type: 'normal', data: NO_DATA })
@@ -22,7 +19,7 @@ export function tickLeader(raft: Raft): void {
   if (raft.electionElapsed >= raft.config.electionTicks) {
     raft.electionElapsed = 0
     if (raft.config.checkQuorum) checkQuorum(raft)
-    // The handover took too long, so this node stays the leader.
+    // Abort any leadership transfer that has not finished within an election timeout.
     raft.transferee = NO_NODE
   }
   if (raft.role === 'leader' && raft.heartbeatElapsed >= raft.config.heartbeatTicks) {
@@ -38,13 +35,13 @@ export function stepLeader(raft: Raft, message: Message): void {
     case 'appendResponse':
       progress.isRecentlyActive = true
       if (message.reject) retryAppend(raft, progress, message)
-      else accepted(raft, progress, message)
+      else handleAppendAccepted(raft, progress, message)
       return
     case 'heartbeatResponse':
-      hearFollower(raft, progress, message)
+      handleHeartbeatResponse(raft, progress, message)
       return
     case 'transferLeader':
-      // `index` is the node that is to lead. A follower passes on such a request.
+      // `index` holds the target's node id, because a follower may have forwarded the request.
       transfer(raft, message.index)
       return
     case 'readIndex':
@@ -55,17 +52,17 @@ export function stepLeader(raft: Raft, message: Message): void {
   }
 }
 
-/** Appends an entry, and sets its index and term. Returns false when too many bytes are proposed and not applied yet. */
+/** Appends an entry, assigning its index and term. Returns false if that would exceed `maxUncommittedBytes`. */
 export function appendEntry(raft: Raft, entry: Entry): boolean {
   const bytes = payloadBytes(entry)
-  // A single proposal is always accepted, however large. So are entries without content, such as the first one of a leader.
+  // The first pending proposal is accepted at any size, and empty entries are always accepted.
   if (bytes > 0 && raft.uncommittedBytes > 0 && raft.uncommittedBytes + bytes > raft.config.maxUncommittedBytes) return false
   raft.uncommittedBytes += bytes
   const index = raft.log.lastIndex + 1
   raft.log.append([{ ...entry, index, term: raft.term }])
   raft.trace('append', index)
-  // The leader's own acknowledgement counts once the entry is durable. It carries the term, so that it means nothing if the entry is
-  // replaced meanwhile.
+  // The leader acknowledges its own entry once it is durable. The message carries the term, so it is ignored if the entry has been
+  // replaced.
   raft.send({ type: 'appendResponse', to: raft.id, index })
   return true
 }
@@ -77,12 +74,12 @@ export function broadcastAppend(raft: Raft): void {
 export function broadcastHeartbeat(raft: Raft): void {
   const context = raft.reads.lastRound
   for (const id of raft.others) {
-    // Never more than the follower is known to have: behind that, its log may have other entries.
+    // Cap the commit index at the follower's match index, because its log may diverge after that.
     raft.send({ type: 'heartbeat', to: id, commit: Math.min(raft.progressOf(id).match, raft.log.committed), context })
   }
 }
 
-/** Sends the entries that the follower lacks, unless it has to wait. Returns whether anything was sent. */
+/** Sends the entries that the follower lacks, unless replication to it is paused. Returns whether anything was sent. */
 export function sendAppend(raft: Raft, to: number, mayBeEmpty: boolean): boolean {
   const progress = raft.progressOf(to)
   if (progress.isPaused) return false
@@ -96,7 +93,10 @@ export function sendAppend(raft: Raft, to: number, mayBeEmpty: boolean): boolean
   return true
 }
 
-/** Commits the entries that a majority has, if the last of them is of this term. An entry of an earlier term could still be replaced. */
+/**
+ * Advances the commit index to the highest entry on a majority, if that entry is from the current term. An entry from an earlier term could
+ * still be replaced.
+ */
 export function maybeCommit(raft: Raft): boolean {
   const index = committedIndex(raft.members.voters.map((id) => raft.progressOf(id).match))
   if (index <= raft.log.committed || raft.log.term(index) !== raft.term) return false
@@ -105,7 +105,7 @@ export function maybeCommit(raft: Raft): boolean {
   return true
 }
 
-/** True once the leader has committed an entry of its own term. Only then does it know everything that was committed before. */
+/** Whether the leader has committed an entry in its term. Only then does its commit index cover everything committed earlier. */
 export function hasCommittedInTerm(raft: Raft): boolean {
   return raft.log.term(raft.log.committed) === raft.term
 }
@@ -113,7 +113,7 @@ export function hasCommittedInTerm(raft: Raft): boolean {
 export function transfer(raft: Raft, to: number): void {
   if (to === raft.transferee || !raft.members.voters.includes(to)) return
   if (to === raft.id) {
-    // This node is asked to lead, and does. So a handover under way ends.
+    // A transfer to the current leader cancels any transfer in progress.
     raft.transferee = NO_NODE
     return
   }
@@ -123,12 +123,12 @@ export function transfer(raft: Raft, to: number): void {
   else sendAppend(raft, to, true)
 }
 
-/** Returns false when the read cannot be answered: too many reads wait, or this leader does not know yet what is committed. */
+/** Starts a linearizable read. Returns false if too many reads are pending or the leader has not committed an entry in its term. */
 export function read(raft: Raft, from: number, context: string): boolean {
   if (!hasCommittedInTerm(raft) || raft.reads.isFull) return false
   const request = { from, context, index: raft.log.committed }
   if (raft.members.voters.length === 1 && raft.members.voters[0] === raft.id) {
-    answerRead(raft, request)
+    completeRead(raft, request)
     return true
   }
   raft.reads.add(request, raft.id)
@@ -145,41 +145,41 @@ function sendSnapshot(raft: Raft, to: number, progress: Progress): boolean {
 }
 
 function retryAppend(raft: Raft, progress: Progress, { from, index, rejectHint, logTerm }: Message): void {
-  // Skips all terms of this log that are above the term of the follower there.
+  // Skip all local entries whose term is above the follower's term at the hint.
   const hint = logTerm > 0 ? raft.log.findConflictByTerm(rejectHint, logTerm).index : rejectHint
-  if (!progress.refuse(index, hint)) return
+  if (!progress.handleRejection(index, hint)) return
   if (progress.state === 'replicate') progress.becomeProbe()
   sendAppend(raft, from, true)
 }
 
-function accepted(raft: Raft, progress: Progress, { from, index }: Message): void {
+function handleAppendAccepted(raft: Raft, progress: Progress, { from, index }: Message): void {
   const wasPaused = progress.isPaused
-  const isNews = progress.update(Math.min(index, raft.log.lastIndex))
-  if (!isNews && !(progress.state === 'probe' && progress.match === index)) return
+  const hasAdvanced = progress.update(Math.min(index, raft.log.lastIndex))
+  if (!hasAdvanced && !(progress.state === 'probe' && progress.match === index)) return
   if (progress.state === 'probe') progress.becomeReplicate()
   else if (progress.state === 'replicate') progress.inflights.freeUpTo(index)
-  // The follower now continues where this log begins, or later. Whether it got there by the snapshot does not matter.
+  // The follower has caught up to the start of this log, whether through the snapshot or not.
   else if (progress.match + 1 >= raft.log.firstIndex) progress.becomeReplicate()
   if (maybeCommit(raft)) broadcastAppend(raft)
   else if (wasPaused && from !== raft.id) sendAppend(raft, from, true)
   if (from === raft.id) return
   while (sendAppend(raft, from, false)) {
-    // As much as the window takes.
+    // Keep sending until the window is full or no entries remain.
   }
   if (from === raft.transferee && progress.match === raft.log.lastIndex) raft.send({ type: 'timeoutNow', to: from })
 }
 
-function hearFollower(raft: Raft, progress: Progress, { from, context }: Message): void {
+function handleHeartbeatResponse(raft: Raft, progress: Progress, { from, context }: Message): void {
   progress.isRecentlyActive = true
   progress.isFlowPaused = false
-  // If an answer was lost, the window would stay full for ever. So each answer to a heartbeat makes room for one append.
+  // Lost responses could leave the window full forever, so each heartbeat response frees one slot.
   if (progress.state === 'replicate' && progress.inflights.isFull) progress.inflights.freeFirst()
   if (progress.match < raft.log.lastIndex || progress.state === 'probe') sendAppend(raft, from, true)
   if (context === '') return
-  for (const request of raft.reads.acknowledge(from, context, raft.members.voters)) answerRead(raft, request)
+  for (const request of raft.reads.acknowledge(from, context, raft.members.voters)) completeRead(raft, request)
 }
 
-function answerRead(raft: Raft, { from, index, context }: { from: number; index: number; context: string }): void {
+function completeRead(raft: Raft, { from, index, context }: { from: number; index: number; context: string }): void {
   if (from === raft.id) raft.readStates.push({ index, context })
   else raft.send({ type: 'readIndexResponse', to: from, index, context })
 }

@@ -1,28 +1,27 @@
 /**
- * The data of the core: entries, states, snapshots, and the messages between nodes. Plain values, which nobody changes after they were
- * made.
+ * The core's data types: entries, states, snapshots and messages. All are immutable plain values.
  *
- * Indexes and terms are integers from 1 to 2^53 - 1. 0 means "before the first". Node ids begin at 1.
+ * Indexes and terms are integers from 1 to 2^53 - 1, and 0 means "before the first". Node ids start at 1.
  */
 
 export const NO_NODE = 0
 
-/** A change of one member. The core does not look at `context`. */
+/** A change of one member. `context` is opaque to the core. */
 export interface ConfChange {
   readonly type: 'addVoter' | 'addLearner' | 'remove'
   readonly nodeId: number
   readonly context: Uint8Array
 }
 
-/** A new leader begins its term with an entry without data. */
+/** A new leader starts its term with an entry that has empty `data`. */
 export type Entry =
   | { readonly index: number; readonly term: number; readonly type: 'normal'; readonly data: Uint8Array }
   | { readonly index: number; readonly term: number; readonly type: 'confChange'; readonly change: ConfChange }
 
-/** What a node must never forget, and therefore has on disk. */
+/** The state that a node persists across restarts. */
 export interface HardState {
   readonly term: number
-  /** The node that got this node's vote in `term`. */
+  /** The candidate that this node voted for in `term`. */
   readonly vote: number
   readonly commit: number
 }
@@ -66,24 +65,27 @@ export interface Message {
   readonly from: number
   readonly to: number
   readonly term: number
-  /** vote: term of the sender's last entry. append: term of the entry before `entries`. appendResponse, refused: term at `rejectHint`. */
+  /**
+   * vote: the term of the sender's last entry. append: the term of the entry before `entries`. Rejecting appendResponse: the term at
+   * `rejectHint`.
+   */
   readonly logTerm: number
-  /** vote: the sender's last entry. append: the entry before `entries`. appendResponse: the last entry accepted, or the one refused. */
+  /** vote: the sender's last index. append: the index before `entries`. appendResponse: the last accepted index, or the rejected one. */
   readonly index: number
   readonly commit: number
   readonly entries: readonly Entry[]
   readonly reject: boolean
-  /** appendResponse, refused: where the follower's log may agree with the leader's. */
+  /** In a rejecting appendResponse, the highest index at which the follower's log may match the leader's. */
   readonly rejectHint: number
   readonly snapshot: Snapshot | undefined
   /**
-   * vote, preVote: `TRANSFER` when the leader itself asked for the election. heartbeat and its answer: the round of reads that it confirms.
-   * readIndex and its answer: the name of the read.
+   * vote and preVote: `TRANSFER` for a leadership transfer. heartbeat and its response: the read round being confirmed. readIndex and its
+   * response: the id of the read.
    */
   readonly context: string
 }
 
-/** The context of votes in an election that the leader asked for. Such votes are given although there is a leader. */
+/** The context of vote requests during a leadership transfer. Voters handle them even though they have an active leader. */
 export const TRANSFER = 'transfer'
 
 const BLANK = {
@@ -98,24 +100,23 @@ const BLANK = {
   context: '',
 } as const
 
-/** A message with these fields. All others are unused. */
+/** Creates a message, with defaults for all omitted fields. */
 export function makeMessage(fields: Pick<Message, 'type' | 'from' | 'to'> & Partial<Message>): Message {
   return { ...BLANK, ...fields }
 }
 
-/** How many bytes an entry counts for in limits. */
+/** An entry's size for the purpose of limits. */
 export function entryBytes(entry: Entry): number {
   return ENTRY_OVERHEAD_BYTES + payloadBytes(entry)
 }
 
-/** How many bytes of an entry were proposed. */
 export function payloadBytes(entry: Entry): number {
   return entry.type === 'normal' ? entry.data.length : entry.change.context.length
 }
 
 const ENTRY_OVERHEAD_BYTES = 16
 
-/** The first entries that fit into `maxBytes`, and at least one. */
+/** Returns the longest prefix that fits in `maxBytes`, but at least one entry. */
 export function limitBytes(entries: readonly Entry[], maxBytes: number): readonly Entry[] {
   let bytes = 0
   for (const [count, entry] of entries.entries()) {

@@ -1,13 +1,14 @@
 /**
- * How far a follower is, as its leader knows it.
+ * The leader's record of one follower's replication progress.
  *
  * ```
- * probe ──accepted──> replicate        one append at a time until it is known where the logs agree, then a stream of them
- *   ^  <──refused────   │
- *   │                   │ what it needs is compacted
+ * probe ──accepted──> replicate        probe sends one append at a time until the logs match; replicate pipelines them
+ *   ^  <──rejected───   │
+ *   │                   │ the next entry is compacted
  *   └──── snapshot <────┘
  * ```
- * `match < next`: everything up to `match` is durable there; `next` goes out next.
+ *
+ * Entries up to `match` are durable on the follower, and `next` is the next entry to send. `match < next`.
  */
 import { Inflights } from './inflights.ts'
 
@@ -17,13 +18,13 @@ export class Progress {
   match: number
   next: number
   state: ProgressState = 'probe'
-  /** The index of the snapshot under way, in state `snapshot`. */
+  /** The index of the snapshot being sent, in state `snapshot`. */
   pendingSnapshot = 0
-  /** The follower was heard since the leader last checked that a majority follows it. */
+  /** Whether the follower has responded since the leader's last quorum check. */
   isRecentlyActive = false
   /** The value of `isRecentlyActive` at that last check. */
   wasRecentlyActive = false
-  /** Nothing more is sent until the follower answers an append or a heartbeat: a probe is under way, or the window is full. */
+  /** Set while a probe is outstanding or the window is full. Cleared when the follower responds to an append or a heartbeat. */
   isFlowPaused = false
   readonly isLearner: boolean
   readonly inflights: Inflights
@@ -56,7 +57,7 @@ export class Progress {
     this.next = index + 1
   }
 
-  /** An append with `count` entries was sent. */
+  /** Records that an append with `count` entries was sent. */
   sent(count: number, bytes: number): void {
     if (this.state === 'probe') {
       this.isFlowPaused = true
@@ -69,7 +70,7 @@ export class Progress {
     this.isFlowPaused = this.inflights.isFull
   }
 
-  /** The follower has everything up to `index`. Returns false when the leader knew that. */
+  /** Records an acknowledgement up to `index`. Returns false if it does not advance `match`. */
   update(index: number): boolean {
     this.next = Math.max(this.next, index + 1)
     if (index <= this.match) return false
@@ -79,18 +80,18 @@ export class Progress {
   }
 
   /**
-   * The follower has refused the append behind entry `refused`, and proposes to continue behind `hint`. Returns false when the refusal is
-   * out of date. `next` never goes below `match`.
+   * Handles a rejection of the append after entry `rejected`, where `hint` is the follower's suggested match index. Returns false if the
+   * rejection is stale. `next` never drops below `match`.
    */
-  refuse(refused: number, hint: number): boolean {
+  handleRejection(rejected: number, hint: number): boolean {
     if (this.state === 'replicate') {
-      if (refused <= this.match) return false
+      if (rejected <= this.match) return false
       this.next = this.match + 1
       return true
     }
-    // Only the probe behind entry `next - 1` is under way. Any other refusal is an old one.
-    if (this.next - 1 !== refused) return false
-    this.next = Math.max(Math.min(refused, hint + 1), this.match + 1)
+    // Only the probe after entry `next - 1` is outstanding, so any other rejection is stale.
+    if (this.next - 1 !== rejected) return false
+    this.next = Math.max(Math.min(rejected, hint + 1), this.match + 1)
     this.isFlowPaused = false
     return true
   }

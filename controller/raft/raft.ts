@@ -1,15 +1,16 @@
 /**
- * The state of one node and how its role changes. What it does in each role is in `step.ts`, `campaign.ts`, `election.ts`,
- * `leader.ts` and `follower.ts`.
+ * One node's Raft state and role transitions. The behaviour of each role is in `step.ts`, `campaign.ts`, `election.ts`, `leader.ts` and
+ * `follower.ts`.
  *
  * ```
- *             timeout             majority would vote          majority votes
+ *             timeout             wins pre-vote                wins vote
  *  follower ──────────> preCandidate ──────────────> candidate ──────────────> leader
  *     ^                     │                            │                        │
- *     └──── a leader of this term, a higher term, or a majority refuses ──────────┘  or no majority is heard of
+ *     └──── a leader in this term, a higher term, or a lost vote ─────────────────┘  or a failed quorum check
  * ```
- * Time is counted in ticks; randomness is an argument. Nothing here waits, and nothing is sent: messages are
- * collected until `RawNode.ready` hands them out.
+ *
+ * Time is measured in ticks, and randomness is injected. The core never blocks or sends: outgoing messages accumulate until `RawNode.ready`
+ * returns them.
  */
 import { EntryLog } from './entry-log.ts'
 import { Inflights } from './inflights.ts'
@@ -22,31 +23,31 @@ import type { RaftStorage } from './storage.ts'
 
 export type Role = 'follower' | 'preCandidate' | 'candidate' | 'leader'
 
-/** A change of state, for whoever traces or checks the core. */
+/** A state change, reported for tracing and invariant checks. */
 export interface RaftEvent {
   readonly kind: 'role' | 'term' | 'vote' | 'commit' | 'append' | 'members' | 'snapshot'
   readonly id: number
   readonly term: number
   readonly role: Role
-  /** `vote`: the node that got the vote. `commit`, `append`, `snapshot`: the index. Other kinds: the leader. */
+  /** For `vote`, the candidate voted for. For `commit`, `append` and `snapshot`, the index. Otherwise the leader. */
   readonly value: number
 }
 
 export interface RaftConfig {
   readonly id: number
-  /** A node that hears no leader for this many ticks, or by chance up to twice as many, asks for votes. */
+  /** A node campaigns after a random timeout of one to two times this many ticks without leader contact. */
   readonly electionTicks: number
   readonly heartbeatTicks: number
   readonly storage: RaftStorage
   /** The index of the last entry that the state machine has applied. */
   readonly applied: number
-  /** The most bytes of entries in one append. */
+  /** Maximum size of the entries in one append. */
   readonly maxMessageBytes: number
-  /** The most bytes of entries that one `Ready` hands out to be applied. */
+  /** Maximum size of the committed entries in one `Ready`. */
   readonly maxCommittedBytes: number
-  /** The most bytes that may be proposed and not applied yet. */
+  /** Maximum size of the entries that are proposed but not yet applied. */
   readonly maxUncommittedBytes: number
-  /** The most appends that may be under way to one follower. */
+  /** Maximum number of unacknowledged appends per follower. */
   readonly maxInflightMessages: number
   readonly maxInflightBytes: number
   readonly preVote: boolean
@@ -70,24 +71,23 @@ export class Raft {
   role: Role = 'follower'
   leader: number = NO_NODE
   members: ConfState
-  /** How far each member is, this node included. Only meaningful while this node leads. */
+  /** The replication progress of each member, including this node. Meaningful only on the leader. */
   progress = new Map<number, Progress>()
-  /** The votes in the election under way. */
+  /** The votes received in the current election. */
   votes = new Map<number, boolean>()
   readonly reads = new ReadRequests()
   readStates: ReadState[] = []
-  /** Messages that may be sent at once. */
+  /** Messages that may be sent immediately. */
   messages: Message[] = []
   /**
-   * Messages that promise something, and may be sent only when that is durable. Those to this node itself are its own vote and
-   * acknowledgements.
+   * Messages that may be sent only after the state they report is durable. This includes the node's vote and acknowledgements to itself.
    */
   messagesAfterPersist: Message[] = []
   /** Bytes that were proposed in this term and are not applied yet. */
   uncommittedBytes = 0
-  /** Until the entry with this index is applied, no other change of the members may be proposed. */
+  /** No other membership change may be proposed until this index is applied. */
   pendingChangeIndex = 0
-  /** The node to which this leader hands over. */
+  /** The target of the leadership transfer in progress. */
   transferee: number = NO_NODE
   electionElapsed = 0
   heartbeatElapsed = 0
@@ -95,8 +95,8 @@ export class Raft {
 
   constructor(config: RaftConfig) {
     const { id, storage, electionTicks, heartbeatTicks } = config
-    invariant(Number.isSafeInteger(id) && id > NO_NODE, `node ids are whole numbers from 1 on, not ${id}`)
-    invariant(heartbeatTicks >= 1 && electionTicks > heartbeatTicks, 'elections time out later than heartbeats are sent')
+    invariant(Number.isSafeInteger(id) && id > NO_NODE, `node ids are positive integers, not ${id}`)
+    invariant(heartbeatTicks >= 1 && electionTicks > heartbeatTicks, 'the election timeout is longer than the heartbeat interval')
     const { hardState, confState } = storage.initialState()
     this.config = config
     this.id = id
@@ -112,7 +112,7 @@ export class Raft {
     return { term: this.term, vote: this.vote, commit: this.log.committed }
   }
 
-  /** True when this node may lead: it is a voter, and no snapshot waits to be installed. */
+  /** Whether this node may become the leader: it is a voter, and no snapshot is waiting to be installed. */
   get isPromotable(): boolean {
     return this.members.voters.includes(this.id) && this.log.unstable.snapshot === undefined
   }
@@ -127,16 +127,16 @@ export class Raft {
     this.#setRole('follower')
   }
 
-  /** Changes neither the term nor the vote. If the election comes to nothing, the other nodes are not disturbed. */
+  /** Changes neither the term nor the vote, so a failed pre-vote does not disrupt the other nodes. */
   becomePreCandidate(): void {
-    invariant(this.role !== 'leader', 'a leader does not ask for votes')
+    invariant(this.role !== 'leader', 'a leader does not campaign')
     this.votes = new Map()
     this.leader = NO_NODE
     this.#setRole('preCandidate')
   }
 
   becomeCandidate(): void {
-    invariant(this.role !== 'leader', 'a leader does not ask for votes')
+    invariant(this.role !== 'leader', 'a leader does not campaign')
     this.#reset(this.term + 1)
     this.vote = this.id
     this.trace('vote', this.id)
@@ -148,12 +148,12 @@ export class Raft {
     this.#reset(this.term)
     this.leader = this.id
     this.progressOf(this.id).becomeReplicate()
-    // The entries that are not committed yet may have a change of the members. No other one is proposed before they are applied.
+    // Uncommitted entries may include a membership change, so block new ones until all existing entries are applied.
     this.pendingChangeIndex = this.log.lastIndex
     this.#setRole('leader')
   }
 
-  /** Takes over new members. Followers that were members before keep their progress. */
+  /** Sets the membership. Existing members keep their progress. */
   setMembers(members: ConfState): void {
     this.members = members
     this.#resetProgress(this.progress)
@@ -166,13 +166,13 @@ export class Raft {
     return progress
   }
 
-  /** Sends a message of the present term, unless `fields` has another term. */
+  /** Queues a message in the current term, unless `fields` specifies another. */
   send(fields: Pick<Message, 'type' | 'to'> & Partial<Message>): void {
     const message = makeMessage({ ...fields, from: this.id, term: fields.term ?? this.term })
-    // What a follower says may promise something that is not durable yet. What a leader says does not: it counts its own entries only when
-    // they are durable.
-    const isFree = this.role === 'leader' && message.to !== this.id
-    if (isFree) this.messages.push(message)
+    // A follower's messages may report state that is not durable yet. A leader's can be sent before its write, because it counts its own
+    // entries only once they are durable.
+    const isImmediate = this.role === 'leader' && message.to !== this.id
+    if (isImmediate) this.messages.push(message)
     else this.messagesAfterPersist.push(message)
   }
 
@@ -182,7 +182,7 @@ export class Raft {
 
   #reset(term: number): void {
     if (term !== this.term) {
-      invariant(term > this.term, 'terms do not go back')
+      invariant(term > this.term, 'the term does not decrease')
       this.term = term
       this.vote = NO_NODE
       this.trace('term', NO_NODE)
@@ -209,7 +209,7 @@ export class Raft {
       const isSelf = id === this.id
       // This node's own entries count only when they are durable.
       const progress = new Progress(isSelf ? this.log.stableIndex : (before?.match ?? 0), before?.next ?? next, isLearner, inflights)
-      // A new member counts as active until the next check, so that it has time to answer.
+      // A new member counts as active until the next quorum check, which gives it time to respond.
       progress.isRecentlyActive = isSelf || known.size > 0
       return progress
     }
@@ -218,7 +218,7 @@ export class Raft {
       ...this.members.learners.map((id) => [id, fresh(id, true)] as const),
     ]
     this.progress = new Map(entries)
-    invariant(this.progress.size === entries.length, 'a member is a voter or a learner')
+    invariant(this.progress.size === entries.length, 'no member is both a voter and a learner')
   }
 
   #setRole(role: Role): void {

@@ -1,12 +1,13 @@
 /**
- * The face of the core: inputs go in, a `Ready` says what is to be done, `advance` says that it was done.
+ * The core's API. The driver supplies inputs, performs the work described by each `Ready`, and then calls `advance`.
  *
  * ```
  * ready() ─> send messages ─> write snapshot, entries, hardState (one synced write) ─> send messagesAfterPersist
  *         ─> apply committedEntries ─> advance()
  * ```
- * One `Ready` is under way at a time. Inputs may come meanwhile: writing takes time. The storage that the core reads
- * has what was written before `advance` is called.
+ *
+ * Only one `Ready` is outstanding at a time, but inputs may arrive while it is being written. The core's storage must contain the written
+ * data before `advance` is called.
  */
 import { hup } from './campaign.ts'
 import { restore } from './follower.ts'
@@ -35,7 +36,7 @@ export class RawNode {
   readonly #raft: Raft
   #softState: SoftState
   #hardState: HardState
-  #underWay: Ready | undefined
+  #outstanding: Ready | undefined
 
   constructor(config: RaftConfig) {
     this.#raft = new Raft(config)
@@ -44,12 +45,12 @@ export class RawNode {
   }
 
   /**
-   * Begins a cluster with the snapshot on which its first members agree. Only for a node without any state. The node may ask for votes once
-   * the snapshot is installed.
+   * Bootstraps a cluster from a snapshot that lists its initial members. The node must have no state. It may campaign once the snapshot is
+   * installed.
    */
   bootstrap(snapshot: Snapshot): void {
     const raft = this.#raft
-    invariant(raft.term === 0 && raft.log.lastIndex === 0, 'a node that begins a cluster has nothing yet')
+    invariant(raft.term === 0 && raft.log.lastIndex === 0, 'a node that bootstraps a cluster has no state')
     raft.becomeFollower(snapshot.meta.term, NO_NODE)
     restore(raft, snapshot)
   }
@@ -58,17 +59,17 @@ export class RawNode {
     tick(this.#raft)
   }
 
-  /** Takes a message from another node. A message that makes no sense is ignored. */
+  /** Processes a message from another node. Invalid messages are ignored. */
   step(message: Message): void {
     const isRequest = message.type !== 'appendResponse' && message.type !== 'heartbeatResponse'
-    // Answers count only from members. A request may come from a new member that this node has not heard of yet.
+    // Accept replication responses only from members. A request may come from a new member whose entry this node has not applied yet.
     if (message.from === this.#raft.id || message.to !== this.#raft.id || (!isRequest && !this.#raft.isMember(message.from))) return
     if (!isWellFormed(message)) return
     step(this.#raft, message)
   }
 
   propose(data: Uint8Array): ProposeResult {
-    const reason = this.#refusal()
+    const reason = this.#rejectionReason()
     if (reason !== undefined) return { ok: false, reason }
     return this.#append({ index: 0, term: 0, type: 'normal', data })
   }
@@ -77,9 +78,9 @@ export class RawNode {
   proposeConfChange(change: ConfChange): ProposeResult {
     const raft = this.#raft
     const reason =
-      this.#refusal() ??
+      this.#rejectionReason() ??
       (raft.pendingChangeIndex > raft.log.applied ? 'pending-conf-change' : undefined) ??
-      // Before that, a majority of the members under an earlier leader could still decide otherwise.
+      // Until this leader commits in its term, a membership change by an earlier leader could still be committed instead.
       (hasCommittedInTerm(raft) ? undefined : 'no-commit-in-term') ??
       (keepsVoters(raft.members, change) ? undefined : 'last-voter')
     if (reason !== undefined) return { ok: false, reason }
@@ -94,23 +95,23 @@ export class RawNode {
     raft.setMembers(changeMembers(raft.members, change))
     if (raft.role !== 'leader') return raft.members
     if (!raft.members.voters.includes(raft.id)) {
-      // This node does not vote any more, so the others elect one of themselves.
+      // This node is no longer a voter, so it steps down.
       raft.becomeFollower(raft.term, NO_NODE)
       return raft.members
     }
     if (raft.transferee !== NO_NODE && !raft.members.voters.includes(raft.transferee)) raft.transferee = NO_NODE
-    // The new majority may be smaller, and have some entries already.
+    // A smaller majority may already have some uncommitted entries.
     if (maybeCommit(raft)) broadcastAppend(raft)
     else for (const id of raft.others) sendAppend(raft, id, false)
     return raft.members
   }
 
-  /** Asks for votes at once, without waiting for the timeout. */
+  /** Starts an election without waiting for the timeout. */
   campaign(): void {
     hup(this.#raft, false)
   }
 
-  /** Hands leadership over to node `id` once that has all entries. Gives up after an election timeout. */
+  /** Transfers leadership to node `id` once it has all entries. The transfer is aborted after an election timeout. */
   transferLeader(id: number): void {
     const raft = this.#raft
     if (raft.role === 'leader') transfer(raft, id)
@@ -118,8 +119,8 @@ export class RawNode {
   }
 
   /**
-   * Asks up to where a read has to see the log. The answer is a read state with this `context`, which does not come if the leader changes.
-   * Returns false when nobody can be asked now.
+   * Requests the index that a linearizable read must wait for. The result is a read state with this `context`, which never arrives if the
+   * leader changes. Returns false if the request cannot be made now.
    */
   readIndex(context: string): boolean {
     const raft = this.#raft
@@ -129,34 +130,34 @@ export class RawNode {
     return true
   }
 
-  /** Makes a follower behave as if its leader were gone. It still waits for its timeout before it asks for votes. */
+  /** Clears a follower's leader. The follower still waits for its election timeout before campaigning. */
   forgetLeader(): void {
     if (this.#raft.role === 'follower') this.#raft.leader = NO_NODE
   }
 
   reportUnreachable(id: number): void {
     const progress = this.#raft.progress.get(id)
-    // The appends under way are probably lost.
+    // The appends in flight were probably lost.
     if (this.#raft.role === 'leader' && progress?.state === 'replicate') progress.becomeProbe()
   }
 
   /**
-   * Says whether the snapshot for node `id` has arrived. Nothing more is sent to the node before that is known, so the sender of the
-   * snapshot must always find out.
+   * Reports whether the snapshot for node `id` was delivered. Replication to that node is paused until then, so the driver must always call
+   * this.
    */
   reportSnapshot(id: number, isDelivered: boolean): void {
     const progress = this.#raft.progress.get(id)
     if (this.#raft.role !== 'leader' || progress?.state !== 'snapshot') return
     if (!isDelivered) progress.pendingSnapshot = 0
     progress.becomeProbe()
-    // The next append waits until the follower answers the snapshot or a heartbeat.
+    // The next append waits until the follower responds to the snapshot or a heartbeat.
     progress.isFlowPaused = true
   }
 
   hasReady(): boolean {
     const raft = this.#raft
     return (
-      this.#underWay === undefined &&
+      this.#outstanding === undefined &&
       (raft.messages.length > 0 ||
         raft.messagesAfterPersist.length > 0 ||
         raft.readStates.length > 0 ||
@@ -169,7 +170,7 @@ export class RawNode {
   }
 
   ready(): Ready {
-    invariant(this.#underWay === undefined, 'one Ready is under way at a time')
+    invariant(this.#outstanding === undefined, 'only one Ready is outstanding at a time')
     const raft = this.#raft
     const softState = this.#softStateNow()
     const hardState = raft.hardState
@@ -193,15 +194,15 @@ export class RawNode {
     raft.readStates = []
     this.#softState = softState
     this.#hardState = hardState
-    this.#underWay = ready
+    this.#outstanding = ready
     return ready
   }
 
-  /** Says that everything in the last `Ready` is done. */
+  /** Reports that the last `Ready` has been fully processed. */
   advance(): void {
-    const ready = this.#underWay
-    invariant(ready !== undefined, 'a Ready is under way')
-    this.#underWay = undefined
+    const ready = this.#outstanding
+    invariant(ready !== undefined, 'a Ready is outstanding')
+    this.#outstanding = undefined
     const raft = this.#raft
     const { log } = raft
     const lastEntry = ready.entries.at(-1)
@@ -216,8 +217,7 @@ export class RawNode {
       const bytes = ready.committedEntries.reduce((sum, entry) => sum + payloadBytes(entry), 0)
       raft.uncommittedBytes = Math.max(0, raft.uncommittedBytes - bytes)
     }
-    // This node's own vote and acknowledgements. They carry the term in which they were given, so late ones are ignored like those of
-    // others.
+    // Deliver this node's own vote and acknowledgements. They carry their original term, so stale ones are ignored like any other message.
     for (const message of this.#selfMessages) step(raft, message)
     this.#selfMessages = []
   }
@@ -246,10 +246,10 @@ export class RawNode {
     }
   }
 
-  /** The messages to this node itself in the `Ready` under way. */
+  /** The outstanding `Ready`'s messages from this node to itself. */
   #selfMessages: readonly Message[] = []
 
-  #refusal(): ProposeRefusal | undefined {
+  #rejectionReason(): ProposeRefusal | undefined {
     const raft = this.#raft
     if (raft.role !== 'leader') return 'not-leader'
     if (!raft.isMember(raft.id)) return 'removed'

@@ -1,21 +1,21 @@
 /**
- * Reads that see everything that was committed before they were asked for. The leader notes its commit index, and then sends a heartbeat.
- * When a majority has answered that, the node was still the leader at the time of the read. No clock has to be right.
+ * Linearizable reads using Raft's ReadIndex protocol. The leader records its commit index and sends a heartbeat. A response from a majority
+ * proves that it was still the leader at the time of the read, without relying on clocks.
  */
 import { voteResult } from './quorum.ts'
 
 export interface ReadRequest {
-  /** The node that asked for the read. */
+  /** The requesting node. */
   readonly from: number
   readonly context: string
   readonly index: number
 }
 
-/** How many reads may wait at once, those of other nodes included. */
+/** Maximum number of pending reads, including those from other nodes. */
 const MAX_WAITING = 10_000
 
 export class ReadRequests {
-  /** In the order in which they were asked for. */
+  /** In request order. */
   #waiting: { readonly request: ReadRequest; readonly round: string; readonly acks: Map<number, boolean> }[] = []
   /** The number of requests so far. It is never reset. */
   #count = 0
@@ -29,10 +29,10 @@ export class ReadRequests {
   }
 
   /**
-   * The round that the next heartbeats carry. When the newest request is confirmed, so are all before it.
+   * The round that the next heartbeats carry. Confirming the newest request also confirms all earlier ones.
    *
-   * The round is a number of this leader and not the context of a request: a node may use a context again after a restart, and answers to
-   * the first request must not confirm the second.
+   * Rounds use the leader's own counter rather than the request's context. A node may reuse a context after a restart, and responses to the
+   * first request must not confirm the second.
    */
   get lastRound(): string {
     return this.#waiting.at(-1)?.round ?? ''
@@ -42,7 +42,7 @@ export class ReadRequests {
     this.#waiting.push({ request, round: String(++this.#count), acks: new Map([[self, true]]) })
   }
 
-  /** Node `from` has answered a heartbeat with this `round`. Returns the requests that this confirms. */
+  /** Records node `from`'s heartbeat response for `round`. Returns the requests that are now confirmed. */
   acknowledge(from: number, round: string, voters: readonly number[]): readonly ReadRequest[] {
     const at = this.#waiting.findIndex((waiting) => waiting.round === round)
     const found = this.#waiting[at]

@@ -1,4 +1,4 @@
-/** What the core hands out: the work to do, what became of a proposal, and the status of the node. */
+/** The core's output types: pending work, proposal results and node status. */
 import type { ConfState, Entry, HardState, Message, Snapshot } from './messages.ts'
 import type { ProgressState } from './progress.ts'
 import type { ReadState, Role } from './raft.ts'
@@ -9,21 +9,21 @@ export interface SoftState {
 }
 
 export interface Ready {
-  /** Undefined: it has not changed since the last `Ready`. */
+  /** Undefined if unchanged since the last `Ready`. */
   readonly softState: SoftState | undefined
   readonly hardState: HardState | undefined
-  /** Entries to write. They replace everything in the log from the first of them on. */
+  /** Entries to write. They replace all log entries from the first one's index on. */
   readonly entries: readonly Entry[]
   /** A snapshot to write and install before `entries`. */
   readonly snapshot: Snapshot | undefined
   /** Entries to apply, in order, once everything above is durable. */
   readonly committedEntries: readonly Entry[]
-  /** Messages that may be sent at once. */
+  /** Messages that may be sent immediately. */
   readonly messages: readonly Message[]
   /** Messages that may be sent once everything above is durable. */
   readonly messagesAfterPersist: readonly Message[]
   readonly readStates: readonly ReadState[]
-  /** True when there is something to make durable before `messagesAfterPersist` are sent. */
+  /** Whether a durable write is required before `messagesAfterPersist` are sent. */
   readonly mustSync: boolean
 }
 
@@ -47,7 +47,7 @@ export interface PeerStatus {
   readonly state: ProgressState
   readonly isPaused: boolean
   readonly isRecentlyActive: boolean
-  /** True when the leader has heard of the node within the last two election timeouts. */
+  /** Whether the node has responded to the leader within the last two election timeouts. */
   readonly isAlive: boolean
   readonly isLearner: boolean
 }
@@ -58,6 +58,6 @@ export interface Status extends HardState, SoftState {
   readonly lastIndex: number
   readonly confState: ConfState
   readonly transferee: number
-  /** Only a leader knows them. Empty elsewhere. */
+  /** Empty unless this node is the leader. */
   readonly peers: readonly PeerStatus[]
 }

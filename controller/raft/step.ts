@@ -1,4 +1,4 @@
-/** What a message or a tick means to a node in any role. */
+/** Role-independent handling of ticks and messages. */
 import { hup } from './campaign.ts'
 import { stepCandidate, stepVoteRequest } from './election.ts'
 import { stepFollower } from './follower.ts'
@@ -20,9 +20,9 @@ export function tick(raft: Raft): void {
 
 export function step(raft: Raft, message: Message): void {
   if (message.term > raft.term) {
-    if (!followTerm(raft, message)) return
+    if (!handleHigherTerm(raft, message)) return
   } else if (message.term < raft.term) {
-    answerOldTerm(raft, message)
+    handleLowerTerm(raft, message)
     return
   }
   if (message.type === 'vote' || message.type === 'preVote') stepVoteRequest(raft, message)
@@ -31,25 +31,24 @@ export function step(raft: Raft, message: Message): void {
   else stepCandidate(raft, message)
 }
 
-/** Takes over the higher term of a message, if that term has begun. Returns false when the message has to be ignored. */
-function followTerm(raft: Raft, { type, term, from, context, reject }: Message): boolean {
+/** Handles a message with a higher term, adopting that term unless it is only proposed. Returns false if the message must be ignored. */
+function handleHigherTerm(raft: Raft, { type, term, from, context, reject }: Message): boolean {
   if (type === 'vote' || type === 'preVote') {
-    // A node that hears its leader does not help to depose it, unless the leader itself wants an election.
-    const hearsLeader = raft.config.checkQuorum && raft.leader !== NO_NODE && raft.electionElapsed < raft.config.electionTicks
-    if (hearsLeader && context !== TRANSFER) return false
+    // A node with an active leader ignores vote requests, except during a leadership transfer.
+    const hasActiveLeader = raft.config.checkQuorum && raft.leader !== NO_NODE && raft.electionElapsed < raft.config.electionTicks
+    if (hasActiveLeader && context !== TRANSFER) return false
   }
-  // A pre-vote, and the consent to it, name a term that has not begun.
+  // A pre-vote request and its grant carry a term that has not started.
   if (type === 'preVote' || (type === 'preVoteResponse' && !reject)) return true
-  const isOfLeader = type === 'append' || type === 'heartbeat' || type === 'snapshot'
-  raft.becomeFollower(term, isOfLeader ? from : NO_NODE)
+  const isFromLeader = type === 'append' || type === 'heartbeat' || type === 'snapshot'
+  raft.becomeFollower(term, isFromLeader ? from : NO_NODE)
   return true
 }
 
-function answerOldTerm(raft: Raft, { type, from }: Message): void {
-  // The sender may be a leader that was cut off, and learns by this answer that its time is over. Or this node may be stuck with a term
-  // that is too high. Then the answer makes the leader step down, and the next election begins a term above both, so that this node can
-  // take part again.
-  const isOfLeader = type === 'append' || type === 'heartbeat'
-  if (isOfLeader && (raft.config.checkQuorum || raft.config.preVote)) raft.send({ type: 'appendResponse', to: from })
+function handleLowerTerm(raft: Raft, { type, from }: Message): void {
+  // The sender may be a partitioned leader, which this response makes step down. Alternatively, this node may be stuck in a higher term
+  // than the cluster. The response then forces an election in an even higher term, which lets this node rejoin.
+  const isFromLeader = type === 'append' || type === 'heartbeat'
+  if (isFromLeader && (raft.config.checkQuorum || raft.config.preVote)) raft.send({ type: 'appendResponse', to: from })
   else if (type === 'preVote') raft.send({ type: 'preVoteResponse', to: from, reject: true })
 }

@@ -1,34 +1,34 @@
-/** What the core reads of the durable entries, and the storage in memory that every durable storage has in front of it. */
+/** The core's read interface to durable entries, and the in-memory implementation that fronts every durable store. */
 import { invariant } from './invariant.ts'
 import { type ConfState, type Entry, type HardState, limitBytes, type Snapshot } from './messages.ts'
 
 export interface RaftStorage {
   initialState(): { readonly hardState: HardState; readonly confState: ConfState }
-  /** The index of the oldest entry. If there is none, the index that the next entry will have. */
+  /** The index of the oldest entry, or of the next entry if there is none. */
   firstIndex(): number
-  /** The index of the newest entry. If there is none behind the snapshot, the index of the snapshot. */
+  /** The index of the newest entry, or of the snapshot if no entry follows it. */
   lastIndex(): number
-  /** Undefined: the entry is beyond the end, or compacted. The term of the entry just before the first one is still known. */
+  /** Returns undefined if the entry is compacted or beyond the end. The term of the last compacted entry is still available. */
   term(index: number): number | undefined
-  /** The entries in `[from, to)`, which must be there. If they have more than `maxBytes`, only the first of them, and at least one. */
+  /** Returns the entries in `[from, to)`, which must exist. The result is limited to `maxBytes`, but has at least one entry. */
   entries(from: number, to: number, maxBytes: number): readonly Entry[]
   snapshot(): Snapshot
 }
 
-const NOTHING: Snapshot = { meta: { index: 0, term: 0, confState: { voters: [], learners: [] } }, data: new Uint8Array(0) }
+const EMPTY_SNAPSHOT: Snapshot = { meta: { index: 0, term: 0, confState: { voters: [], learners: [] } }, data: new Uint8Array(0) }
 
-/** The entries behind `compacted`, the last entry that was discarded. Only its index and term are known. `compacted <= snapshot`. */
+/** Holds the entries after `compacted`, the last discarded entry, of which only the index and term are kept. `compacted <= snapshot`. */
 export class MemoryStorage implements RaftStorage {
   #hardState: HardState = { term: 0, vote: 0, commit: 0 }
-  #snapshot: Snapshot = NOTHING
+  #snapshot: Snapshot = EMPTY_SNAPSHOT
   /** The entry just before the first one. */
   #compacted = { index: 0, term: 0 }
   #entries: Entry[] = []
 
-  /** The storage of a cluster that begins with these members. */
+  /** Creates the storage of a new cluster with these members. */
   static withMembers(confState: ConfState): MemoryStorage {
     const storage = new MemoryStorage()
-    storage.#snapshot = { ...NOTHING, meta: { ...NOTHING.meta, confState } }
+    storage.#snapshot = { ...EMPTY_SNAPSHOT, meta: { ...EMPTY_SNAPSHOT.meta, confState } }
     return storage
   }
 
@@ -50,7 +50,7 @@ export class MemoryStorage implements RaftStorage {
   }
 
   entries(from: number, to: number, maxBytes: number): readonly Entry[] {
-    invariant(from >= this.firstIndex() && to <= this.lastIndex() + 1, `entries ${from} to ${to} are there`)
+    invariant(from >= this.firstIndex() && to <= this.lastIndex() + 1, `entries ${from} to ${to} are in the storage`)
     return limitBytes(this.#entries.slice(from - this.firstIndex(), to - this.firstIndex()), maxBytes)
   }
 
@@ -62,44 +62,47 @@ export class MemoryStorage implements RaftStorage {
     this.#hardState = hardState
   }
 
-  /** Adds entries. They replace everything in the log from the first of them on. */
+  /** Appends entries, replacing all existing entries from the first one's index on. */
   append(entries: readonly Entry[]): void {
     const [first] = entries
     if (first === undefined) return
     const at = first.index - this.firstIndex()
     invariant(
       at >= 0 && at <= this.#entries.length,
-      `entry ${first.index} follows on what is there, ${this.firstIndex()} to ${this.lastIndex()}`,
+      `entry ${first.index} leaves no gap in the log, which has ${this.firstIndex()} to ${this.lastIndex()}`,
     )
     this.#entries.splice(at, this.#entries.length - at, ...entries)
   }
 
   /**
-   * Replaces everything by a snapshot. `compacted` is given when entries from behind it will be added again, although the snapshot covers
-   * some of them.
+   * Replaces all state with a snapshot. Pass `compacted` if the entries after it will be appended again, even though the snapshot covers
+   * some.
    */
   applySnapshot(snapshot: Snapshot, compacted: { readonly index: number; readonly term: number } = snapshot.meta): void {
     const { index, term } = compacted
     invariant(snapshot.meta.index >= this.#snapshot.meta.index, 'a snapshot is not replaced by an older one')
-    invariant(index <= snapshot.meta.index, 'what is discarded is in the snapshot')
+    invariant(index <= snapshot.meta.index, 'the snapshot covers all discarded entries')
     this.#snapshot = snapshot
     this.#compacted = { index, term }
     this.#entries = []
   }
 
-  /** Makes a snapshot of the state after entry `index`. The entries stay until `compact`. */
+  /** Creates a snapshot of the state after entry `index`. The entries remain until `compact` is called. */
   createSnapshot(index: number, confState: ConfState, data: Uint8Array): Snapshot {
     const term = this.term(index)
-    invariant(term !== undefined && index >= this.#snapshot.meta.index, `a snapshot is made of an entry that is there, ${index} is not`)
+    invariant(
+      term !== undefined && index >= this.#snapshot.meta.index,
+      `a snapshot is taken at an existing entry, but entry ${index} is not available`,
+    )
     this.#snapshot = { meta: { index, term, confState }, data }
     return this.#snapshot
   }
 
-  /** Discards the entries up to `index`, that one included. */
+  /** Discards the entries up to and including `index`. */
   compact(index: number): void {
     if (index <= this.#compacted.index) return
     const term = this.term(index)
-    invariant(term !== undefined && index <= this.#snapshot.meta.index, `what is discarded, up to ${index}, is in the snapshot`)
+    invariant(term !== undefined && index <= this.#snapshot.meta.index, `the snapshot covers the discarded entries up to ${index}`)
     this.#entries.splice(0, index - this.#compacted.index)
     this.#compacted = { index, term }
   }

@@ -1,30 +1,30 @@
-/** The end of the log that is not durable on this node yet: a snapshot that has arrived, and the entries from `offset` on. */
+/** The tail of the log that is not yet durable on this node: a received snapshot, if any, and the entries from `offset` on. */
 import { invariant } from './invariant.ts'
 import type { Entry, Snapshot } from './messages.ts'
 
 export class Unstable {
   snapshot: Snapshot | undefined
   entries: Entry[] = []
-  /** The index of the first of `entries`, or of the next entry to come. */
+  /** The index of `entries[0]`, or of the next entry if there are none. */
   offset: number
 
   constructor(offset: number) {
     this.offset = offset
   }
 
-  /** Undefined: there is neither an entry nor a snapshot here. */
+  /** Undefined if there is no unstable entry or snapshot. */
   get lastIndex(): number | undefined {
     if (this.entries.length > 0) return this.offset + this.entries.length - 1
     return this.snapshot?.meta.index
   }
 
-  /** Undefined: the entry is not here. */
+  /** Returns undefined if the entry is not in the unstable part. */
   term(index: number): number | undefined {
     if (index < this.offset) return this.snapshot?.meta.index === index ? this.snapshot.meta.term : undefined
     return this.entries[index - this.offset]?.term
   }
 
-  /** Adds entries. They replace everything in the log from the first of them on. */
+  /** Appends entries, replacing all existing entries from the first one's index on. */
   append(entries: readonly Entry[]): void {
     const [first] = entries
     if (first === undefined) return
@@ -35,13 +35,12 @@ export class Unstable {
       return
     }
     const kept = first.index - this.offset
-    invariant(kept <= this.entries.length, `entry ${first.index} follows on the log`)
+    invariant(kept <= this.entries.length, `entry ${first.index} leaves no gap in the log`)
     this.entries = [...this.entries.slice(0, kept), ...entries]
   }
 
   /**
-   * Entries up to `index` are durable. That holds only if the last of them still has this `term`: it may have been replaced while it was
-   * written.
+   * Marks the entries up to `index` as durable, but only if that entry still has this `term`. It may have been replaced during the write.
    */
   stableTo(index: number, term: number): void {
     if (index < this.offset || this.term(index) !== term) return

@@ -1,12 +1,9 @@
-/**
- * Checks a message of another node before the core believes it. A message that cannot be right is dropped: its sender may be broken, or of
- * another version.
- */
+/** Validates messages before the core processes them. An invalid message, from a faulty sender or another version, is dropped. */
 import { type ConfState, type Message, NO_NODE } from './messages.ts'
 
 /**
- * Checks that numbers are whole and not negative. Entries must follow on `index` and on each other, and their terms must not decrease or be
- * above the sender's. A snapshot must have an index and a voter, and no member twice.
+ * All numbers must be non-negative integers. Entries must be consecutive from `index + 1`, with terms that never decrease or exceed the
+ * sender's. A snapshot must have an index, at least one voter, and no duplicate members.
  */
 export function isWellFormed({ from, term, logTerm, index, commit, rejectHint, entries, snapshot }: Message): boolean {
   if (from === NO_NODE || ![from, term, logTerm, index, commit, rejectHint].every(isCount)) return false

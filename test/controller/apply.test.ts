@@ -157,7 +157,7 @@ describe('applyBatch', () => {
     const record = Buffer.from([0xa2, 0x06, 0x01, 0x00])
     const batch = MetadataBatch.decode(Buffer.concat([Buffer.from([0x0a, record.length]), record]))
     expect(batch.records).toHaveLength(1)
-    expect(() => applyBatch(CLUSTER, CLUSTER.version, batch)).toThrow('a newer version wrote this one')
+    expect(() => applyBatch(CLUSTER, CLUSTER.version, batch)).toThrow('this one was written by a newer version')
   })
 
   it('refuses a setting that only a newer version knows', () => {
@@ -169,28 +169,28 @@ describe('applyBatch', () => {
     [
       'names the cluster again',
       { record: { $case: 'cluster', value: { clusterId: idOf(2), featureLevel: 1 } } },
-      'a cluster is named once',
+      'the cluster id is assigned once',
     ],
     ['creates a topic that exists', topic('orders', idOf(9)), 'topic orders is created once'],
-    ['gives a topic id twice', topic('other'), 'is given once'],
-    ['has a partition of an unknown topic', partition(0, { topicId: idOf(9) }), 'records name topics that exist'],
-    ['removes an unknown topic', removal(idOf(9)), 'records name topics that exist'],
+    ['gives a topic id twice', topic('other'), 'is unique'],
+    ['has a partition of an unknown topic', partition(0, { topicId: idOf(9) }), 'records refer to existing topics'],
+    ['removes an unknown topic', removal(idOf(9)), 'records refer to existing topics'],
     [
       'has a setting of an unknown topic',
       { record: { $case: 'topicConfig', value: { topicId: idOf(9), key: 'retention.ms', value: '1h' } } },
-      'records name topics that exist',
+      'records refer to existing topics',
     ],
-    ['leaves out a partition', partition(2), 'partitions are made in order'],
-    ['has a negative partition', partition(-1), 'partitions are made in order'],
+    ['leaves out a partition', partition(2), 'partitions are created in order'],
+    ['has a negative partition', partition(-1), 'partitions are created in order'],
     ['has no replicas', partition(1, { replicas: [], isr: [], leader: -1 }), 'has a replica'],
     ['has a replica twice', partition(1, { replicas: [1, 1] }), 'has each replica once'],
     ['has a replica in the ISR twice', partition(1, { isr: [1, 1] }), 'in the ISR once'],
-    ['has a replica on an unknown node', partition(1, { replicas: [1, 3] }), 'node 3 is none'],
-    ['has an ISR that is no replica', partition(1, { replicas: [1], isr: [2] }), 'the ISR are replicas'],
+    ['has a replica on an unknown node', partition(1, { replicas: [1, 3] }), 'node 3 is not registered'],
+    ['has an ISR that is no replica', partition(1, { replicas: [1], isr: [2] }), 'the ISR is a subset of the replicas'],
     ['has a leader that is no replica', partition(1, { replicas: [2], isr: [2], leader: 1 }), 'the leader is a replica'],
-    ['takes a leader epoch back', partition(0, { leaderEpoch: 2, partitionEpoch: 6 }), 'leader epochs do not go back'],
-    ['repeats a partition epoch', partition(0, { leaderEpoch: 4, partitionEpoch: 5 }), 'a partition epoch of its own'],
-    ['leaves a gap in the producer ids', producerIds(1, 1001), 'producer ids follow on each other'],
+    ['takes a leader epoch back', partition(0, { leaderEpoch: 2, partitionEpoch: 6 }), 'the leader epoch does not decrease'],
+    ['repeats a partition epoch', partition(0, { leaderEpoch: 4, partitionEpoch: 5 }), 'every change increases the partition epoch'],
+    ['leaves a gap in the producer ids', producerIds(1, 1001), 'producer id blocks are contiguous'],
     ['gives out no producer ids', producerIds(0, 0), 'is not empty'],
   ]
   it.each(contradictions)('refuses a record that %s', (_what, record, message) => {

@@ -53,7 +53,7 @@ describe('openController', () => {
     await unknown.append(0, [Buffer.from([0x0a, 0x04, 0xa2, 0x06, 0x01, 0x00])])
     await expect(openController({ store: unknown, ...partsOf() })).rejects.toMatchObject({
       code: 'DATA_DIR_INVALID',
-      message: expect.stringContaining('a newer version wrote this one'),
+      message: expect.stringContaining('this one was written by a newer version'),
     })
     const newer = new HeldStore()
     await newer.append(0, [
@@ -184,7 +184,7 @@ describe('Controller', () => {
     await controller.heartbeat({ clusterId: '', nodeId: 1, nodeEpoch, metadataVersion: nodeEpoch, wantFence: false, wantShutdown: false })
     await controller.createTopics(createRequest('a'))
     const written = store.appends.length
-    await expect(controller.createTopics(createRequest('b'))).rejects.toThrow('is given once')
+    await expect(controller.createTopics(createRequest('b'))).rejects.toThrow('is unique')
     expect(store.appends).toHaveLength(written)
     await controller.deleteTopics({ names: ['a'], asOfVersion: 0 })
     expect(controller.image.topics.size).toBe(0)
@@ -257,8 +257,8 @@ describe('Controller', () => {
       leader: neverCalled,
       contacts: neverCalled,
     })
-    const givenUp = failureOf(active.ask('createTopics', createRequest('b'), { signal: abort.signal }))
-    const behind = active.ask('createTopics', createRequest('c'))
+    const givenUp = failureOf(active.send('createTopics', createRequest('b'), { signal: abort.signal }))
+    const behind = active.send('createTopics', createRequest('c'))
     abort.abort()
     store.release()
     await Promise.all([inHand, behind])

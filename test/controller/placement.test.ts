@@ -87,7 +87,7 @@ describe('placeReplicas', () => {
   })
 
   it('takes more replicas than nodes for a mistake of its caller', () => {
-    expect(() => placeReplicas(nodesOf(['']), 1, 2, 0)).toThrow('there are as many nodes as replicas')
-    expect(() => placeReplicas([], 1, 1, 0)).toThrow('there are as many nodes as replicas')
+    expect(() => placeReplicas(nodesOf(['']), 1, 2, 0)).toThrow('there are at least as many nodes as replicas')
+    expect(() => placeReplicas([], 1, 1, 0)).toThrow('there are at least as many nodes as replicas')
   })
 })

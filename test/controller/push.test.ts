@@ -40,8 +40,8 @@ it('a change that was worked out from what is out of date is refused, and one th
   const changed = { ...BILLING, concurrency: 1 }
   const later = altered(made, { before: BILLING, after: changed })
   expect(() => alterPush(later, { name: 'billing', before: BILLING, after: { ...BILLING, concurrency: 2 } })).toThrow(
-    'changed by somebody else',
+    'changed by a concurrent request',
   )
   expect(alterPush(later, { name: 'billing', before: BILLING, after: changed }).records).toEqual([])
-  expect(() => alterPush(later, { name: 'billing', before: undefined, after: BILLING })).toThrow('changed by somebody else')
+  expect(() => alterPush(later, { name: 'billing', before: undefined, after: BILLING })).toThrow('changed by a concurrent request')
 })

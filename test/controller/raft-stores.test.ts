@@ -101,7 +101,7 @@ describe('LevelRaftStore', () => {
     const [old] = states as [Buffer]
     await write(2, 1)
     await tamper((database) => database.put('state', old))
-    await expect(load()).rejects.toEqual(refusal(/as it was at save 1, 2 were made/))
+    await expect(load()).rejects.toEqual(refusal(/reverted to save 1 of 2/))
     await tamper((database) => database.put('state', Buffer.concat([old.subarray(0, 20), Buffer.from([1]), old.subarray(21)])))
     await expect(load()).rejects.toEqual(refusal(/the state is damaged/))
     const sealed = Buffer.from('\0\0\0\0{"save":9}')
@@ -109,7 +109,7 @@ describe('LevelRaftStore', () => {
     await tamper((database) => database.put('state', sealed))
     await expect(load()).rejects.toEqual(refusal(/the state is damaged/))
     await tamper((database) => database.del('state'))
-    await expect(load()).rejects.toEqual(refusal(/the state is gone/))
+    await expect(load()).rejects.toEqual(refusal(/its state is missing/))
   })
 
   it('keeps a save whose process died before it was witnessed', async () => {

@@ -167,8 +167,8 @@ describe('createTopics', () => {
     ])
     expect(results.map(({ error }) => error?.message)).toEqual([
       'topic name my_topic differs from my.topic only in dots and underscores',
-      '20000 partitions were asked for, a topic may have 10000',
-      '3 replicas need as many nodes, 1 may get some',
+      '20000 partitions were requested, but a topic can have at most 10000',
+      '3 replicas need as many nodes, but only 1 can host replicas',
       'cannot use a min.insync.replicas above the replication factor (feature level 3) until every node is upgraded; upgrade or remove node 1 (node1:7001)',
       'unknown topic setting "retention.mss"; did you mean retention.ms?',
     ])
@@ -280,8 +280,8 @@ describe('growTopics', () => {
       { name: 'b', partitions: 0 },
     ])
     expect(response.topics.map(({ error }) => error?.message)).toEqual([
-      'topic a has 3 partitions and can only grow, 3 were asked for',
-      'topic b has 1 partitions and can only grow, 0 were asked for',
+      'topic a has 3 partitions and can only grow, but 3 were requested',
+      'topic b has 1 partitions and can only grow, but 0 were requested',
     ])
     expect(records).toEqual([])
   })

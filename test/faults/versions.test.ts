@@ -68,7 +68,7 @@ describe('E15 a node whose directory was left by a newer version', () => {
     const before = await digestsOf(join(dataDir, 'topics'))
     const said = await refusal(node)
     expect(said).toContain('DATA_DIR_INVALID')
-    expect(said).toContain('a newer version wrote this one')
+    expect(said).toContain('this one was written by a newer version')
     expect(await digestsOf(join(dataDir, 'topics'))).toEqual(before)
     expect(await metadataEntries(dataDir)).toContainEqual(entry)
   })
@@ -93,7 +93,7 @@ describe('E15 a node whose directory was left by a newer version', () => {
     const left = async (): Promise<object[]> => [...(await digestsOf(dataDir))].filter(([path]) => !/lock\.\d+$/.test(path))
     const before = await left()
     expect(await refusal(node)).toContain(
-      'says that it is of version 9, this tidemark reads up to 2: it is of a newer one, or damaged [DATA_DIR_INVALID]',
+      'has format version 9, but this tidemark supports up to 2: it was written by a newer version, or is damaged [DATA_DIR_INVALID]',
     )
     expect(await left()).toEqual(before)
   })

@@ -272,7 +272,7 @@ describe('the logs of a data directory', () => {
   it('are opened once at a time', async () => {
     const dir = await openDir(createWorld())
     await openOrders(dir)
-    await expect(openOrders(dir)).rejects.toThrow('a log is opened once')
+    await expect(openOrders(dir)).rejects.toThrow('a log is not opened twice')
   })
 
   it('are out of the way at once when deleted, durably, and gone after the delay', async () => {

@@ -73,11 +73,11 @@ describe('appending', () => {
   })
 
   it.each([
-    ['microseconds', NOW * 1000, /ahead of the clock of the node/],
+    ['microseconds', NOW * 1000, /ahead of the node's clock/],
     [
       'a time to come',
       NOW + 8 * 86_400_000,
-      /^timestamp 20.*Z is 8 days ahead of the clock of the node \(20.*Z\), and orders takes at most 1h/,
+      /^timestamp 20.*Z is 8 days ahead of the node's clock \(20.*Z\), and orders accepts at most 1h/,
     ],
   ])('refuses %s for a timestamp, in words, unless it stamps its own', async (_what, timestampMs, message) => {
     const { log } = await openFresh()

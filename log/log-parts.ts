@@ -1,0 +1,17 @@
+/** The services that the data directory provides to a log and its components. */
+import type { Runtime } from '../runtime/runtime.ts'
+import type { SharedTime } from '../runtime/shared-time.ts'
+import type { AppendDecompressor } from './append-decompressor.ts'
+import type { DirectoryHealth } from './directory-health.ts'
+import type { SegmentParts } from './segment.ts'
+import type { LogTail } from './tail-cache.ts'
+import type { Trash } from './trash.ts'
+
+export interface LogParts extends SegmentParts {
+  readonly runtime: Runtime
+  readonly time: SharedTime
+  readonly decompressor: AppendDecompressor
+  readonly health: DirectoryHealth
+  readonly tail: LogTail
+  readonly trash: Trash
+}
