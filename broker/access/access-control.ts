@@ -8,9 +8,9 @@ import { type AccessChange, accessKey, isSameEntry } from '../../controller/meta
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { ErrorCode } from '../../protocol/errors.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { AuthSettings } from '../config/config.ts'
+import type { AuthSettings } from '../config/node-config.ts'
 import { type Access, type AclOperation, ANONYMOUS, type Login, type ResourceType } from './access.ts'
-import { AclIndex, type Question, type Verdict } from './acl-index.ts'
+import { AclIndex, type AuthorizationRequest, type Verdict } from './acl-index.ts'
 
 /** Maximum number of decisions cached per `Access`. */
 const DECISION_CACHE_MAX = 10_000
@@ -67,7 +67,7 @@ export class AccessControl {
   }
 
   /** True if unauthenticated clients have at least one permission. */
-  get admitsStrangers(): boolean {
+  get allowsAnonymous(): boolean {
     return !this.isEnforced || this.#index.allowsAnonymous
   }
 
@@ -86,7 +86,7 @@ export class AccessControl {
   }
 
   /** Returns an error if the login has expired or its credential was revoked or replaced. */
-  endOf({ user, credential, expiresMs }: Login): TidemarkError | undefined {
+  loginError({ user, credential, expiresMs }: Login): TidemarkError | undefined {
     if (expiresMs !== undefined && this.#parts.now() >= expiresMs)
       return new TidemarkError('UNAUTHENTICATED', `the session of ${user} has expired`)
     const isPresent = credential === undefined || isSameEntry(this.#parts.image().access.get(accessKey(credential)), credential)
@@ -94,7 +94,7 @@ export class AccessControl {
   }
 
   /** Time until the login expires, or infinity if it has no expiry. */
-  msLeft({ expiresMs }: Login): number {
+  remainingMs({ expiresMs }: Login): number {
     return expiresMs === undefined ? Number.POSITIVE_INFINITY : Math.max(0, expiresMs - this.#parts.now())
   }
 
@@ -123,7 +123,7 @@ export class AccessControl {
   }
 
   /** Audits a denial and returns its error, or undefined if ACLs are not enforced. */
-  refuse(request: Question, { rule }: Verdict): TidemarkError | undefined {
+  refuse(request: AuthorizationRequest, { rule }: Verdict): TidemarkError | undefined {
     const { principal, host, operation, type, name } = request
     const { isEnforced } = this
     this.#parts.decided({ principal, host, operation, type, name, isAllowed: false, isEnforced })
@@ -200,6 +200,6 @@ class CallerAccess implements Access {
   }
 
   #loginError(): TidemarkError | undefined {
-    return this.#login && this.#control.isEnforced ? this.#control.endOf(this.#login) : undefined
+    return this.#login && this.#control.isEnforced ? this.#control.loginError(this.#login) : undefined
   }
 }

@@ -29,7 +29,7 @@ interface Rules {
   readonly prefixed: Map<string, Acl[]>
 }
 
-export interface Question {
+export interface AuthorizationRequest {
   readonly principal: string
   /** The client's IP address. */
   readonly host: string
@@ -54,7 +54,7 @@ export class AclIndex {
     if (after?.$case === 'acl') this.#add(after.value)
   }
 
-  decide(request: Question): Verdict {
+  decide(request: AuthorizationRequest): Verdict {
     let allowing: Acl | undefined
     let explanation: string | undefined
     for (const rule of this.#matching(request)) {
@@ -72,7 +72,7 @@ export class AclIndex {
   }
 
   /** True if a rule allows the operation on at least one resource of the type. */
-  allowsSome({ principal, host, operation, type }: Omit<Question, 'name'>): boolean {
+  allowsSome({ principal, host, operation, type }: Omit<AuthorizationRequest, 'name'>): boolean {
     const matches = (rule: Acl): boolean =>
       !rule.denied &&
       rule.resourceType === type &&
@@ -87,7 +87,7 @@ export class AclIndex {
   }
 
   /** Finds a deny rule on a source topic, if the requested topic could be one of its dead-letter topics. */
-  #sourceDeny(request: Question): Acl | undefined {
+  #sourceDeny(request: AuthorizationRequest): Acl | undefined {
     const { principal, name } = request
     const denies = (rule: Acl): boolean => rule.denied && covers(rule, request)
     // A prefix rule that matches the source also matches the dead-letter topic itself, unless that name was truncated.
@@ -107,7 +107,7 @@ export class AclIndex {
     for (const rules of this.#rulesOf(principal)) yield* allIn(rules)
   }
 
-  *#matching({ principal, type, name }: Question): Generator<Acl> {
+  *#matching({ principal, type, name }: AuthorizationRequest): Generator<Acl> {
     for (const { exact, prefixed } of this.#rulesOf(principal)) {
       yield* exact.get(keyOf(type, name)) ?? []
       yield* exact.get(keyOf(type, ANY)) ?? []
@@ -146,14 +146,14 @@ function* allIn(rules: Rules | undefined): Generator<Acl> {
 }
 
 /** Whether the host and the operation of the rule match. Only allow rules imply other operations. */
-function covers({ host, operation, denied }: Acl, request: Question): boolean {
+function covers({ host, operation, denied }: Acl, request: AuthorizationRequest): boolean {
   if (host !== ANY && host !== request.host) return false
   if (operation === request.operation || operation === 'all') return true
   return !denied && IMPLIED_BY[request.operation]?.includes(operation) === true
 }
 
 /** Why a matching allow rule does not apply; undefined if it does. */
-function exclusionFrom(rule: Acl, { principal, operation, type, name }: Question): string | undefined {
+function exclusionFrom(rule: Acl, { principal, operation, type, name }: AuthorizationRequest): string | undefined {
   if (principal === ANONYMOUS && rule.principal === WILDCARD_PRINCIPAL)
     return 'an allow rule for * applies to authenticated users only; clients without credentials need a rule for ANONYMOUS'
   if (type === 'topic' && operation === 'read' && isInternalTopic(name) && (rule.prefixed || rule.resourceName === ANY))

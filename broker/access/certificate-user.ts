@@ -1,6 +1,6 @@
 /** Maps a client certificate to a user name, as `auth.certificate_user` configures it. */
 import type { PeerCertificate } from 'node:tls'
-import type { AuthSettings } from '../config/config.ts'
+import type { AuthSettings } from '../config/node-config.ts'
 import { subjectName } from './distinguished-name.ts'
 
 /** Undefined if the certificate identifies no user: its subject is empty or, for `common-name`, does not have exactly one CN. */

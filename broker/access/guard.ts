@@ -9,7 +9,7 @@ import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Lazy } from '../../runtime/lazy.ts'
 import type { Runtime, Timer, Timers } from '../../runtime/runtime.ts'
-import type { AuthSettings } from '../config/config.ts'
+import type { AuthSettings } from '../config/node-config.ts'
 import type { Audit } from './audit/audit.ts'
 import type { ClusterTime } from '../membership/cluster-time.ts'
 import { isLoopback } from '../config/setting-values.ts'
@@ -38,7 +38,7 @@ export interface GuardParts {
   readonly nodes: NodeSecret | undefined
   readonly audit: Audit
   /** True if the TLS listener requests client certificates. */
-  readonly asksForCertificates: boolean
+  readonly requestsClientCertificates: boolean
 }
 
 export class Guard {
@@ -61,8 +61,8 @@ export class Guard {
   /** Caches authentication, because a client sends the same credentials with every call. Keyed by a digest of address and credentials. */
   readonly #callers = new Map<string, { readonly login: Login | undefined; readonly access: Access }>()
 
-  private constructor({ settings, runtime, view, time, audit, asksForCertificates }: GuardParts, nodes: NodeSecret, logins: Logins) {
-    this.#requestsClientCertificates = asksForCertificates
+  private constructor({ settings, runtime, view, time, audit, requestsClientCertificates }: GuardParts, nodes: NodeSecret, logins: Logins) {
+    this.#requestsClientCertificates = requestsClientCertificates
     this.#settings = settings
     this.#nodes = nodes
     this.#audit = audit
@@ -188,7 +188,7 @@ export class Guard {
     }
     const check = (): void => {
       timer?.cancel()
-      const error = this.control.endOf(login)
+      const error = this.control.loginError(login)
       if (error !== undefined) {
         stop()
         ended(error)
@@ -205,7 +205,7 @@ export class Guard {
    */
   async admit(peer: string, authorization: string | undefined, relay?: string): Promise<Access> {
     const access = await this.identify(peer, authorization, relay)
-    if (access.principal === ANONYMOUS && !this.control.admitsStrangers) {
+    if (access.principal === ANONYMOUS && !this.control.allowsAnonymous) {
       const hint = this.#requestsClientCertificates ? '' : ' (the node does not request client certificates, see tls.client_auth)'
       throw new TidemarkError('UNAUTHENTICATED', `authentication is required, but the request has no credentials${hint}`, {
         outcome: 'failed',
@@ -227,7 +227,7 @@ export class Guard {
     const credentials = JSON.stringify([hostOf(peer), certified?.user, authorization])
     const key = createHash('sha256').update(credentials).digest('base64')
     const cached = this.#callers.get(key)
-    if (cached !== undefined && (cached.login === undefined || this.control.endOf(cached.login) === undefined)) return cached.access
+    if (cached !== undefined && (cached.login === undefined || this.control.loginError(cached.login) === undefined)) return cached.access
     const login = authorization === undefined ? certified : await this.logIn(hostOf(peer), authorization)
     const access = this.accessFor(login, peer)
     if (this.#callers.size >= CALLERS_MAX) this.#callers.clear()
@@ -236,7 +236,7 @@ export class Guard {
   }
 
   async logIn(host: string, authorization: string): Promise<Login> {
-    this.logins.checkPatience(host)
+    this.logins.checkRateLimit(host)
     try {
       return await this.#logIn(authorization)
     } catch (error) {

@@ -5,7 +5,7 @@
  */
 import { decodeProtectedHeader, errors, type JWTPayload, jwtVerify, type JWTVerifyGetKey } from 'jose'
 import { TidemarkError } from '../../protocol/errors.ts'
-import type { OidcSettings } from '../config/config.ts'
+import type { OidcSettings } from '../config/node-config.ts'
 import type { Login } from './access-control.ts'
 import { outdatedToken } from './outdated-token.ts'
 import { ProviderKeys, type ProviderRuntime } from './provider-keys.ts'

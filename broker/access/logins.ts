@@ -145,7 +145,7 @@ export class Logins {
   }
 
   /** Throws `BUSY` while the address is rate-limited after failed attempts. */
-  checkPatience(host: string): void {
+  checkRateLimit(host: string): void {
     const waitMs = (this.#failures.get(host) ?? 0) - FAILURES_MAX * FAILURE_INTERVAL_MS - this.#parts.runtime.clock.monotonic()
     if (waitMs > 0)
       throw new TidemarkError('BUSY', `too many failed authentication attempts from ${host}`, {

@@ -9,7 +9,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { NODE_PROOF_HEADER } from '../../protocol/forwarding.ts'
 import type { Dial } from '../../protocol/grpc-dial.ts'
 import type { Files } from '../../runtime/runtime.ts'
-import type { AuthSettings } from '../config/config.ts'
+import type { AuthSettings } from '../config/node-config.ts'
 import { readSecretFile } from './secret-file.ts'
 import type { SessionKeys } from './session-token.ts'
 

@@ -74,7 +74,7 @@ export class Quotas {
   }
 
   /** The number of requests that were throttled. */
-  get heldUpCount(): number {
+  get throttledCount(): number {
     return this.#throttledCount
   }
 
@@ -109,7 +109,7 @@ export class Quotas {
   }
 
   /** Counts a throttled request. */
-  heldUp(): void {
+  recordThrottled(): void {
     this.#throttledCount++
   }
 
@@ -117,7 +117,7 @@ export class Quotas {
   refusal(caller: QuotaCaller, key: QuotaKey = 'producer_byte_rate'): TidemarkError | undefined {
     const retryAfterMs = this.waitMs(key, caller)
     if (retryAfterMs === 0) return undefined
-    this.heldUp()
+    this.recordThrottled()
     const kind = key === 'producer_byte_rate' ? 'produce' : 'consume'
     return new TidemarkError('BUSY', `${nameOf(caller)} exceeded its ${kind} quota`, { retryAfterMs, outcome: 'failed' })
   }

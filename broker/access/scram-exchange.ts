@@ -61,13 +61,13 @@ export class ScramExchange {
     return this.#isProven
   }
 
-  get isBegun(): boolean {
+  get isStarted(): boolean {
     return this.#secrets !== undefined
   }
 
   /** `n,,n=user,r=nonce` → `r=nonce…,s=salt,i=iterations`. */
   begin(message: string): string {
-    if (this.isBegun) throw malformed('the exchange has already started')
+    if (this.isStarted) throw malformed('the exchange has already started')
     const parts = /^([ny]),(?:a=([^,]*))?,(n=([^,]+),r=([!-+\--~]+))$/.exec(message)
     if (parts === null)
       throw malformed(

@@ -56,7 +56,7 @@ export class AddressLimits {
     if (existing !== undefined) return existing
     if (this.#addresses.size - this.#openAddressCount >= IDLE_ADDRESSES_MAX)
       for (const [name, { openCount }] of this.#addresses) if (openCount === 0) this.#addresses.delete(name)
-    const address = { openCount: 0, left: this.#options.perSecondMax, atMs: this.#clock.monotonic() }
+    const address = { openCount: 0, tokens: this.#options.perSecondMax, atMs: this.#clock.monotonic() }
     this.#addresses.set(host, address)
     return address
   }

@@ -59,7 +59,7 @@ export class ResponseShare {
   }
 
   /** The size limit for the next response. */
-  get answerBytesMax(): number {
+  get responseBytesMax(): number {
     return this.#node.isFull ? SMALL_RESPONSE_BYTES : Number.POSITIVE_INFINITY
   }
 

@@ -31,7 +31,7 @@ export function notLeader(
 }
 
 /** The local replica is corrupt, and leadership is about to move to another replica. */
-export function givenUp(partitionName: string): TidemarkError {
+export function replicaCorrupt(partitionName: string): TidemarkError {
   return new TidemarkError(
     'LEADER_NOT_AVAILABLE',
     `${partitionName} is corrupt on this node, and another replica is about to become the leader`,

@@ -15,7 +15,7 @@ import type { Runtime } from '../../runtime/runtime.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
 import { Partition, type PartitionHost } from './partition.ts'
 import type { Throttles } from './replication/throttle.ts'
-import { givenUp, type RemotePartition, notHere } from './partition-errors.ts'
+import { replicaCorrupt, type RemotePartition, notHere } from './partition-errors.ts'
 import { mayBeOpenedNow, openOrQuarantine, NEVER_REPORTED } from './replication/damaged-replicas.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 
@@ -32,7 +32,7 @@ const REOPEN_PERIOD_MS = 5000
 export interface RegistryHost extends PartitionHost {
   readonly throttles: Throttles
   /** Called when a partition has been opened or its metadata has changed. */
-  reviewed(partition: Partition): void
+  partitionUpdated(partition: Partition): void
   /** Called when a partition has been removed from this node or has failed. */
   closed(partition: Partition): void
   /** Called when the log of a replica cannot be opened. */
@@ -109,7 +109,7 @@ export class PartitionRegistry {
       case 'opening':
         throw new TidemarkError('LEADER_NOT_AVAILABLE', `${topic}-${partition} is being opened`, { retryAfterMs: 50, outcome: 'failed' })
       case 'failed':
-        throw this.#host.isRelinquished({ topic, partition }) ? givenUp(`${topic}-${partition}`) : slot.error
+        throw this.#host.isRelinquished({ topic, partition }) ? replicaCorrupt(`${topic}-${partition}`) : slot.error
     }
   }
 
@@ -293,7 +293,7 @@ export class PartitionRegistry {
     // The topic may have been deleted, and even recreated, in the meantime.
     if (slots?.get(number) !== opening) return
     slots.set(number, slot)
-    if (slot.state === 'open') this.#host.reviewed(slot.partition)
+    if (slot.state === 'open') this.#host.partitionUpdated(slot.partition)
     else if (slot.state === 'failed') this.#host.unreadable({ topic: topic.name, topicId: topic.topicId, partition: number }, slot.error)
   }
 
@@ -357,8 +357,8 @@ export class PartitionRegistry {
   #update(partition: Partition, topic: TopicMetadata, metadata: PartitionMetadata): void {
     if (partition.config !== topic.config) partition.configure(topic.config)
     if (metadata.partitionEpoch <= partition.metadata.partitionEpoch) return
-    partition.follow(metadata)
-    this.#host.reviewed(partition)
+    partition.applyMetadata(metadata)
+    this.#host.partitionUpdated(partition)
   }
 
   #notHere(topic: string, partition: number, topicId: string | undefined): TidemarkError {

@@ -33,7 +33,7 @@ export interface PartitionHost {
   /** Called when the partition gets its first pending acknowledgement. The node must then call `expireWaiters` periodically. */
   waiting(partition: Partition): void
   /** Sends an ISR change to the controller. */
-  isrWanted(partition: Partition, proposal: IsrProposal): void
+  proposeIsr(partition: Partition, proposal: IsrProposal): void
   /** Called when a follower's log has made progress that must be reported to the leader. */
   flushed(partition: Partition): void
 }
@@ -139,7 +139,7 @@ export class Partition implements LogListener, ParkingPlace {
   }
 
   /** Applies new partition metadata from the controller. Stale metadata is ignored. */
-  follow(metadata: PartitionMetadata): void {
+  applyMetadata(metadata: PartitionMetadata): void {
     if (metadata.partitionEpoch <= this.#metadata.partitionEpoch) return
     this.#metadata = metadata
     this.#takeRole(metadata)
@@ -224,7 +224,7 @@ export class Partition implements LogListener, ParkingPlace {
     if (this.#leader === undefined) return
     this.advanced()
     const proposal = this.#leader.propose(this.#highWatermark, this.#log.writtenOffset, countsFlushed(this.#config))
-    if (proposal !== undefined) this.#host.isrWanted(this, proposal)
+    if (proposal !== undefined) this.#host.proposeIsr(this, proposal)
   }
 
   /** Applies the controller's response to an ISR proposal, ahead of the matching metadata update. */
@@ -241,7 +241,7 @@ export class Partition implements LogListener, ParkingPlace {
   }
 
   /** Applies the offsets from the leader's fetch response. */
-  told(highWatermark: number, replicatedBelow: number): void {
+  applyLeaderOffsets(highWatermark: number, replicatedBelow: number): void {
     this.#log.compactor.setReplicatedOffset(replicatedBelow)
     if (this.#leader === undefined) this.#advanceHighWatermark(Math.min(highWatermark, this.#log.logEndOffset))
   }

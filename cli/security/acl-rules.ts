@@ -1,7 +1,7 @@
 /** Converts the options of `tidemark acl` to ACL rules. */
 import type { Rule, RuleOperation, RuleResource } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { nearestName } from '../../protocol/topic-config.ts'
+import { nearestName } from '../../protocol/nearest-name.ts'
 
 export interface RuleFlags {
   readonly read?: boolean

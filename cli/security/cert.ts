@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { quoted, wholeNumber } from '../terminal/arguments.ts'
-import type { Issued, Wanted } from './certificate-maker.ts'
+import type { Issued, CertificateOptions } from './certificate-maker.ts'
 import { note } from '../terminal/output.ts'
 
 interface CertFlags {
@@ -50,7 +50,7 @@ async function create({ out, host, days: daysText }: CertFlags): Promise<void> {
   const existing = readIssued(out, AUTHORITY)
   const authority = existing ?? createAuthority({ commonName: 'tidemark', days: AUTHORITY_DAYS, nowMs })
   if (existing === undefined) writeIssued(out, AUTHORITY, authority)
-  const sign = (subject: Pick<Wanted, 'commonName' | 'hosts'>): Issued => {
+  const sign = (subject: Pick<CertificateOptions, 'commonName' | 'hosts'>): Issued => {
     try {
       return issue(authority, { ...subject, days, nowMs })
     } catch (error) {

@@ -1,8 +1,8 @@
 /**
  * Creates a private CA and issues certificates from it (X.509 v3, ECDSA P-256).
  *
- * Node.js generates the keys and signs, but cannot encode a certificate, so `@peculiar/asn1-x509` does that. Import this file lazily to keep
- * those packages out of start-up. The higher-level `@peculiar/x509` would add a dozen more packages and a global Reflect polyfill.
+ * Node.js generates the keys and signs, but cannot encode a certificate, so `@peculiar/asn1-x509` does that. Import this file lazily to
+ * keep those packages out of start-up. The higher-level `@peculiar/x509` would add a dozen more packages and a global Reflect polyfill.
  */
 import { createHash, createPrivateKey, generateKeyPairSync, type KeyObject, randomBytes, sign, X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
@@ -25,7 +25,7 @@ export interface Issued {
   readonly key: string
 }
 
-export interface Wanted {
+export interface CertificateOptions {
   readonly commonName: string
   /** Host names and IP addresses of the nodes. Without any, the certificate is valid for client authentication only. */
   readonly hosts?: readonly string[]
@@ -40,7 +40,7 @@ interface Signer {
 }
 
 /** Creates a self-signed CA. */
-export function createAuthority(options: Wanted): Issued {
+export function createAuthority(options: CertificateOptions): Issued {
   const keys = generateKeys()
   return signCertificate(options, keys, { commonName: options.commonName, privateKey: keys.privateKey }, [
     extension(x509.id_ce_basicConstraints, new x509.BasicConstraints({ cA: true }), true),
@@ -50,7 +50,7 @@ export function createAuthority(options: Wanted): Issued {
 }
 
 /** Issues a certificate from a CA that `createAuthority` created. Throws for any other CA. */
-export function issue(authority: Issued, options: Wanted): Issued {
+export function issue(authority: Issued, options: CertificateOptions): Issued {
   const issuer = new X509Certificate(authority.cert)
   const { hosts = [] } = options
   const isServer = hosts.length > 0
@@ -71,7 +71,7 @@ export function issue(authority: Issued, options: Wanted): Issued {
 }
 
 function signCertificate(
-  { commonName, days, nowMs }: Wanted,
+  { commonName, days, nowMs }: CertificateOptions,
   { publicKey, privateKey }: ReturnType<typeof generateKeys>,
   signer: Signer,
   extensions: x509.Extension[],

@@ -1,7 +1,7 @@
 /** Administration of produce and consume byte-rate quotas. */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { parseSize, type Size } from '../../protocol/units.ts'
-import type { AdminCall } from './admin.ts'
+import type { AdminCall } from './admin-call.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 
 /** The user, the client id, or the combination of both that a quota applies to. An empty name selects the default quota. */

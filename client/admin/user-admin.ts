@@ -63,7 +63,7 @@ export class UserAdmin {
   async delete(user: string, options: UserCall = {}): Promise<void> {
     const attempts = new Attempts(options)
     const { users } = await change(this.#client, attempts, () => this.#client.call('removeUsers', { users: [user] }, attempts))
-    if (!attempts.mayExplain(users[0]?.error, 'UNKNOWN_USER')) attempts.throwIf(users[0]?.error)
+    if (!attempts.mayHaveCaused(users[0]?.error, 'UNKNOWN_USER')) attempts.throwIf(users[0]?.error)
   }
 
   /** Creates a token that authenticates as the user. The token cannot be retrieved again. Without `expires`, it does not expire. */

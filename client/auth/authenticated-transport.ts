@@ -12,7 +12,7 @@ import type { AuthOptions } from '../types.ts'
 const REAUTHENTICATION_TIMEOUT_MS = 10_000
 
 /** Throws `USAGE` if `auth` is malformed. */
-export function logIn(transport: Transport, auth: AuthOptions, runtime: RetryRuntime): Transport {
+export function withAuthentication(transport: Transport, auth: AuthOptions, runtime: RetryRuntime): Transport {
   checkAuth(auth)
   const session = new Session(runtime, auth)
   const connections = new WeakMap<Connection, AuthenticatedConnection>()

@@ -49,9 +49,9 @@ it('a node that hangs is given up without it too', async () => {
   const tm = await connect(`127.0.0.1:${(gate.address() as net.AddressInfo).port}`)
   const [first] = far
   first?.pause()
-  const isGivenUp = once(first as net.Socket, 'close')
+  const closed = once(first as net.Socket, 'close')
   const asked = tm.admin.describeCluster()
-  await isGivenUp
+  await closed
   expect((await asked).nodes).toHaveLength(1)
   await tm.close()
   gate.close()

@@ -107,7 +107,7 @@ describe('a client', () => {
     [
       'an unknown CA',
       certificate({}, createAuthority({ commonName: 'stranger', days: 1, nowMs: Date.now() })),
-      /of an unknown CA: name the one that made it/,
+      /signed by an unknown CA: pass the CA certificate/,
     ],
     ['another name', certificate({ hosts: ['elsewhere'] }), /for another name$/],
     ['an expired certificate', certificate({ nowMs: Date.now() - 3 * 86_400_000, days: 1 }), /has expired$/],
@@ -124,14 +124,14 @@ describe('a client', () => {
     const [node] = (await clusterOf(1)) as [TestNode]
     await node.start()
     const connecting = connect(node.address, { tls: true, connectTimeout: '60s' })
-    await expect(connecting).rejects.toMatchObject({ message: expect.stringMatching(/that port speaks no TLS$/) })
+    await expect(connecting).rejects.toMatchObject({ message: expect.stringMatching(/the port does not use TLS$/) })
   })
 
   it.each([
     [{ ca: './ca.pem' }, /tls\.ca is not in PEM format/],
     [{ cert: own().cert }, /must be set together/],
     [{ cert: own().cert, key: own().key }, /does not match the certificate/],
-    [{ ca: own().key }, /has no certificate/],
+    [{ ca: own().key }, /contains no certificate/],
   ])('refuses options that cannot work', async (options, message) => {
     await expect(connect(1, { tls: options })).rejects.toMatchObject({ code: 'USAGE', message: expect.stringMatching(message) })
   })
@@ -144,10 +144,10 @@ function own() {
 describe('the files of a certificate', () => {
   it.each([
     ['/certs/node.pem', undefined, 'tls.cert: /certs/node.pem cannot be read: there is no such file'],
-    ['/certs/node.pem', 'nothing', 'tls.cert: /certs/node.pem has no certificate as PEM'],
+    ['/certs/node.pem', 'nothing', 'tls.cert: /certs/node.pem contains no certificate in PEM format'],
     ['/certs/node.pem', certificate({ nowMs: 0, days: 1 }).cert, 'tls.key: /certs/node.key does not match the certificate'],
     ['/certs/node.key', certificate().key, 'tls.key: /certs/node.key does not match the certificate in /certs/node.pem'],
-    ['/certs/ca.pem', '', 'tls.ca: /certs/ca.pem has no certificate as PEM'],
+    ['/certs/ca.pem', '', 'tls.ca: /certs/ca.pem contains no certificate in PEM format'],
   ])('end the start if they are wrong: %s', async (path, content, message) => {
     const [node] = (await clusterOf(1)) as [TestNode]
     await giveCertificate(node)

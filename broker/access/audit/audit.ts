@@ -13,7 +13,7 @@ import { type Access, ANONYMOUS, hostOf } from '../access.ts'
 import type { AuthorizationEvent } from '../access-control.ts'
 
 /** Maximum number of buffered records. Each takes a few hundred bytes. */
-export const WAITING_MAX = 10_000
+export const BUFFERED_MAX = 10_000
 
 const BATCH_RECORDS_MAX = 500
 
@@ -140,7 +140,7 @@ export class Audit {
 
   #enqueue({ principal, host, action, type, name, isAllowed, details }: AuditEvent): void {
     if (this.#write === undefined) return
-    if (this.#buffered.length >= WAITING_MAX || (this.#isClosing && !this.#isOpen)) {
+    if (this.#buffered.length >= BUFFERED_MAX || (this.#isClosing && !this.#isOpen)) {
       this.#drop(1)
       return
     }

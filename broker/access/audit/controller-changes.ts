@@ -2,9 +2,9 @@
  * Derives audit events from controller requests. All changes to topics, settings, users, ACLs and nodes go through the active controller.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { ActiveController, AskOptions } from '../../../controller/active-controller.ts'
+import type { ActiveController, SendOptions } from '../../../controller/active-controller.ts'
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
-import type { StoredSubscription } from '../../../controller/metadata/push.ts'
+import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
 import type { AlterPushRequest, ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
 import { clusterSetting } from '../../../protocol/cluster-config.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
@@ -83,16 +83,16 @@ const WEBHOOK_SETTINGS = [
 ] as const satisfies readonly (keyof StoredSubscription)[]
 
 /** Wraps a controller client so that changes are audited with their caller. Forwarded requests are audited by the forwarding node. */
-export function auditedController(controller: Pick<ActiveController, 'ask'>, audit: Audit): Pick<ActiveController, 'ask'> {
+export function auditedController(controller: Pick<ActiveController, 'send'>, audit: Audit): Pick<ActiveController, 'send'> {
   return {
-    async ask<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options?: AskOptions): Promise<ResponseOf<Call>> {
+    async send<Call extends ControllerCall>(call: Call, request: RequestOf<Call>, options?: SendOptions): Promise<ResponseOf<Call>> {
       const changes = isCaller(options) && !options.isForwarded ? (CHANGES[call]?.(request) ?? []) : []
-      if (changes.length === 0) return controller.ask(call, request, options)
+      if (changes.length === 0) return controller.send(call, request, options)
       const record = (change: Change | undefined): void => {
         if (change !== undefined) audit.changed(options as AuditedCaller, change)
       }
       try {
-        const response = await controller.ask(call, request, options)
+        const response = await controller.send(call, request, options)
         const errors = errorsOf(response)
         for (const change of APPLIED[call]?.(request, response) ?? changes.filter((_, at) => errors[at] === undefined)) record(change)
         return response
@@ -104,7 +104,7 @@ export function auditedController(controller: Pick<ActiveController, 'ask'>, aud
   }
 }
 
-function isCaller(options: AskOptions | undefined): options is AskOptions & AuditedCaller {
+function isCaller(options: SendOptions | undefined): options is SendOptions & AuditedCaller {
   return options !== undefined && 'access' in options && 'peer' in options
 }
 

@@ -34,7 +34,7 @@ export interface RemovedAcls {
   readonly removed: readonly Acl[]
 }
 
-export interface AccessQuestion {
+export interface AccessCheck {
   readonly principal: string
   readonly host: string
   readonly operation: AclOperation
@@ -62,7 +62,7 @@ export async function createAcls(context: RequestContext, broker: AclsDeps, acls
   const records = results.flatMap(({ acl, error }) =>
     error === undefined ? [{ entry: { $case: 'acl' as const, value: acl }, removed: false }] : [],
   )
-  if (records.length > 0) await broker.controller.ask('alterAccess', { records, removedUsers: [] }, context)
+  if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
   return results.map(({ error }) => ({ error }))
 }
 
@@ -78,7 +78,7 @@ export async function removeAcls(context: RequestContext, broker: AclsDeps, filt
     entry: { $case: 'acl' as const, value },
     removed: true,
   }))
-  if (records.length > 0) await broker.controller.ask('alterAccess', { records, removedUsers: [] }, context)
+  if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
   return results
 }
 
@@ -86,7 +86,7 @@ export async function removeAcls(context: RequestContext, broker: AclsDeps, filt
 export async function checkAccess(
   context: RequestContext,
   broker: AclsDeps,
-  { added, removed, ...request }: AccessQuestion,
+  { added, removed, ...request }: AccessCheck,
 ): Promise<Verdict & { readonly isAdmin: boolean }> {
   broker.checkServing()
   context.access.check('describe', 'cluster', CLUSTER_NAME)

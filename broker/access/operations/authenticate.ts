@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isScramMechanism } from '../../../protocol/scram.ts'
 import type { Login } from '../access-control.ts'
-import type { PendingExchange, BegunLogIns } from '../begun-log-ins.ts'
+import type { PendingExchange, PendingExchanges } from '../pending-exchanges.ts'
 import { hostOf } from '../access.ts'
 import type { Guard } from '../guard.ts'
 import { SESSION_MS } from '../logins.ts'
@@ -13,12 +13,12 @@ import type { AccessServices } from '../services.ts'
 /** Limit on each string in the request, which comes from an unauthenticated client. */
 const TEXT_LENGTH_MAX = 4096
 
-export type LogInStep =
+export type AuthenticationStep =
   | { readonly kind: 'scram-start'; readonly mechanism: string; readonly message: string }
   | { readonly kind: 'scram-proof'; readonly exchangeId: Uint8Array; readonly message: string }
   | { readonly kind: 'password'; readonly user: string; readonly password: string }
 
-export interface LogInAnswer {
+export interface AuthenticationResult {
   /** Set after the first step of SCRAM. */
   readonly exchangeId?: Buffer
   /** The SCRAM server-first or server-final message. */
@@ -35,14 +35,14 @@ export interface LogInAnswer {
 export async function authenticate(
   context: RequestContext,
   broker: Pick<AccessServices, 'checkServing' | 'guard'>,
-  exchanges: BegunLogIns,
-  step: LogInStep,
-): Promise<LogInAnswer> {
+  exchanges: PendingExchanges,
+  step: AuthenticationStep,
+): Promise<AuthenticationResult> {
   broker.checkServing()
   const { guard } = broker
   if (guard === undefined) return {}
   const host = hostOf(context.peer)
-  guard.logins.checkPatience(host)
+  guard.logins.checkRateLimit(host)
   const pending = step.kind === 'scram-proof' ? exchanges.take(host, step.exchangeId) : undefined
   try {
     return await runStep(guard, context, exchanges, step, pending)
@@ -56,10 +56,10 @@ export async function authenticate(
 async function runStep(
   guard: Guard,
   { peer }: RequestContext,
-  exchanges: BegunLogIns,
-  step: LogInStep,
+  exchanges: PendingExchanges,
+  step: AuthenticationStep,
   pending: PendingExchange | undefined,
-): Promise<LogInAnswer> {
+): Promise<AuthenticationResult> {
   const host = hostOf(peer)
   const texts = step.kind === 'password' ? [step.user, step.password] : [step.message]
   if (texts.some((text) => text.length > TEXT_LENGTH_MAX))
@@ -91,7 +91,7 @@ async function runStep(
   }
 }
 
-function sessionOf(guard: Guard, login: Login): LogInAnswer {
+function sessionOf(guard: Guard, login: Login): AuthenticationResult {
   const session = guard.logins.sessionOf(login)
   // The password was removed during the exchange.
   if (session === undefined) throw wrongPassword()

@@ -73,7 +73,7 @@ export async function alterQuotas(
     }
   })
   const records = outcomes.flatMap(({ record }) => (record === undefined ? [] : [record]))
-  if (records.length > 0 && !validateOnly) await broker.controller.ask('alterAccess', { records, removedUsers: [] }, context)
+  if (records.length > 0 && !validateOnly) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
   return outcomes.map(({ error }) => ({ error }))
 }
 

@@ -75,7 +75,7 @@ export async function alterPasswords(
     }
   }
   const records = [...users.values()].flatMap((entry) => (entry.error === undefined ? entry.records : []))
-  if (records.length > 0) await broker.controller.ask('alterAccess', { records, removedUsers: [] }, context)
+  if (records.length > 0) await broker.controller.send('alterAccess', { records, removedUsers: [] }, context)
   return [...users].map(([user, { error }]) => ({ user, error }))
 }
 
@@ -88,7 +88,7 @@ export async function removeUsers(context: RequestContext, broker: UsersDeps, us
   const known = describeAll(broker)
   const results = users.map((user) => ({ user, error: known.has(user) ? undefined : unknownUser(user) }))
   const removedUsers = results.filter(({ error }) => error === undefined).map(({ user }) => user)
-  if (removedUsers.length > 0) await broker.controller.ask('alterAccess', { records: [], removedUsers }, context)
+  if (removedUsers.length > 0) await broker.controller.send('alterAccess', { records: [], removedUsers }, context)
   return results
 }
 
@@ -125,7 +125,11 @@ export async function createToken(
   if (isTaken) throw unacceptable(`${user} already has a token named ${JSON.stringify(name)}: delete it first, or choose another name`)
   const token = `${TOKEN_PREFIX}${Buffer.from(broker.runtime.random.bytes(TOKEN_BYTES)).toString('base64url')}`
   const value = { user, name, digest: digestOfToken(token), createdMs: nowMs, expiresMs }
-  await broker.controller.ask('alterAccess', { records: [{ entry: { $case: 'token', value }, removed: false }], removedUsers: [] }, context)
+  await broker.controller.send(
+    'alterAccess',
+    { records: [{ entry: { $case: 'token', value }, removed: false }], removedUsers: [] },
+    context,
+  )
   return token
 }
 
@@ -142,7 +146,7 @@ export async function removeToken(
     ({ $case, value }) => $case === 'token' && value.user === user && value.name === name,
   )
   if (entry === undefined) throw new TidemarkError('UNKNOWN_USER', `${user} has no token ${JSON.stringify(name)}`)
-  await broker.controller.ask('alterAccess', { records: [{ entry, removed: true }], removedUsers: [] }, context)
+  await broker.controller.send('alterAccess', { records: [{ entry, removed: true }], removedUsers: [] }, context)
 }
 
 function describeAll(broker: UsersDeps): Map<string, UserDescription> {

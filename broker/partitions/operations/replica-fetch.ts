@@ -10,7 +10,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
 import type { Partition } from '../partition.ts'
 import { matchingProgress, divergenceOf, noteProgress } from '../replication/leader-rules.ts'
-import { ThrottledResponse } from '../replication/throttled-answer.ts'
+import { ThrottledResponse } from '../replication/throttled-response.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { PartitionServices } from '../services.ts'
 
@@ -70,7 +70,7 @@ export interface ReplicaFetchResult {
   readonly lateAppendMs?: number | undefined
 }
 
-export interface ReplicaFetchAnswer {
+export interface ReplicaFetchResponse {
   /** Set if the whole request is rejected. */
   readonly error: TidemarkError | undefined
   /** A response that is sent before the wait expires contains only the partitions that changed. */
@@ -85,7 +85,7 @@ export function replicaFetch(
   _context: RequestContext,
   broker: ReplicaSource,
   request: ReplicaFetchRequest,
-  done: (response: ReplicaFetchAnswer) => void,
+  done: (response: ReplicaFetchResponse) => void,
 ): { cancel(): void } {
   const operation = new ReplicaFetch(broker, request, done)
   operation.start()
@@ -95,7 +95,7 @@ export function replicaFetch(
 class ReplicaFetch {
   readonly #broker: ReplicaSource
   readonly #request: ReplicaFetchRequest
-  readonly #done: (response: ReplicaFetchAnswer) => void
+  readonly #done: (response: ReplicaFetchResponse) => void
   readonly #maxBytes: number
   readonly #wake = (): void => this.#tryComplete()
   /** The partitions whose progress report was rejected. They get no records either. */
@@ -109,7 +109,7 @@ class ReplicaFetch {
   #isDue = false
   #isDone = false
 
-  constructor(broker: ReplicaSource, request: ReplicaFetchRequest, done: (response: ReplicaFetchAnswer) => void) {
+  constructor(broker: ReplicaSource, request: ReplicaFetchRequest, done: (response: ReplicaFetchResponse) => void) {
     this.#broker = broker
     this.#request = request
     this.#done = done
@@ -297,7 +297,7 @@ class ReplicaFetch {
     this.#parkedOn = []
   }
 
-  #respond(response: ReplicaFetchAnswer): void {
+  #respond(response: ReplicaFetchResponse): void {
     this.#isDone = true
     this.#unpark()
     this.#done(response)

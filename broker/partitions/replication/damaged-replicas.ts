@@ -12,7 +12,7 @@
 import type { ActiveController } from '../../../controller/active-controller.ts'
 import type { PartitionMetadata } from '../../../controller/metadata/image.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
-import type { DistrustedReplica, DistrustReplicasResponse, NodeRun } from '../../../controller/requests.ts'
+import type { DistrustedReplica, DistrustReplicasResponse, NodeIncarnation } from '../../../controller/requests.ts'
 import type { DataDir, LogOptions } from '../../../log/data-dir.ts'
 import type { PartitionLog } from '../../../log/partition-log.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -47,10 +47,10 @@ interface TrackedReplica extends DamagedReplica {
 }
 
 export interface DamagedReplicasParts {
-  readonly controller: Pick<ActiveController, 'ask'>
+  readonly controller: Pick<ActiveController, 'send'>
   readonly view: MetadataView
   readonly runtime: Pick<Runtime, 'timers' | 'random' | 'log'>
-  readonly node: () => NodeRun
+  readonly node: () => NodeIncarnation
   /** Quarantines the log and refetches it from the leader. Reads from the old log stop immediately. */
   readonly refetch: (replica: ReplicaName) => Promise<void>
 }
@@ -173,7 +173,7 @@ export class DamagedReplicas {
     const { controller, node, runtime } = this.#parts
     let delayMs = 0
     try {
-      this.#handleResponse(replicas, await controller.ask('distrustReplicas', { ...node(), replicas }))
+      this.#handleResponse(replicas, await controller.send('distrustReplicas', { ...node(), replicas }))
     } catch (error) {
       runtime.log.debug('replica.undecided', { error: TidemarkError.from(error) })
       delayMs = RETRY_MS * (1 + runtime.random.float())

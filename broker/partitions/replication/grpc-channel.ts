@@ -47,7 +47,7 @@ class GrpcReplicaStream implements ReplicaStream {
       .makeBidiStreamRequest(path, requestSerialize, responseDeserialize)
     this.#call = call
     call.on('data', (response: ReplicaFetchResponseMessage) => {
-      if (!this.#isClosed) this.#events.answered(response)
+      if (!this.#isClosed) this.#events.received(response)
     })
     call.on('error', (error: grpc.ServiceError) => this.break(channels.errorOf(error)))
     call.on('end', () => this.break(new TidemarkError('UNAVAILABLE', 'the leader ended the stream')))

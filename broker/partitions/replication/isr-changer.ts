@@ -6,7 +6,7 @@
  * because an earlier attempt whose response was lost may have succeeded.
  */
 import type { ActiveController } from '../../../controller/active-controller.ts'
-import type { AlterPartitionResult, NodeRun } from '../../../controller/requests.ts'
+import type { AlterPartitionResult, NodeIncarnation } from '../../../controller/requests.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Runtime } from '../../../runtime/runtime.ts'
 import type { Partition } from '../partition.ts'
@@ -27,9 +27,9 @@ export type IsrPartition = Pick<
 >
 
 export interface IsrChangerParts {
-  readonly controller: Pick<ActiveController, 'ask'>
+  readonly controller: Pick<ActiveController, 'send'>
   readonly runtime: Pick<Runtime, 'timers' | 'random' | 'log'>
-  readonly node: () => NodeRun
+  readonly node: () => NodeIncarnation
 }
 
 export class IsrChanger {
@@ -42,7 +42,7 @@ export class IsrChanger {
     this.#sender = new OneAtATime(parts.runtime.timers, () => this.#send())
   }
 
-  want(partition: IsrPartition, proposal: IsrProposal): void {
+  propose(partition: IsrPartition, proposal: IsrProposal): void {
     this.#pending.set(partition, proposal)
     this.#sender.schedule()
   }
@@ -63,21 +63,21 @@ export class IsrChanger {
         partitionEpoch,
         isr,
       }))
-      const { partitions: results } = await this.#parts.controller.ask('alterPartitions', { ...this.#parts.node(), partitions })
+      const { partitions: results } = await this.#parts.controller.send('alterPartitions', { ...this.#parts.node(), partitions })
       for (const [at, [partition, proposal]] of batch.entries()) this.#settle(partition, proposal, results[at])
       // Send new proposals immediately. Back off only if a proposal of this request is still undecided.
       if (batch.every(([partition, proposal]) => this.#pending.get(partition) !== proposal)) delayMs = 0
     } catch (error) {
       this.#parts.runtime.log.debug('isr.unanswered', { error: TidemarkError.from(error) })
       // The node is fenced, or reached no controller. The change may still have been committed, which the metadata or a retry will show.
-      for (const [partition, proposal] of batch) if (!isPresent(partition, proposal)) this.#drop(partition, proposal)
+      for (const [partition, proposal] of batch) if (!isProposalCurrent(partition, proposal)) this.#drop(partition, proposal)
     }
     return this.#pending.size > 0 ? delayMs : undefined
   }
 
   #settle(partition: IsrPartition, proposal: IsrProposal, result: AlterPartitionResult | undefined): void {
     // Accept a result only if both its position and its topic and partition match the request.
-    if (!isAnswer(result) || result.topicId !== partition.topicId || result.partition !== partition.partition) return
+    if (!isFromActiveController(result) || result.topicId !== partition.topicId || result.partition !== partition.partition) return
     this.#drop(partition, proposal)
     const { topic, partition: number } = partition
     if (result.error !== undefined) this.#parts.runtime.log.debug('isr.refused', { topic, partition: number, code: result.error.code })
@@ -90,7 +90,7 @@ export class IsrChanger {
 }
 
 /** True if the result comes from the active controller. Otherwise the proposal must be sent again. */
-export function isAnswer(result: AlterPartitionResult | undefined): result is AlterPartitionResult {
+export function isFromActiveController(result: AlterPartitionResult | undefined): result is AlterPartitionResult {
   return result !== undefined && result.error?.code !== 'NOT_CONTROLLER'
 }
 
@@ -105,7 +105,7 @@ export function settle(
 }
 
 /** True if this node still leads the partition, and neither its leader epoch nor its partition epoch has advanced since the proposal. */
-export function isPresent(
+export function isProposalCurrent(
   partition: Pick<IsrPartition, 'isRetired' | 'isLeader' | 'leaderEpoch' | 'metadata'>,
   { leaderEpoch, partitionEpoch }: IsrProposal,
 ): boolean {

@@ -21,7 +21,7 @@ export interface NodeReplicationParts {
   readonly nodeEpoch: () => number
   readonly runtime: Pick<Runtime, 'clock' | 'timers' | 'random' | 'log'>
   readonly view: MetadataView
-  readonly controller: Pick<ActiveController, 'ask'>
+  readonly controller: Pick<ActiveController, 'send'>
   readonly channel: ReplicaChannel
   readonly replicaLagMaxMs: number
   readonly partitions: () => PartitionRegistry
@@ -102,15 +102,15 @@ export class NodeReplication implements RegistryHost {
     this.#parts.waiting(partition)
   }
 
-  isrWanted(partition: Partition, proposal: IsrProposal): void {
-    this.#changer.want(partition, proposal)
+  proposeIsr(partition: Partition, proposal: IsrProposal): void {
+    this.#changer.propose(partition, proposal)
   }
 
   flushed(partition: Partition): void {
     this.#fetchers.progressed(partition)
   }
 
-  reviewed(partition: Partition): void {
+  partitionUpdated(partition: Partition): void {
     this.damage.partitionUpdated(partition)
     this.#fetchers.review(partition)
   }

@@ -60,7 +60,7 @@ export interface ReplicaStream {
 }
 
 export interface ReplicaStreamEvents {
-  answered(response: ReplicaFetchResponseMessage): void
+  received(response: ReplicaFetchResponseMessage): void
   /** The stream has failed and is unusable. Called at most once, and not after `close`. */
   broken(error: Error): void
 }
@@ -300,7 +300,7 @@ export class ReplicaFetcher {
   #openStream(): ReplicaStream {
     if (this.#stream !== undefined) return this.#stream
     const stream: ReplicaStream = this.#node.channel.open(this.#leaderId, {
-      answered: (response) => {
+      received: (response) => {
         if (this.#stream === stream) this.#handleResponse(response)
       },
       broken: (error) => {
@@ -352,7 +352,8 @@ export class ReplicaFetcher {
     const { partition } = followed
     const { log } = partition
     if (fetchOffset === undefined) {
-      if (result.error === undefined && result.diverging === undefined) partition.told(result.highWatermark, result.replicatedBelow)
+      if (result.error === undefined && result.diverging === undefined)
+        partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
       return
     }
     const step = stepFor(log, fetchOffset, result)
@@ -385,7 +386,7 @@ export class ReplicaFetcher {
       case 'nothing':
         break
     }
-    partition.told(result.highWatermark, result.replicatedBelow)
+    partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
     if (result.logStartOffset > log.logStartOffset && result.logStartOffset <= log.flushedOffset)
       log.deleteRecordsBefore(result.logStartOffset).catch((error: unknown) => this.#postpone(followed, TidemarkError.from(error)))
   }

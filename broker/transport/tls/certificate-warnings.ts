@@ -1,7 +1,7 @@
 /** The warnings about a node's certificates, for the log, `/healthz` and `/metrics`. */
 import type { X509Certificate } from 'node:crypto'
 import { isIP } from 'node:net'
-import type { TlsSettings } from '../../config/config.ts'
+import type { TlsSettings } from '../../config/node-config.ts'
 import type { Expiries, Expiry } from './expiry.ts'
 import type { SelfCheck } from './self-check.ts'
 

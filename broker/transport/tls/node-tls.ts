@@ -4,10 +4,10 @@ import { splitAddress } from '../../../protocol/addresses.ts'
 import { type Dial, dialSecurely, type Security } from '../../../protocol/grpc-dial.ts'
 import type { Log, Runtime } from '../../../runtime/runtime.ts'
 import { speaksNoTls } from '../../../runtime/tls-client.ts'
-import type { TlsSettings } from '../../config/config.ts'
+import type { TlsSettings } from '../../config/node-config.ts'
 import { quietLog } from '../../limits/quiet-log.ts'
 import { Certificates, type InterNodeHosts } from './certificates.ts'
-import { TlsDoor } from './tls-door.ts'
+import { TlsAcceptor } from './tls-acceptor.ts'
 import type { CertificateStatus } from '../../monitoring/node-status.ts'
 
 /** How long to use plaintext for a node that had no TLS. The period is short, because that node may be restarted with TLS at any time. */
@@ -48,8 +48,8 @@ export class NodeTls {
   }
 
   /** Creates the TLS acceptor for the node's listeners. */
-  door(handshakeTimeoutMs: number): TlsDoor {
-    return new TlsDoor(this.#settings, this.#certificates, handshakeTimeoutMs, this.#runtime.timers, this.#log)
+  acceptor(handshakeTimeoutMs: number): TlsAcceptor {
+    return new TlsAcceptor(this.#settings, this.#certificates, handshakeTimeoutMs, this.#runtime.timers, this.#log)
   }
 
   close(): void {

@@ -9,12 +9,12 @@ import { encodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.t
 import { ERRORS, type TidemarkError } from '../../../protocol/errors.ts'
 import { writeFrame } from '../../../protocol/grpc-frame.ts'
 import type { Timers } from '../../../runtime/runtime.ts'
-import type { Spoken } from '../port.ts'
+import type { DetectedProtocol } from '../port.ts'
 
 /** How long the client has to send its request and read the error. */
 const RESPONSE_TIMEOUT_MS = 5000
 
-export function refuse(socket: net.Socket, protocol: Spoken, error: TidemarkError, timers: Timers): void {
+export function refuse(socket: net.Socket, protocol: DetectedProtocol, error: TidemarkError, timers: Timers): void {
   const deadline = timers.after(RESPONSE_TIMEOUT_MS, () => socket.destroy())
   socket.once('close', () => deadline.cancel())
   if (protocol === 'kafka') socket.destroy()

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { digestOfToken, SESSION_MS } from '../../../broker/access/logins.ts'
-import { BegunLogIns } from '../../../broker/access/begun-log-ins.ts'
+import { PendingExchanges } from '../../../broker/access/pending-exchanges.ts'
 import { wrongPassword } from '../../../broker/access/scram-exchange.ts'
 import type { AccessEntry } from '../../../controller/metadata/access.ts'
 import { nodeRandom } from '../../../runtime/node.ts'
@@ -82,10 +82,10 @@ it('an address that fails again and again has to wait, and others do not', async
   const metadata = new GuardedMetadata()
   const { logins } = await metadata.guard()
   for (let count = 0; count < 21; count++) logins.failed('10.0.0.1', wrongPassword())
-  expect(() => logins.checkPatience('10.0.0.1')).toThrow(expect.objectContaining({ code: 'BUSY', retryAfterMs: 1000 }))
-  logins.checkPatience('10.0.0.2')
+  expect(() => logins.checkRateLimit('10.0.0.1')).toThrow(expect.objectContaining({ code: 'BUSY', retryAfterMs: 1000 }))
+  logins.checkRateLimit('10.0.0.2')
   await metadata.time.advance(1001)
-  logins.checkPatience('10.0.0.1')
+  logins.checkRateLimit('10.0.0.1')
 })
 
 describe('log-ins that have begun', () => {
@@ -93,7 +93,7 @@ describe('log-ins that have begun', () => {
 
   it('are found once, by their own address, for half a minute', async () => {
     const time = new VirtualTime()
-    const begun = new BegunLogIns({ clock: time, random: nodeRandom })
+    const begun = new PendingExchanges({ clock: time, random: nodeRandom })
     const [one, two] = [begun.add('a', exchange), begun.add('a', exchange)]
     expect(begun.take('b', one)).toBeUndefined()
     expect(begun.take('a', one)).toMatchObject(exchange)
@@ -104,7 +104,7 @@ describe('log-ins that have begun', () => {
 
   it('are bounded by address and forgotten in time', async () => {
     const time = new VirtualTime()
-    const begun = new BegunLogIns({ clock: time, random: nodeRandom })
+    const begun = new PendingExchanges({ clock: time, random: nodeRandom })
     for (let count = 0; count < 2000; count++) begun.add('a', exchange)
     expect(() => begun.add('a', exchange)).toThrow(expect.objectContaining({ code: 'BUSY' }))
     begun.add('b', exchange)

@@ -1,7 +1,7 @@
 /** How a client shows who it is, and what it does when that ends. */
 import { describe, expect, it } from 'vitest'
 import { ScramExchange, type Secrets, secretsOf } from '../../../broker/access/scram-exchange.ts'
-import { logIn } from '../../../client/auth/authenticated-transport.ts'
+import { withAuthentication } from '../../../client/auth/authenticated-transport.ts'
 import type { Connection, MessageStream, StreamEvents, Transport } from '../../../client/transport/transport.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { AuthenticateRequest, AuthenticateResponse } from '../../../protocol/gen/tidemark/v1/access.ts'
@@ -44,7 +44,7 @@ class LoginNode implements Transport {
   close(): void {}
 
   client(): Connection {
-    return logIn(this, AUTH, { clock: this.time, timers: this.time, random: nodeRandom }).connection('x')
+    return withAuthentication(this, AUTH, { clock: this.time, timers: this.time, random: nodeRandom }).connection('x')
   }
 
   #open(events: StreamEvents<never>, shown: string | undefined): MessageStream<never> {

@@ -172,7 +172,7 @@ describe('S01, S04 a Kafka client that has not logged in', () => {
     ['a user that does not exist', 'PLAIN', '\0nobody\0wrong', /^invalid user name or password$/],
     ['a user and nothing else', 'PLAIN', 'admin', /RFC 4616/],
     ['one part too many', 'PLAIN', `${PLAIN_ADMIN}\0`, /RFC 4616/],
-    ['the name of another', 'PLAIN', `other${PLAIN_ADMIN}`, /nobody logs in as somebody else/],
+    ['the name of another', 'PLAIN', `other${PLAIN_ADMIN}`, /the authorization identity must match the authenticated user/],
     ['a token that there is not', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x\x01\x01', /unknown token/],
     ['a token of somebody else', 'OAUTHBEARER', 'n,,\x01auth=Bearer eyJhbGciOiJub25lIn0.e30.\x01\x01', /not issued by this cluster/],
     ['half of a message', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x', /RFC 7628/],

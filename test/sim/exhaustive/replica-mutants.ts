@@ -27,7 +27,7 @@ export const REPLICA_MUTANTS: readonly FoundMutant<ReplicaSearchName>[] = [
     id: 'parted',
     what: 'the word of a follower counts though its log parts from the leader',
     file: 'broker/partitions/replication/leader-rules.ts',
-    find: 'if (divergenceOf(led, entry) !== undefined) return',
+    find: 'if (divergenceOf(partition, entry) !== undefined) return',
     replace: '',
     search: 'logs that part',
     rule: 'may lead, and lacks offset 0',

@@ -10,7 +10,7 @@
 import { hash } from 'node:crypto'
 import { Partition } from '../../../broker/partitions/partition.ts'
 import { nextFetch, stepFor } from '../../../broker/partitions/replication/follower-rules.ts'
-import { isAnswer, isPresent, settle } from '../../../broker/partitions/replication/isr-changer.ts'
+import { isFromActiveController, isProposalCurrent, settle } from '../../../broker/partitions/replication/isr-changer.ts'
 import { divergenceOf, noteProgress } from '../../../broker/partitions/replication/leader-rules.ts'
 import type { IsrProposal } from '../../../broker/partitions/replication/leader-state.ts'
 import type { AlterPartitionResult } from '../../../controller/requests.ts'
@@ -107,7 +107,7 @@ class Host {
 
   waiting(): void {}
 
-  isrWanted(_partition: Partition, proposal: IsrProposal): void {
+  proposeIsr(_partition: Partition, proposal: IsrProposal): void {
     this.wanted = proposal
   }
 
@@ -182,7 +182,7 @@ export class Replicas {
     switch (kind) {
       case 'hear':
         host.image = about
-        partition.follow(this.#images.partition(about))
+        partition.applyMetadata(this.#images.partition(about))
         return undefined
       case 'append':
         append(partition, log, CHARS[about] as string)
@@ -255,17 +255,17 @@ export class Replicas {
       case 'nothing':
         break
     }
-    partition.told(result.highWatermark, result.replicatedBelow)
+    partition.applyLeaderOffsets(result.highWatermark, result.replicatedBelow)
   }
 
   /** As `broker/partitions/replication/isr-changer.ts` does. */
   #settle({ host, partition }: Running, { proposal, result }: IsrAnswer): void {
     const { wanted } = host
     const isOfThis = wanted !== undefined && JSON.stringify(wanted) === JSON.stringify(proposal)
-    if (isAnswer(result)) {
+    if (isFromActiveController(result)) {
       if (isOfThis) host.wanted = undefined
       settle(partition, isOfThis ? wanted : proposal, result)
-    } else if (isOfThis && !isPresent(partition, wanted)) host.wanted = undefined
+    } else if (isOfThis && !isProposalCurrent(partition, wanted)) host.wanted = undefined
   }
 
   #open(nodeId: number, image: number, records: readonly StoredRecord[]): Replica {
@@ -306,7 +306,7 @@ export class Replicas {
       records,
       flushedOffset,
       maximalIsr: [...(leaderState?.private_isr ?? []), ...(leaderState?.private_proposal?.isr.map((member) => member.nodeId) ?? [])],
-      wanted: wanted !== undefined && isPresent(partition, wanted) ? wanted : undefined,
+      wanted: wanted !== undefined && isProposalCurrent(partition, wanted) ? wanted : undefined,
       fetch: this.#fetchOf(log, running),
     }
   }

@@ -1,5 +1,5 @@
 import { beforeEach, describe, expect, it } from 'vitest'
-import { Audit, type AuditRecord, WAITING_MAX } from '../../../../broker/access/audit/audit.ts'
+import { Audit, type AuditRecord, BUFFERED_MAX } from '../../../../broker/access/audit/audit.ts'
 import { audited } from '../../../../broker/access/audit/audited.ts'
 import { auditedController } from '../../../../broker/access/audit/controller-changes.ts'
 import { QUEUE_PURGE } from '../../../../broker/queues/audit-changes.ts'
@@ -72,14 +72,14 @@ describe('what somebody does', () => {
   it('is in the log only, and counted, when too much waits already', async () => {
     const audit = openAudit()
     failure = new TidemarkError('DISK_FULL')
-    for (let n = 0; n < WAITING_MAX + 5; n++) audit.changed(CALLER, TOPIC)
+    for (let n = 0; n < BUFFERED_MAX + 5; n++) audit.changed(CALLER, TOPIC)
     expect(audit.droppedCount).toBe(5)
-    expect(lines.filter((line) => line.startsWith('access.changed'))).toHaveLength(WAITING_MAX + 5)
+    expect(lines.filter((line) => line.startsWith('access.changed'))).toHaveLength(BUFFERED_MAX + 5)
     expect(lines.filter((line) => line.startsWith('audit.dropped'))).toHaveLength(1)
     const closed = audit.close(1000)
     await time.advance(1000)
     await closed
-    expect(audit.droppedCount).toBe(WAITING_MAX + 5)
+    expect(audit.droppedCount).toBe(BUFFERED_MAX + 5)
   })
 
   it('is cut where it is longer than anybody reads', async () => {
@@ -123,7 +123,7 @@ describe('a change of the metadata', () => {
     ],
     validateOnly: false,
   }
-  const controllerOf = (ask: () => Promise<unknown>) => auditedController({ ask } as never, openAudit())
+  const controllerOf = (send: () => Promise<unknown>) => auditedController({ send } as never, openAudit())
   const told = (): string[] =>
     written.map(({ value }) => {
       const { action, type, name, details = '' } = JSON.parse(value) as Record<string, string>
@@ -138,24 +138,24 @@ describe('a change of the metadata', () => {
         { name: 'b', error: undefined },
       ],
     }))
-    await controller.ask('createTopics', request, CALLER as never)
-    await controller.ask('createTopics', { ...request, validateOnly: true }, CALLER as never)
+    await controller.send('createTopics', request, CALLER as never)
+    await controller.send('createTopics', { ...request, validateOnly: true }, CALLER as never)
     await time.advance(0)
     expect(told()).toEqual(['create topic b durability=none'])
   })
 
   it('is told once: by the node that a client asked, and not by the one that it passed the request on to', async () => {
     const controller = controllerOf(async () => ({ topics: [] }))
-    await controller.ask('deleteTopics', { names: ['a'] }, { ...CALLER, isForwarded: true } as never)
+    await controller.send('deleteTopics', { names: ['a'] }, { ...CALLER, isForwarded: true } as never)
     // What nodes do by themselves has no caller.
-    await controller.ask('deleteTopics', { names: ['a'] })
+    await controller.send('deleteTopics', { names: ['a'] })
     await time.advance(0)
     expect(told()).toEqual([])
   })
 
   it('is told also when nobody knows whether it was made', async () => {
     const controller = controllerOf(() => Promise.reject(new TidemarkError('REQUEST_TIMED_OUT', undefined, { outcome: 'indeterminate' })))
-    await expect(controller.ask('deleteTopics', { names: ['a'] }, CALLER as never)).rejects.toThrow()
+    await expect(controller.send('deleteTopics', { names: ['a'] }, CALLER as never)).rejects.toThrow()
     await time.advance(0)
     expect(told()).toEqual(['delete topic a perhaps: REQUEST_TIMED_OUT'])
   })
@@ -164,14 +164,14 @@ describe('a change of the metadata', () => {
     const controller = controllerOf(() => Promise.reject(new TidemarkError('UNAVAILABLE')))
     const set = { 'retention.ms': '1d', 'ssl.key.password': 'SECRET' }
     const resources = [{ resource: { scope: 'topic' as const, name: 'a' }, set, reset: [] }]
-    await expect(controller.ask('alterConfigs', { resources, validateOnly: false }, CALLER as never)).rejects.toThrow()
+    await expect(controller.send('alterConfigs', { resources, validateOnly: false }, CALLER as never)).rejects.toThrow()
     await time.advance(0)
     expect(told()).toEqual(['alter-configs topic a perhaps: UNAVAILABLE; retention.ms=1d, ssl.key.password'])
   })
 
   it('is not recorded when it lost against a concurrent change and will be retried', async () => {
     const controller = controllerOf(() => Promise.reject(new TidemarkError('INVALID_UPDATE_VERSION')))
-    await expect(controller.ask('alterPush', { name: 'a', before: undefined, after: undefined }, CALLER as never)).rejects.toThrow()
+    await expect(controller.send('alterPush', { name: 'a', before: undefined, after: undefined }, CALLER as never)).rejects.toThrow()
     await time.advance(0)
     expect(told()).toEqual([])
   })
@@ -194,7 +194,7 @@ describe('a change of the metadata', () => {
       { entry: { $case: 'acl', value: acl }, removed: true },
       { entry: { $case: 'quota', value: { user: 'bob', clientId: '', limits: { producer_byte_rate: 5 } } }, removed: false },
     ]
-    await controllerOf(async () => ({})).ask('alterAccess', { records, removedUsers: ['eve'] }, CALLER as never)
+    await controllerOf(async () => ({})).send('alterAccess', { records, removedUsers: ['eve'] }, CALLER as never)
     await time.advance(0)
     expect(told()).toEqual([
       'delete user eve',

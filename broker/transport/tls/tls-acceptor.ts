@@ -10,7 +10,7 @@ import type net from 'node:net'
 import tls from 'node:tls'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Log, Timers } from '../../../runtime/runtime.ts'
-import type { TlsSettings } from '../../config/config.ts'
+import type { TlsSettings } from '../../config/node-config.ts'
 import { peerOf } from '../port.ts'
 import type { Certificates } from './certificates.ts'
 
@@ -23,7 +23,7 @@ const HANDSHAKES_MAX = 1000
  */
 export type OnSecured = (tlsSocket: tls.TLSSocket, refusal: TidemarkError | undefined) => void
 
-export class TlsDoor {
+export class TlsAcceptor {
   /** True if plaintext connections are rejected. */
   readonly isRequired: boolean
   readonly #clientAuth: TlsSettings['clientAuth']

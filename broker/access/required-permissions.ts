@@ -5,20 +5,21 @@
  */
 import type { AclOperation, ResourceType } from './access.ts'
 
-export interface Right {
+export interface RequiredPermission {
   readonly operation: AclOperation
   readonly type: ResourceType
   /** Permissions with the same value are alternatives: any one of them is sufficient. */
   readonly or?: string
 }
 
-const topic = (operation: AclOperation): Right => ({ operation, type: 'topic' })
-const group = (operation: AclOperation): Right => ({ operation, type: 'group' })
-const cluster = (operation: AclOperation): Right => ({ operation, type: 'cluster' })
-const either = (...permissions: readonly Right[]): readonly Right[] => permissions.map((permission) => ({ ...permission, or: 'either' }))
+const topic = (operation: AclOperation): RequiredPermission => ({ operation, type: 'topic' })
+const group = (operation: AclOperation): RequiredPermission => ({ operation, type: 'group' })
+const cluster = (operation: AclOperation): RequiredPermission => ({ operation, type: 'cluster' })
+const either = (...permissions: readonly RequiredPermission[]): readonly RequiredPermission[] =>
+  permissions.map((permission) => ({ ...permission, or: 'either' }))
 
 /** For requests that any admitted client may send, because they reveal nothing about other users' resources. */
-const NONE: readonly Right[] = []
+const NONE: readonly RequiredPermission[] = []
 
 const CREATE = either(topic('create'), cluster('create'))
 const INIT_PRODUCER = either(topic('write'), cluster('idempotent-write'))
@@ -28,7 +29,7 @@ const ALTER_CONFIGS = [topic('alter-configs')]
 const COMMIT = [group('read'), topic('read')]
 
 /** Keyed by the method path without `/tidemark.v1.`. `Access/Authenticate` is not listed, because it needs no credentials. */
-export const GRPC_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
+export const GRPC_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
   'Cluster/DescribeCluster': NONE,
   'Cluster/DescribeTopics': [topic('describe')],
   'Cluster/CreateTopics': CREATE,
@@ -99,7 +100,7 @@ export const GRPC_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
 }
 
 /** Keyed by the Kafka API name. */
-export const KAFKA_RIGHTS: Readonly<Record<string, readonly Right[]>> = {
+export const KAFKA_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
   Produce: [topic('write')],
   Fetch: [topic('read')],
   ListOffsets: [topic('describe')],

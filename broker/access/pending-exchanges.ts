@@ -21,7 +21,7 @@ export interface PendingExchange {
   readonly mechanism: ScramMechanism
 }
 
-export class BegunLogIns {
+export class PendingExchanges {
   readonly #runtime: Pick<Runtime, 'clock' | 'random'>
   /** Keyed by exchange id, oldest first. `expiresMs` is on the monotonic clock. */
   readonly #pending = new Map<string, PendingExchange & { readonly host: string; readonly expiresMs: number }>()
