@@ -1,19 +1,19 @@
 /**
- * Prints how much the suites that prove something have checked, beside what they are to reach, and fails where one has checked less.
+ * Prints how much each test suite covered, next to the required minimum, and fails if a suite covered less.
  *
- *     check-figures.ts <directory in which they noted it>
+ *     check-figures.ts <directory with the suites' results>
  *
- * Time is shown and not judged: it says more about the machine.
+ * Run times are printed but not checked, because they depend on the machine.
  */
 import { type Figures, readFigures, textOfFigures } from '../test/support/figures.ts'
 
-interface Wanted {
+interface Minimum {
   readonly suite: string
   readonly atLeast: Figures
 }
 
-/** The least that `.ci/run` has to check. */
-const WANTED: readonly Wanted[] = [
+/** The minimum coverage of `.ci/run`. */
+const MINIMUMS: readonly Minimum[] = [
   { suite: 'chaos', atLeast: { faults: 20 } },
   { suite: 'crash-images', atLeast: { images: 10_000 } },
   { suite: 'crash-images-quorum', atLeast: { images: 2000 } },
@@ -25,15 +25,15 @@ const WANTED: readonly Wanted[] = [
   { suite: 'states-of-replicas', atLeast: { states: 800_000 } },
 ]
 
-const noted = readFigures(process.argv[2] ?? '')
+const recorded = readFigures(process.argv[2] ?? '')
 const missed: string[] = []
-for (const { suite, atLeast } of WANTED) {
-  const figures = noted.get(suite)
-  if (figures === undefined) missed.push(`${suite}: it has noted nothing`)
+for (const { suite, atLeast } of MINIMUMS) {
+  const figures = recorded.get(suite)
+  if (figures === undefined) missed.push(`${suite}: no results recorded`)
   for (const [what, least] of Object.entries(atLeast))
     if (figures !== undefined && (figures[what] ?? 0) < least) missed.push(`${suite}: ${figures[what] ?? 0} ${what} of ${least}`)
 }
-for (const [suite, figures] of noted)
-  console.log(`${suite.padEnd(20)} ${textOfFigures(figures, WANTED.find((one) => one.suite === suite)?.atLeast)}`)
+for (const [suite, figures] of recorded)
+  console.log(`${suite.padEnd(20)} ${textOfFigures(figures, MINIMUMS.find((one) => one.suite === suite)?.atLeast)}`)
 for (const one of missed) console.log(`TOO LITTLE ${one}`)
 if (missed.length > 0) process.exitCode = 1

@@ -1,12 +1,12 @@
 /**
- * Takes the figures of long runs over into docs/figures.json, from which docs/reliability.md is made:
+ * Copies the results of long test runs into docs/figures.json, from which the table in docs/reliability.md is generated:
  *
  *     TIDEMARK_FIGURES=/tmp/figures npm run crash -- --images 1000000
  *     node scripts/run.mjs scripts/publish-figures.ts /tmp/figures && node scripts/run.mjs scripts/gen-docs.ts
  *
- * Figures of one suite in several directories are added up: parts of one run. They replace what was published of that suite, or are added to it with
- * `--keep`: once for each directory, then. The code is the commit that is checked out, without changes beyond docs/, or `--code <commit>` when the run
- * was made in another clone, or is of the same code.
+ * Results of one suite in several directories are summed as parts of one run. They replace the suite's published results. With `--keep`
+ * they are added instead, so pass each directory only once. Results are attributed to the checked-out commit, which must have no changes
+ * outside docs/. Use `--code <commit>` to name another commit, for example for a run in another clone.
  */
 import { parseArgs } from 'node:util'
 import {
@@ -22,8 +22,7 @@ const { values: flags, positionals: directories } = parseArgs({
   allowPositionals: true,
   options: { keep: { type: 'boolean', default: false }, code: { type: 'string' } },
 })
-if (directories.length === 0)
-  throw new Error('usage: publish-figures.ts [--keep] [--code commit] <directories in which suites noted their figures>')
+if (directories.length === 0) throw new Error('usage: publish-figures.ts [--keep] [--code commit] <directories with test results>')
 const commit = commitThatRuns(flags.code)
 const date = new Date().toISOString().slice(0, 10)
 const published: Record<string, readonly PublishedFigures[]> = { ...publishedFigures() }

@@ -1,36 +1,33 @@
-/**
- * An internal topic that keeps the state of a coordinator. It is created when it is first needed. Each key belongs to one of its
- * partitions.
- */
+/** An internal topic that stores a coordinator's state. It is created on first use. Each key hashes to one of its partitions. */
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
-import { stayingBrokers } from '../../controller/metadata/lookup.ts'
+import { undrainedBrokers } from '../../controller/metadata/lookup.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { partitionForKey } from '../../protocol/partitioner.ts'
-import type { NodeConfig } from '../config/config.ts'
+import type { NodeConfig } from '../config/node-config.ts'
 
-/** How long a topic that another node has made may take to be known on this one. */
+/** How long to wait for a topic that another node created to appear in this node's metadata. */
 const CATCH_UP_TIMEOUT_MS = 5000
 
-/** With three replicas, whatever is committed survives the loss of any one node. */
-const REPLICAS_USUAL = 3
+/** With three replicas, committed records survive the loss of any one node. */
+const DEFAULT_REPLICAS = 3
 
 export interface InternalTopicParts {
   /** One of the topics in `protocol/internal-topics.ts`. */
   readonly name: string
   readonly view: MetadataView
-  readonly controller: Pick<ActiveController, 'ask'>
-  /** How many partitions the topic gets. The number never changes, because keys would lose their place. */
+  readonly controller: Pick<ActiveController, 'send'>
+  /** The partition count. It never changes, because keys would hash to other partitions. */
   readonly partitions: number
-  /** 0: chosen by the size of the cluster. */
+  /** The replication factor. 0 derives it from the size of the cluster. */
   readonly replicas: number
-  /** Controllers of the configuration that are brokers as well; 0: those of the quorum are none. */
+  /** The number of configured voters if they are also brokers, or 0 if the controllers are dedicated. */
   readonly votersCount: number
 }
 
-/** What the configuration of a node says about the copies of such a topic. */
-export function copiesWanted({
+/** The replication settings for an internal topic, from the node's configuration. */
+export function replicationSettings({
   defaultReplicas: replicas,
   roles,
   voters,
@@ -39,7 +36,7 @@ export function copiesWanted({
 }
 
 /** The partition to which a key belongs. */
-export interface KeyPlace {
+export interface KeyPartition {
   readonly number: number
   readonly metadata: PartitionMetadata
 }
@@ -58,8 +55,8 @@ export class InternalTopic {
     return this.#parts.view.image.topics.get(this.name)
   }
 
-  /** Undefined: the topic does not exist yet. */
-  partitionOf(key: string): KeyPlace | undefined {
+  /** Undefined if the topic does not exist yet. */
+  partitionOf(key: string): KeyPartition | undefined {
     const topic = this.metadata
     if (topic === undefined) return undefined
     const number = partitionForKey('murmur3', Buffer.from(key), topic.partitions.length)
@@ -67,8 +64,8 @@ export class InternalTopic {
   }
 
   /**
-   * Creates the topic if it does not exist. Resolves when this node knows the topic: with true if it had to be created. Rejects with
-   * `COORDINATOR_NOT_AVAILABLE` when it cannot be created at the moment.
+   * Creates the topic if it does not exist. Resolves when the topic is in this node's metadata, with true if it was missing before. Rejects
+   * with `COORDINATOR_NOT_AVAILABLE` if it cannot be created now.
    */
   async ensure(): Promise<boolean> {
     if (this.metadata !== undefined) return false
@@ -82,34 +79,39 @@ export class InternalTopic {
   async #create(): Promise<void> {
     const { view, controller, partitions } = this.#parts
     try {
-      const wanted = { name: this.name, partitions, replicas: await this.#replicas(), configs: {} }
-      const { topics } = await controller.ask('createTopics', { topics: [wanted], validateOnly: false })
+      const request = { name: this.name, partitions, replicas: await this.#replicas(), configs: {} }
+      const { topics } = await controller.send('createTopics', { topics: [request], validateOnly: false })
       const error = topics[0]?.error
       if (error !== undefined && error.code !== 'TOPIC_ALREADY_EXISTS') throw error
     } catch (error) {
       throw this.#notAvailable(TidemarkError.from(error).message, error)
     }
-    // Another node may have created the topic, and this one not heard of it yet.
+    // Another node may have created the topic before this node received the metadata.
     if (this.metadata === undefined) await view.waitForVersion(view.image.version, { timeoutMs: CATCH_UP_TIMEOUT_MS })
-    if (this.metadata === undefined) throw this.#notAvailable('it was made, and is not known on this node yet')
+    if (this.metadata === undefined) throw this.#notAvailable("it is not in this node's metadata yet")
   }
 
   async #replicas(): Promise<number> {
     const { view, replicas } = this.#parts
     if (replicas > 0) return replicas
-    const places = stayingBrokers(view.image).length
-    return places >= REPLICAS_USUAL || places + (await this.#comingCount()) >= REPLICAS_USUAL ? REPLICAS_USUAL : 1
+    const brokerCount = undrainedBrokers(view.image).length
+    return brokerCount >= DEFAULT_REPLICAS || brokerCount + (await this.#unregisteredVoterCount()) >= DEFAULT_REPLICAS
+      ? DEFAULT_REPLICAS
+      : 1
   }
 
-  /** Voters that have yet to register. A cluster that is only coming up must not be left with a single copy. */
-  async #comingCount(): Promise<number> {
+  /**
+   * The number of voters that have not registered as brokers yet. They are counted so that a cluster that is still starting does not get a
+   * single replica.
+   */
+  async #unregisteredVoterCount(): Promise<number> {
     const { view, controller, votersCount } = this.#parts
     if (votersCount === 0) return 0
-    const { members } = await controller.ask('describeQuorum', {})
+    const { members } = await controller.send('describeQuorum', {})
     return members.filter(({ nodeId, voter }) => voter && !view.image.nodes.has(nodeId)).length
   }
 
   #notAvailable(why: string, cause?: unknown): TidemarkError {
-    return new TidemarkError('COORDINATOR_NOT_AVAILABLE', `topic ${this.name} cannot be made: ${why}`, { retryAfterMs: 200, cause })
+    return new TidemarkError('COORDINATOR_NOT_AVAILABLE', `cannot create topic ${this.name}: ${why}`, { retryAfterMs: 200, cause })
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Groups and queues, which a node coordinates for others. Each kind is loaded when somebody asks for one, or when the metadata has the topic
- * in which they are kept. So a node without them does not pay for them.
+ * Loads a coordinator, such as the group or queue coordinator, on the first request or when its internal topic appears in the metadata. A
+ * node that does not use the feature does not load its code.
  */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { invariant } from '../../runtime/invariant.ts'
@@ -9,21 +9,21 @@ import { Lazy } from '../../runtime/lazy.ts'
 export class LazyCoordinator<Coordinator extends { close(reason: TidemarkError): void }> {
   readonly #lazy: Lazy<Coordinator>
   #present: Coordinator | undefined
-  /** Why it is closed. */
+  /** The reason passed to `close`. */
   #closed: TidemarkError | undefined
 
   constructor(create: () => Promise<Coordinator>) {
     this.#lazy = new Lazy(create)
   }
 
-  /** Undefined before it is loaded. */
+  /** Undefined until loaded. */
   get present(): Coordinator | undefined {
     return this.#present
   }
 
-  /** Only for callers that have loaded it. */
+  /** The caller must have awaited `load`. */
   get loaded(): Coordinator {
-    invariant(this.#present !== undefined, 'a coordinator is loaded before anything is asked of it')
+    invariant(this.#present !== undefined, 'a coordinator is loaded before it is used')
     return this.#present
   }
 

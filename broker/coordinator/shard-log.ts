@@ -1,4 +1,4 @@
-/** What a shard needs of a log, and how a partition that this node leads provides it. */
+/** The log interface of a shard, and its implementation on a partition that this node leads. */
 import { BatchBuilder, NO_PRODUCER, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
@@ -8,37 +8,37 @@ import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { Reached } from '../partitions/offset-waiters.ts'
 import type { Partition } from '../partitions/partition.ts'
 
-/** How long a change may take to be committed. After that its author is told that the outcome is unknown. */
+/** How long to wait for a change to be committed. After that, the request fails with an unknown outcome. */
 const COMMIT_TIMEOUT_MS = 10_000
 
-/** How many bytes are read at once when a shard reads its log. */
+/** The read size during replay. */
 const REPLAY_STEP_BYTES = 1024 * 1024
 
-/** How often to check whether the records that were read are committed. */
+/** The delay before checking again whether the replayed records are committed. */
 const RETRY_MS = 100
 
-/** Room for the parts of a batch that are not records. */
-const BATCH_SPARE_BYTES = 1024
+/** An allowance for the batch header. */
+const BATCH_OVERHEAD_BYTES = 1024
 
 export interface EncodedRecord {
   readonly key: Buffer
-  /** Null: what the key names does not exist any more. */
+  /** Null is a tombstone. */
   readonly value: Buffer | null
 }
 
 export interface ShardLog {
-  /** Writes all of `records` in one batch, and returns the offset behind them. Throws a `TidemarkError`, and then writes nothing. */
+  /** Appends `records` as one batch, and returns the offset after the last one. If it throws (a `TidemarkError`), nothing was written. */
   append(records: readonly EncodedRecord[]): number
   /**
-   * Calls `reached` once: when everything below `offset` is committed, or with an error when the outcome is unknown. That may be before it
-   * returns.
+   * Calls `reached` once, possibly synchronously: without an error when all offsets below `offset` are committed, or with an error if the
+   * outcome is unknown.
    */
   whenCommitted(offset: number, reached: Reached): void
   /**
-   * Calls `apply` for each record, in order. Resolves with the offset behind the last one when all are committed. Rejects when the log
-   * cannot be read, or loses some of these records meanwhile. Stops early when `isOver` returns true.
+   * Calls `apply` for each record in order. Resolves with the offset after the last record once all are committed. Rejects if the log
+   * cannot be read, or if replayed records are rolled back. Stops early when `shouldStop` returns true.
    */
-  replay(apply: (key: Buffer | null, value: Buffer | null) => void, isOver: () => boolean): Promise<number>
+  replay(apply: (key: Buffer | null, value: Buffer | null) => void, shouldStop: () => boolean): Promise<number>
 }
 
 export class PartitionShardLog implements ShardLog {
@@ -54,7 +54,7 @@ export class PartitionShardLog implements ShardLog {
     this.#leaderEpoch = partition.leaderEpoch
   }
 
-  /** A batch that the log has already, by its `producer`, is not written again: then the offset is the one behind the first copy. */
+  /** If `producer` identifies a duplicate batch, nothing is written, and the offset after the original batch is returned. */
   append(records: readonly EncodedRecord[], producer: ProducerStamp = NO_PRODUCER): number {
     const partition = this.#partition
     partition.checkLeadership(this.#leaderEpoch)
@@ -67,17 +67,18 @@ export class PartitionShardLog implements ShardLog {
     this.#partition.when('committed', offset, this.#runtime.clock.monotonic() + COMMIT_TIMEOUT_MS, reached)
   }
 
-  async replay(apply: (key: Buffer | null, value: Buffer | null) => void, isOver: () => boolean): Promise<number> {
+  async replay(apply: (key: Buffer | null, value: Buffer | null) => void, shouldStop: () => boolean): Promise<number> {
     const { log } = this.#partition
-    // Nobody else writes to this log. So its present end includes everything, also records of the former leader that were not committed
-    // then.
+    // The shard is the only writer, so the current log end offset covers everything, including records that the previous leader had not
+    // committed.
     const endOffset = log.logEndOffset
-    for (let offset = log.logStartOffset; offset < endOffset && !isOver(); ) {
+    for (let offset = log.logStartOffset; offset < endOffset && !shouldStop(); ) {
       const batches = (await log.read(offset, REPLAY_STEP_BYTES, endOffset)).flatMap(splitBatches)
       if (batches.length === 0) break
       for (const batch of batches) {
         const records = await readRecords(batch).catch(async (error: unknown) => {
-          // Reading again with checksums makes the log find the damage. This replica is then given up, so that a sound one leads.
+          // Read again with checksum verification, so that the log detects the corruption. This replica is then discarded, and a healthy
+          // one becomes leader.
           await log.read(offset, REPLAY_STEP_BYTES, endOffset, true)
           throw error
         })
@@ -86,10 +87,11 @@ export class PartitionShardLog implements ShardLog {
       }
       await new Promise<void>((resolve) => this.#runtime.timers.nextTurn(resolve))
     }
-    // Nothing is committed while too few replicas are in sync.
-    while (!isOver() && !(await this.#isCommitted(endOffset))) {
-      // As when the disk is full: some applied records are not in the log, and never will be.
-      if (log.logEndOffset < endOffset) throw new TidemarkError('STORAGE_FAILED', 'some records were taken back while they were read')
+    // Records are not committed while the ISR is too small.
+    while (!shouldStop() && !(await this.#isCommitted(endOffset))) {
+      // Applied records were rolled back, for example because the disk is full.
+      if (log.logEndOffset < endOffset)
+        throw new TidemarkError('STORAGE_FAILED', 'records were rolled back while the log was being replayed')
     }
     return endOffset
   }
@@ -106,15 +108,11 @@ export class PartitionShardLog implements ShardLog {
 
   #batchOf(records: readonly EncodedRecord[], producer: ProducerStamp): Buffer {
     const { maxMessageBytes } = this.#partition.config
-    const bytes = records.reduce((sum, { key, value }) => sum + BatchBuilder.sizeBoundBytes(key, value), BATCH_SPARE_BYTES)
+    const bytes = records.reduce((sum, { key, value }) => sum + BatchBuilder.sizeBoundBytes(key, value), BATCH_OVERHEAD_BYTES)
     if (bytes > maxMessageBytes) {
-      throw new TidemarkError(
-        'LIMIT_EXCEEDED',
-        `a change of ${bytes} bytes is too large to be made at once, at most ${maxMessageBytes} are`,
-        {
-          outcome: 'failed',
-        },
-      )
+      throw new TidemarkError('LIMIT_EXCEEDED', `the change needs a batch of ${bytes} bytes, at most ${maxMessageBytes} are allowed`, {
+        outcome: 'failed',
+      })
     }
     const builder = new BatchBuilder(bytes)
     const nowMs = this.#time.atMost()

@@ -1,101 +1,97 @@
 /**
- * The entities of one partition of an internal topic, while this node leads it in one epoch.
+ * The in-memory state of one partition of an internal topic, for one leader epoch on this node.
  *
  * ```
- * loading ──all records read and committed──> active ──leadership gone, a write was taken back──> closed
+ * loading ──log replayed and committed──> active ──leadership lost, or a write rolled back──> closed
  * ```
- * A write that is taken back, as when the disk is full, leaves a state that the log does not have. So the shard is closed, and another one
- * reads the log.
+ * If a write is rolled back, for example because the disk is full, the in-memory state is ahead of the log. The shard is then closed, and a
+ * new one replays the log.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { EncodedRecord, ShardLog } from './shard-log.ts'
 
-/** Answers that wait for their commit. At a sync of some milliseconds for all of them, none waits long. */
+/** The maximum number of responses waiting for a commit. One fsync of a few milliseconds serves all of them, so the wait is short. */
 const WAITING_MAX = 20_000
 
-/** Records of one batch, where they need not be seen together. */
-const PIECE_RECORDS = 2000
+/** The maximum number of records per batch in `changeInPieces`. */
+const RECORDS_PER_BATCH_MAX = 2000
 
 /**
- * What is kept under one key: a group, say. Its records hold whatever must outlive the node. What else it knows, such as who was heard
- * when, begins anew with every shard.
+ * The state under one key, such as a consumer group. Its records hold everything that must survive a failover. Other state, such as session
+ * times, is rebuilt for each new shard.
  */
 export interface Entity<StateRecord> {
-  /** The offset behind its last record. Only the shard sets it. */
+  /** The offset after the entity's last record. Only the shard sets it. */
   writtenOffset: number
-  /** The offset behind its last change that was more than progress: the version of the entity. Only the shard sets it. */
+  /** The entity's version: the offset after its last change without `isProgress`. Only the shard sets it. */
   changedOffset: number
-  /** Its records amount to nothing, and nobody is at work with it: the shard may forget it. */
+  /** The entity has no persistent state and is not in use, so the shard may drop it. */
   readonly isGone: boolean
-  /** Takes over one record. Nothing else changes the recorded state, be the record new or read back from the log. */
+  /** Applies one record, new or replayed. This is the only way in which the persistent state changes. */
   apply(record: StateRecord): void
-  /**
-   * The records of a change, or of the whole log, are applied. Whatever has to happen in time because of them is counted from `nowMs`
-   * (monotonic).
-   */
+  /** Called after the records of a change, or of the whole log, were applied. Any resulting timeouts start at `nowMs` (monotonic). */
   changed(nowMs: number): void
-  /** The shard is closed: whoever waits for the entity has to ask again. */
-  dismiss(): void
+  /** Called when the shard closes. Must complete the entity's parked requests, so that clients retry. */
+  abortRequests(): void
 }
 
-/** What a shard has to know of its entities. */
-export interface EntityKind<Kept extends Entity<StateRecord>, StateRecord> {
-  /** One and many of them, in messages and log events: "group", "groups". */
+/** Describes one type of entity to the shard. */
+export interface EntityKind<E extends Entity<StateRecord>, StateRecord> {
+  /** The singular and plural names for messages and log events, such as "group" and "groups". */
   readonly noun: string
   readonly plural: string
-  /** An entity without any record. */
-  readonly create: (key: string) => Kept
+  /** Creates an empty entity. */
+  readonly create: (key: string) => E
   readonly keyOf: (record: StateRecord) => string
   readonly encode: (record: StateRecord) => EncodedRecord
-  /** Throws `CORRUPT_LOG` for what no version of this code can have written. */
+  /** Throws `CORRUPT_LOG` if the record is malformed or of an unknown type. */
   readonly decode: (key: Buffer | null, value: Buffer | null) => StateRecord
 }
 
-/** What becomes of a request. */
-export interface Decision<StateRecord, Answer> {
-  /** Written as one batch: seen whole or not at all. */
+/** The outcome of handling a request: the records to write and the response. */
+export interface Decision<StateRecord, Result> {
+  /** Written atomically, as one batch. */
   readonly records: readonly StateRecord[]
-  /** Called once the records are applied; what it returns is told once they are committed. */
-  readonly answer: () => Answer
+  /** Called after the records are applied. Its return value is delivered once they are committed. */
+  readonly respond: () => Result
   /**
-   * The entity only gets on with its work, as when a consumer commits: its version stays, and with it what others decide upon that version.
+   * Marks routine progress, such as a member's offset commit. It leaves the entity's version unchanged, so conditional requests stay valid.
    */
   readonly isProgress?: boolean
 }
 
-export interface ShardParts<Kept extends Entity<StateRecord>, StateRecord> {
-  readonly kind: EntityKind<Kept, StateRecord>
+export interface ShardParts<E extends Entity<StateRecord>, StateRecord> {
+  readonly kind: EntityKind<E, StateRecord>
   readonly partition: number
   readonly log: ShardLog
   readonly clock: Clock
-  /** How long an earlier coordinator may go on without knowing that it is none any more. After a failover all times are longer by that. */
+  /**
+   * How long the previous coordinator may keep responding after a failover. The timeouts of replayed entities are extended by this time.
+   */
   readonly graceMs: () => number
-  /** Loads what decisions about these entities need. */
-  readonly prepare: (entities: Iterable<Kept>) => Promise<void>
-  /** The shard cannot go on: its state may not be what the log has. */
+  /** Called after replay, to load anything that handling these entities requires. */
+  readonly prepare: (entities: Iterable<E>) => Promise<void>
+  /** Called when the in-memory state may differ from the log, so that the shard must be replaced. */
   readonly broken: (error: TidemarkError) => void
 }
 
-export class Shard<Kept extends Entity<StateRecord>, StateRecord> {
+export class Shard<E extends Entity<StateRecord>, StateRecord> {
   readonly partition: number
-  readonly #parts: ShardParts<Kept, StateRecord>
-  readonly #entities = new Map<string, Kept>()
-  /** Why it is closed. */
+  readonly #parts: ShardParts<E, StateRecord>
+  readonly #entities = new Map<string, E>()
+  /** The reason passed to `close`. */
   #closed: TidemarkError | undefined
   #isActive = false
   #waitingCount = 0
-  /** The offset behind the last record of all. */
+  /** The offset after the last record that this shard wrote. */
   #writtenOffset = 0
-  /**
-   * Below this offset entities may have been changed, or removed, that the shard does not know any more. It is the version of every unknown
-   * key.
-   */
-  #unknownOffset = 0
-  /** Everything below this offset is watched until it is committed or taken back, although nobody waits for an answer. */
+  /** The version of every unknown key. Entities that the shard has dropped were last changed or deleted below this offset. */
+  #unknownKeyVersion = 0
+  /** Records below this offset are monitored until they are committed or rolled back, although no request waits for them. */
   #watchedOffset = 0
 
-  constructor(parts: ShardParts<Kept, StateRecord>) {
+  constructor(parts: ShardParts<E, StateRecord>) {
     this.partition = parts.partition
     this.#parts = parts
   }
@@ -104,21 +100,20 @@ export class Shard<Kept extends Entity<StateRecord>, StateRecord> {
     return this.#isActive && this.#closed === undefined
   }
 
-  /** By key. */
-  get entities(): ReadonlyMap<string, Kept> {
+  get entities(): ReadonlyMap<string, E> {
     return this.#entities
   }
 
-  /** Reads the log. Resolves when the shard is active, or closed. Rejects when the log cannot be read. */
+  /** Replays the log. Resolves when the shard is active or closed. Rejects if the log cannot be read. */
   async load(): Promise<void> {
     const { kind, log, clock, graceMs, prepare } = this.#parts
     const endOffset = await log.replay(
-      (key, value) => this.#replayed(kind.decode(key, value)),
+      (key, value) => this.#replay(kind.decode(key, value)),
       () => this.#closed !== undefined,
     )
     if (this.#closed === undefined) await prepare(this.#entities.values())
     if (this.#closed !== undefined) return
-    this.#unknownOffset = endOffset
+    this.#unknownKeyVersion = endOffset
     const fromMs = clock.monotonic() + graceMs()
     for (const [key, entity] of this.#entities) {
       entity.changedOffset = endOffset
@@ -128,13 +123,13 @@ export class Shard<Kept extends Entity<StateRecord>, StateRecord> {
     this.#isActive = true
   }
 
-  /** Throws while nothing can be decided about its entities. */
+  /** Throws if the shard is loading or closed. */
   checkActive(): void {
     if (this.#closed !== undefined) throw this.#closed
     if (!this.#isActive) {
       throw new TidemarkError(
         'COORDINATOR_LOAD_IN_PROGRESS',
-        `this node is still reading the ${this.#parts.kind.plural} it has taken over`,
+        `this node is still loading the ${this.#parts.kind.plural} that it has taken over`,
         {
           retryAfterMs: 50,
           outcome: 'failed',
@@ -144,68 +139,72 @@ export class Shard<Kept extends Entity<StateRecord>, StateRecord> {
   }
 
   /**
-   * Decides, writes and applies in one turn, so that the next request sees the change. Resolves when everything the answer tells of is
-   * committed, also where the answer itself changed nothing.
+   * Calls `decide`, then writes and applies its records in the same event loop turn, so that the next request sees the change. Resolves
+   * when the entity's last record is committed, even if this call wrote nothing.
    *
-   * Rejects with what `decide` throws or with why the records cannot be written: nothing has changed then. Rejects with why they are not
-   * committed in time: they may yet be. `decide` gets an empty entity for an unknown key, which is forgotten unless something is written or
-   * somebody uses it.
+   * If `decide` throws or the append fails, the promise rejects and nothing has changed. If the commit times out, the promise rejects but
+   * the records may still be committed. For an unknown key, `decide` gets an empty entity, which is dropped afterwards if `isGone` is still
+   * true.
    */
-  change<Answer>(key: string, decide: (entity: Kept) => Decision<StateRecord, Answer>): Promise<Answer> {
+  change<Result>(key: string, decide: (entity: E) => Decision<StateRecord, Result>): Promise<Result> {
     try {
       this.checkActive()
       if (this.#waitingCount >= WAITING_MAX)
-        throw new TidemarkError('BUSY', `${this.#waitingCount} answers wait for the disk`, { retryAfterMs: 100, outcome: 'failed' })
+        throw new TidemarkError('BUSY', `${this.#waitingCount} requests are waiting for their records to be committed`, {
+          retryAfterMs: 100,
+          outcome: 'failed',
+        })
       const entity = this.#entity(key)
-      const { records, answer, isProgress = false } = decide(entity)
+      const { records, respond, isProgress = false } = decide(entity)
       this.#write(key, entity, records, isProgress)
-      const told = answer()
-      this.#keep(key, entity)
-      return this.#whenCommitted(entity.writtenOffset).then(() => told)
+      const response = respond()
+      this.#retainIfInUse(key, entity)
+      return this.#whenCommitted(entity.writtenOffset).then(() => response)
     } catch (error) {
       return Promise.reject(TidemarkError.from(error))
     }
   }
 
   /**
-   * As `change`, a part of the records at a time: each part makes sense alone, and the rest is decided anew. Resolves when nothing is left.
+   * Like `change`, but for changes that are too large for one batch. Writes a prefix of the records and calls `decide` again, until none
+   * are left. Each prefix must leave the entity in a valid state.
    */
-  async changeInPieces(key: string, decide: (entity: Kept) => readonly StateRecord[]): Promise<void> {
+  async changeInPieces(key: string, decide: (entity: E) => readonly StateRecord[]): Promise<void> {
     let leftCount = 0
     do {
       leftCount = await this.change(key, (entity) => {
         const records = decide(entity)
-        return { records: records.slice(0, PIECE_RECORDS), answer: () => records.length - PIECE_RECORDS }
+        return { records: records.slice(0, RECORDS_PER_BATCH_MAX), respond: () => records.length - RECORDS_PER_BATCH_MAX }
       })
     } while (leftCount > 0)
   }
 
-  /** From here on every request is refused with `reason`. */
+  /** All later requests fail with `reason`. */
   close(reason: TidemarkError): void {
     if (this.#closed !== undefined) return
     this.#closed = reason
-    for (const entity of this.#entities.values()) entity.dismiss()
+    for (const entity of this.#entities.values()) entity.abortRequests()
     this.#entities.clear()
   }
 
-  #entity(key: string): Kept {
+  #entity(key: string): E {
     const known = this.#entities.get(key)
     if (known !== undefined) return known
     const created = this.#parts.kind.create(key)
-    // Its end may have been written a moment ago. Whoever learns that it is unknown waits until that is committed.
+    // The entity may have just been deleted, so a "not found" response must wait until the shard's last record is committed.
     created.writtenOffset = this.#writtenOffset
-    created.changedOffset = this.#unknownOffset
+    created.changedOffset = this.#unknownKeyVersion
     return created
   }
 
-  #replayed(record: StateRecord): void {
+  #replay(record: StateRecord): void {
     const key = this.#parts.kind.keyOf(record)
     const entity = this.#entity(key)
     this.#entities.set(key, entity)
     entity.apply(record)
   }
 
-  #write(key: string, entity: Kept, records: readonly StateRecord[], isProgress: boolean): void {
+  #write(key: string, entity: E, records: readonly StateRecord[], isProgress: boolean): void {
     if (records.length === 0) return
     const { kind, log, clock } = this.#parts
     this.#writtenOffset = log.append(records.map(kind.encode))
@@ -215,14 +214,14 @@ export class Shard<Kept extends Entity<StateRecord>, StateRecord> {
     entity.changed(clock.monotonic())
     if (entity.isGone) {
       this.#entities.delete(key)
-      this.#unknownOffset = this.#writtenOffset
+      this.#unknownKeyVersion = this.#writtenOffset
     } else this.#entities.set(key, entity)
   }
 
-  /** An entity may be in use before it has any record, as a group whose first members are gathering, and after its last one. */
-  #keep(key: string, entity: Kept): void {
+  /** An entity can be in use without having records, such as a classic group whose first members are still joining. */
+  #retainIfInUse(key: string, entity: E): void {
     if (!entity.isGone) this.#entities.set(key, entity)
-    else if (this.#entities.delete(key)) this.#unknownOffset = Math.max(this.#unknownOffset, entity.changedOffset)
+    else if (this.#entities.delete(key)) this.#unknownKeyVersion = Math.max(this.#unknownKeyVersion, entity.changedOffset)
   }
 
   #whenCommitted(offset: number): Promise<void> {
@@ -241,13 +240,13 @@ export class Shard<Kept extends Entity<StateRecord>, StateRecord> {
     })
   }
 
-  /** Nobody waits for these records any more. They may still be taken back, and then the state has what the log has not. */
+  /** Monitors records whose request has timed out. If they are rolled back later, the in-memory state is ahead of the log. */
   #watch(offset: number): void {
     if (this.#closed !== undefined || offset <= this.#watchedOffset) return
     const watched = this.#writtenOffset
     this.#watchedOffset = watched
     this.#parts.log.whenCommitted(watched, (error) => {
-      // A later call watches everything this one did.
+      // A later call has taken over monitoring these records.
       if (error === undefined || watched < this.#watchedOffset) return
       this.#watchedOffset = 0
       if (mayYetCommit(error)) this.#watch(watched)
@@ -256,7 +255,7 @@ export class Shard<Kept extends Entity<StateRecord>, StateRecord> {
   }
 }
 
-/** The records are in the log, and stay there as long as this node leads. */
+/** After these errors the records are still in the log, and stay there while this node is the leader. */
 function mayYetCommit({ code }: TidemarkError): boolean {
   return code === 'REQUEST_TIMED_OUT' || code === 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'
 }

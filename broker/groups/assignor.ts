@@ -1,19 +1,19 @@
 /**
- * Decides which partition belongs to which member. Pure: the same members, topics and earlier targets give the same answer.
+ * Computes the target assignment of a group. Pure and deterministic: the same members, topics and previous targets give the same result.
  *
- * Every partition of a topic that somebody subscribes to goes to exactly one of its subscribers.
+ * Every partition of a subscribed topic is assigned to exactly one of that topic's subscribers.
  */
 import { type PartitionKey, partitionKey } from './partition-keys.ts'
 import { assignUniformly } from './uniform-assignor.ts'
 
-/** What an assignor has to know of a member. */
+/** A member, as input to an assignor. */
 export interface Subscriber {
   readonly memberId: string
-  /** The name by which members are ordered. That of a static member outlives a restart. */
+  /** The sort key of the member. For a static member it is the instance id, which survives a restart. */
   readonly name: string
   /** Ids of the topics to which the member subscribes. */
   readonly topicIds: ReadonlySet<string>
-  /** The partitions it was meant to have so far. Some may be gone by now, or belong to others as well. */
+  /** The previous target assignment. It may include deleted partitions, or overlap with the targets of other members. */
   readonly target: ReadonlySet<PartitionKey>
 }
 
@@ -34,30 +34,30 @@ export function assign(
   return assignor === 'uniform' ? assignUniformly(ordered, partitionCounts) : assignRanges(ordered, partitionCounts)
 }
 
-/** The assignor that most members ask for; the default if there are as many for either. */
-export function mostNamed(names: Iterable<AssignorName>): AssignorName {
+/** The assignor that most members request. A tie selects the default, `uniform`. */
+export function mostRequested(names: Iterable<AssignorName>): AssignorName {
   const counts = { uniform: 0, range: 0 }
   for (const name of names) counts[name]++
   return counts.range > counts.uniform ? 'range' : 'uniform'
 }
 
 /**
- * Gives each member a run of consecutive partitions of each topic. If the numbers do not come out even, the first members get one more.
- * Topics with the same subscribers and as many partitions are divided alike: a member has the same numbers of all of them.
+ * Assigns each member a range of consecutive partitions of each topic. If the partitions do not divide evenly, the first members get one
+ * extra. Topics with the same subscribers and partition count are co-partitioned: a member gets the same partition numbers in each.
  */
 function assignRanges(subscribers: readonly Subscriber[], partitionCounts: ReadonlyMap<string, number>): Assignment {
-  const shares = new Map(subscribers.map(({ memberId }) => [memberId, new Set<PartitionKey>()]))
+  const assignment = new Map(subscribers.map(({ memberId }) => [memberId, new Set<PartitionKey>()]))
   for (const [topicId, partitionCount] of partitionCounts) {
-    const interested = subscribers.filter(({ topicIds }) => topicIds.has(topicId))
-    const each = Math.floor(partitionCount / interested.length)
-    const withOneMore = partitionCount % interested.length
+    const topicSubscribers = subscribers.filter(({ topicIds }) => topicIds.has(topicId))
+    const each = Math.floor(partitionCount / topicSubscribers.length)
+    const withOneMore = partitionCount % topicSubscribers.length
     let next = 0
-    interested.forEach(({ memberId }, place) => {
-      const end = next + each + (place < withOneMore ? 1 : 0)
-      for (; next < end; next++) shares.get(memberId)?.add(partitionKey(topicId, next))
+    topicSubscribers.forEach(({ memberId }, index) => {
+      const end = next + each + (index < withOneMore ? 1 : 0)
+      for (; next < end; next++) assignment.get(memberId)?.add(partitionKey(topicId, next))
     })
   }
-  return shares
+  return assignment
 }
 
 function byName(a: Subscriber, b: Subscriber): number {

@@ -1,9 +1,9 @@
 /**
- * The members of a group that speak Kafka's classic protocol, at work: their state, when each was heard, and their requests that wait for
- * the next generation. No I/O.
+ * The runtime state of a group that uses Kafka's classic protocol: its membership, the members' last heartbeats, and their parked JoinGroup
+ * and SyncGroup requests. No I/O.
  *
- * Every method that may change something returns a decision: its records, if any, are written first, and only then the state changes and
- * whoever waits for that is answered. What follows from lost connections and silence is decided by `tick`.
+ * Methods that change the membership return a `Decision`. Its records are written first; only then does the state change and do parked
+ * requests complete. `tick` handles disconnects and expired sessions.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Decision } from '../coordinator/shard.ts'
@@ -14,49 +14,49 @@ import {
   type ClassicContext,
   type ClassicJoin,
   type ClassicSync,
-  hungUp,
-  inconsistent,
-  type JoinAnswer,
+  disconnect,
+  inconsistentProtocolError,
+  type JoinResponse,
   join,
-  joinAnswer,
+  joinResponse,
   leave,
-  pass,
-  type SyncAnswer,
+  applyTimeouts,
+  type SyncResponse,
   sync,
-  syncAnswer,
+  syncResponse,
 } from './classic-membership.ts'
-import { type ClassicState, generationOf, type JoinedMember, NO_MEMBERS, restored } from './classic-state.ts'
+import { type ClassicState, generationOf, type JoinedMember, NO_MEMBERS, restoreState } from './classic-state.ts'
 import type { GroupRecord, GroupState } from './group-state.ts'
 
-export interface ClassicNow extends Pick<ClassicContext, 'nowMs' | 'membersMax' | 'joinDelayMs'> {
-  /** Milliseconds since 1970. */
+export interface ClassicEnvironment extends Pick<ClassicContext, 'nowMs' | 'membersMax' | 'joinDelayMs'> {
+  /** Milliseconds since the Unix epoch. */
   readonly timeMs: number
 }
 
-/** What a member that waits will be told, or why it is refused. */
-export type Later<Answer> = Promise<Answer | TidemarkError>
+/** The eventual response to a parked request. Errors are resolved as values, not rejected. */
+export type PendingResponse<Result> = Promise<Result | TidemarkError>
 
-export interface Joining {
+export interface JoinOutcome {
   readonly memberId: string
-  /** The member whose place it has taken. */
+  /** The previous member id, if this join replaces a static member. */
   readonly replacedId: string | undefined
-  /** Undefined: it comes back with the id it was given. */
-  readonly answer: Later<JoinAnswer> | undefined
+  /** Undefined if the member was only given an id, and must join again with it. */
+  readonly answer: PendingResponse<JoinResponse> | undefined
 }
 
-interface Waiting {
-  /** Looks whether there is something to tell in this state. */
-  readonly look: (state: ClassicState) => boolean
-  readonly refuse: (error: TidemarkError) => void
+interface ParkedRequest {
+  /** Completes the request if its response is available in this state. Returns whether it did. */
+  readonly tryComplete: (state: ClassicState) => boolean
+  readonly fail: (error: TidemarkError) => void
 }
 
 export class ClassicGroup {
   readonly #group: GroupState
-  readonly #heardMs = new Map<string, number>()
-  /** By member: each has one request at a time. */
-  readonly #waiting = new Map<string, Waiting>()
-  /** Members whose connection was lost while they waited. */
-  readonly #lost = new Set<string>()
+  readonly #lastSeenMs = new Map<string, number>()
+  /** By member id. A member has at most one parked request. */
+  readonly #parked = new Map<string, ParkedRequest>()
+  /** Members that disconnected while their request was parked. */
+  readonly #disconnected = new Set<string>()
   #state: ClassicState = NO_MEMBERS
 
   constructor(group: GroupState) {
@@ -71,114 +71,119 @@ export class ClassicGroup {
     return this.#state.members
   }
 
-  /** Nobody is there, or about to come. */
+  /** The group has no members and no pending member ids. */
   get isGone(): boolean {
     return this.#state.members.size === 0 && this.#state.pending.size === 0
   }
 
   silentMs(memberId: string, nowMs: number): number {
-    return this.#waiting.has(memberId) ? 0 : Math.max(0, nowMs - (this.#heardMs.get(memberId) ?? nowMs))
+    return this.#parked.has(memberId) ? 0 : Math.max(0, nowMs - (this.#lastSeenMs.get(memberId) ?? nowMs))
   }
 
-  /** The records of a change, or of the whole log, are applied. A generation that another coordinator has recorded goes on. */
-  recorded(nowMs: number): void {
+  /** Called after records were applied. Restores the generation that a previous coordinator stored. */
+  restoreGeneration(nowMs: number): void {
     const { classic, epoch } = this.#group
-    if (classic !== undefined && this.#state.phase === 'empty') this.#become(restored(epoch, classic), nowMs)
+    if (classic !== undefined && this.#state.phase === 'empty') this.#transitionTo(restoreState(epoch, classic), nowMs)
   }
 
-  join(request: ClassicJoin, now: ClassicNow, signal: AbortSignal): Decision<GroupRecord, Joining> {
+  join(request: ClassicJoin, now: ClassicEnvironment, signal: AbortSignal): Decision<GroupRecord, JoinOutcome> {
     const { group, members } = this.#group
-    if (members.size > 0) throw inconsistent(group, "has members that do not speak Kafka's classic protocol")
-    const { next, memberId, mustComeBack, replacedId } = join(this.#state, request, this.#context(now))
+    if (members.size > 0) throw inconsistentProtocolError(group, "has members that do not use Kafka's classic protocol")
+    const { next, memberId, mustRejoin: mustComeBack, replacedId } = join(this.#state, request, this.#context(now))
     const caller = { memberId, instanceId: request.instanceId }
     return this.#decide(next, now, () => ({
       memberId,
       replacedId,
-      answer: mustComeBack ? undefined : this.#wait(memberId, (state) => joinAnswer(state, caller, group), now.nowMs, signal),
+      answer: mustComeBack ? undefined : this.#park(memberId, (state) => joinResponse(state, caller, group), now.nowMs, signal),
     }))
   }
 
-  sync(request: ClassicSync, now: ClassicNow, signal: AbortSignal): Decision<GroupRecord, { readonly answer: Later<SyncAnswer> }> {
+  sync(
+    request: ClassicSync,
+    now: ClassicEnvironment,
+    signal: AbortSignal,
+  ): Decision<GroupRecord, { readonly answer: PendingResponse<SyncResponse> }> {
     const { group } = this.#group
     return this.#decide(sync(this.#state, request, group), now, () => ({
-      answer: this.#wait(request.memberId, (state) => syncAnswer(state, request, group), now.nowMs, signal),
+      answer: this.#park(request.memberId, (state) => syncResponse(state, request, group), now.nowMs, signal),
     }))
   }
 
-  /** Throws why the member has to do something else than to go on. It lives all the same. */
-  beat(caller: ClassicCaller & { readonly generation: number }, nowMs: number): void {
-    if (this.members.has(caller.memberId)) this.#heardMs.set(caller.memberId, nowMs)
+  /** Throws if the member must rejoin or is fenced. The session of a known member is renewed even then. */
+  heartbeat(caller: ClassicCaller & { readonly generation: number }, nowMs: number): void {
+    if (this.members.has(caller.memberId)) this.#lastSeenMs.set(caller.memberId, nowMs)
     checkHeartbeat(this.#state, caller, this.#group.group)
   }
 
-  leave(caller: ClassicCaller, now: ClassicNow): Decision<GroupRecord, void> {
+  leave(caller: ClassicCaller, now: ClassicEnvironment): Decision<GroupRecord, void> {
     return this.#decide(leave(this.#state, caller, this.#context(now)), now, () => undefined)
   }
 
-  /**
-   * Throws unless offsets may be committed: by a member of the present generation, or by nobody in particular while there are no members.
-   */
+  /** Throws unless the commit is from a member of the current generation, or from a non-member while the group is empty. */
   checkCommit(caller: (ClassicCaller & { readonly generation: number }) | undefined, nowMs: number): void {
     const { group } = this.#group
     if (caller !== undefined) {
       checkCommit(this.#state, caller, group)
-      this.#heardMs.set(caller.memberId, nowMs)
+      this.#lastSeenMs.set(caller.memberId, nowMs)
     } else if (this.members.size > 0)
-      throw new TidemarkError('UNKNOWN_MEMBER_ID', `group ${group} has ${this.members.size} members: only they commit`)
+      throw new TidemarkError(
+        'UNKNOWN_MEMBER_ID',
+        `group ${group} has ${this.members.size} members, so it accepts commits only from members`,
+      )
   }
 
   /** Throws `NON_EMPTY_GROUP`. */
-  checkNobody(): void {
+  checkEmpty(): void {
     const { size } = this.members
-    if (size > 0) throw new TidemarkError('NON_EMPTY_GROUP', `group ${this.#group.group} has ${size} members that are Kafka consumers`)
+    if (size > 0) throw new TidemarkError('NON_EMPTY_GROUP', `group ${this.#group.group} has ${size} Kafka consumers as members`)
   }
 
-  /** What follows from the time that went by; answers who was taken out. Undefined: nothing. */
-  tick(now: ClassicNow): Decision<GroupRecord, readonly string[]> | undefined {
+  /** Applies disconnects and timeouts. The decision's result is the ids of the removed members. Returns undefined if nothing changes. */
+  tick(now: ClassicEnvironment): Decision<GroupRecord, readonly string[]> | undefined {
     if (this.isGone) return undefined
     const context = this.#context(now)
-    // Whoever has lost its connection has its session to come back in.
-    for (const memberId of this.#lost) this.#heardMs.set(memberId, now.nowMs)
-    const silent = [...this.members.values()].flatMap(({ memberId, sessionTimeoutMs }) =>
+    // A disconnected member has one session timeout to reconnect.
+    for (const memberId of this.#disconnected) this.#lastSeenMs.set(memberId, now.nowMs)
+    const expired = [...this.members.values()].flatMap(({ memberId, sessionTimeoutMs }) =>
       this.silentMs(memberId, now.nowMs) >= sessionTimeoutMs ? [memberId] : [],
     )
-    const next = pass(
-      [...this.#lost].reduce((state, memberId) => hungUp(state, memberId, context), this.#state),
-      silent,
+    const next = applyTimeouts(
+      [...this.#disconnected].reduce((state, memberId) => disconnect(state, memberId, context), this.#state),
+      expired,
       context,
     )
     if (next === this.#state) {
-      this.#lost.clear()
+      this.#disconnected.clear()
       return undefined
     }
-    const gone = [...this.members.keys()].filter((memberId) => !next.members.has(memberId))
+    const removed = [...this.members.keys()].filter((memberId) => !next.members.has(memberId))
     return this.#decide(next, now, () => {
-      this.#lost.clear()
-      return gone
+      this.#disconnected.clear()
+      return removed
     })
   }
 
-  /** The group is coordinated elsewhere, or read anew: whoever waits has to ask again. */
+  /** Fails all parked requests, because the coordinator has moved or is reloading. Clients retry them. */
   dismiss(): void {
-    for (const { refuse } of [...this.#waiting.values()]) refuse(new TidemarkError('NOT_COORDINATOR'))
+    for (const { fail } of [...this.#parked.values()]) fail(new TidemarkError('NOT_COORDINATOR'))
   }
 
-  #context(now: ClassicNow): ClassicContext {
+  #context(now: ClassicEnvironment): ClassicContext {
     const { group, epoch } = this.#group
     return { ...now, group, epoch }
   }
 
-  #decide<Answer>(next: ClassicState, { nowMs, timeMs }: ClassicNow, answer: () => Answer): Decision<GroupRecord, Answer> {
+  #decide<Result>(next: ClassicState, { nowMs, timeMs }: ClassicEnvironment, answer: () => Result): Decision<GroupRecord, Result> {
     return {
       records: this.#recordsOf(next, timeMs),
-      answer: () => {
-        this.#become(next, nowMs)
+      respond: () => {
+        this.#transitionTo(next, nowMs)
         return answer()
       },
     }
   }
 
-  /** A generation is recorded with its assignment, and again when a member is replaced; and that there are no members any more. */
+  /** A record is written when a generation becomes stable, when a static member is replaced, and when the group becomes empty. */
   #recordsOf(next: ClassicState, timeMs: number): GroupRecord[] {
     const { group, epoch, classic } = this.#group
     if (next.members.size === 0) {
@@ -190,38 +195,39 @@ export class ClassicGroup {
     return [{ kind: 'group', group, value: { epoch: next.generation, emptySinceMs: timeMs, classic: generationOf(next) } }]
   }
 
-  #become(next: ClassicState, nowMs: number): void {
+  #transitionTo(next: ClassicState, nowMs: number): void {
     this.#state = next
-    for (const memberId of this.#heardMs.keys()) if (!next.members.has(memberId)) this.#heardMs.delete(memberId)
-    for (const memberId of next.members.keys()) if (!this.#heardMs.has(memberId)) this.#heardMs.set(memberId, nowMs)
-    // Its session goes on with the answer.
-    for (const [memberId, { look }] of [...this.#waiting]) if (look(next) && next.members.has(memberId)) this.#heardMs.set(memberId, nowMs)
+    for (const memberId of this.#lastSeenMs.keys()) if (!next.members.has(memberId)) this.#lastSeenMs.delete(memberId)
+    for (const memberId of next.members.keys()) if (!this.#lastSeenMs.has(memberId)) this.#lastSeenMs.set(memberId, nowMs)
+    // A session restarts when the member's parked request completes.
+    for (const [memberId, { tryComplete }] of [...this.#parked])
+      if (tryComplete(next) && next.members.has(memberId)) this.#lastSeenMs.set(memberId, nowMs)
   }
 
-  /** Resolves once `answerOf` has an answer, or throws why there is none. */
-  #wait<Answer>(
+  /** Parks a request until `responseIn` returns a response or throws. */
+  #park<Result>(
     memberId: string,
-    answerOf: (state: ClassicState) => Answer | undefined,
+    responseIn: (state: ClassicState) => Result | undefined,
     nowMs: number,
     signal: AbortSignal,
-  ): Later<Answer> {
-    // A client that asks again does not hear the answer to what it asked before.
-    this.#waiting.get(memberId)?.refuse(new TidemarkError('REBALANCE_IN_PROGRESS'))
-    this.#lost.delete(memberId)
-    this.#heardMs.set(memberId, nowMs)
+  ): PendingResponse<Result> {
+    // The client has retried, so it no longer waits for its previous request.
+    this.#parked.get(memberId)?.fail(new TidemarkError('REBALANCE_IN_PROGRESS'))
+    this.#disconnected.delete(memberId)
+    this.#lastSeenMs.set(memberId, nowMs)
     return new Promise((resolve) => {
-      const settle = (answer: Answer | TidemarkError): void => {
-        if (this.#waiting.get(memberId) === waiting) this.#waiting.delete(memberId)
-        signal.removeEventListener('abort', hangUp)
+      const settle = (answer: Result | TidemarkError): void => {
+        if (this.#parked.get(memberId) === parked) this.#parked.delete(memberId)
+        signal.removeEventListener('abort', onDisconnect)
         resolve(answer)
       }
-      const hangUp = (): void => {
-        this.#lost.add(memberId)
+      const onDisconnect = (): void => {
+        this.#disconnected.add(memberId)
         settle(new TidemarkError('CANCELLED'))
       }
-      const look = (state: ClassicState): boolean => {
+      const tryComplete = (state: ClassicState): boolean => {
         try {
-          const answer = answerOf(state)
+          const answer = responseIn(state)
           if (answer === undefined) return false
           settle(answer)
         } catch (error) {
@@ -229,11 +235,11 @@ export class ClassicGroup {
         }
         return true
       }
-      const waiting: Waiting = { look, refuse: settle }
-      this.#waiting.set(memberId, waiting)
-      if (look(this.#state)) return
-      if (signal.aborted) hangUp()
-      else signal.addEventListener('abort', hangUp, { once: true })
+      const parked: ParkedRequest = { tryComplete, fail: settle }
+      this.#parked.set(memberId, parked)
+      if (tryComplete(this.#state)) return
+      if (signal.aborted) onDisconnect()
+      else signal.addEventListener('abort', onDisconnect, { once: true })
     })
   }
 }

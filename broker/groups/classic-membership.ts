@@ -1,29 +1,32 @@
 /**
- * Joining, dividing the work, staying and leaving, as Kafka's classic protocol has it: what a request, or the time that goes by, makes of
- * the members of a group. Pure: throws why a request is refused, or returns the next state.
+ * The state transitions of Kafka's classic protocol: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and timeouts. Pure: each function returns
+ * the next state, or throws the error for the request.
  *
- * Requests of members wait while the group is on its way to the next generation. `joinAnswer` and `syncAnswer` tell what to answer them,
- * once there is something. Times are monotonic.
+ * JoinGroup and SyncGroup requests are parked during a rebalance. `joinResponse` and `syncResponse` return their responses once they are
+ * available. Times are monotonic.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type ClassicProtocol, type ClassicState, type JoinedMember, memberOfInstance, metadataOf, NO_MEMBERS } from './classic-state.ts'
 import { CONSUMER_PROTOCOL, readSubscription } from './consumer-protocol.ts'
-import { placeTaken, unknownMember } from './member-changes.ts'
+import { fencedInstanceError, unknownMember } from './member-changes.ts'
 
-/** Who asks. */
+/** The member that sent a request. */
 export interface ClassicCaller {
   readonly memberId: string
-  /** Empty: not a static member. */
+  /** Empty unless the member is static. */
   readonly instanceId: string
 }
 
 export interface ClassicJoin extends ClassicCaller {
-  /** Empty: it has none yet. */
+  /** Empty on the first join. */
   readonly memberId: string
-  /** For a member without an id; never used before. */
+  /** A fresh id, used if `memberId` is empty. */
   readonly newMemberId: string
-  /** It comes back with the id it is given, before it counts as a member: whoever never hears the answer leaves nothing behind. */
-  readonly comesBack: boolean
+  /**
+   * A new member must join again with the id that it is given (MEMBER_ID_REQUIRED). A client that never receives the response then leaves
+   * no member behind.
+   */
+  readonly requiresKnownMemberId: boolean
   readonly clientId: string
   readonly peer: string
   readonly sessionTimeoutMs: number
@@ -35,67 +38,67 @@ export interface ClassicJoin extends ClassicCaller {
 export interface ClassicContext {
   readonly group: string
   readonly nowMs: number
-  /** The last epoch that is recorded of the group: the next generation is larger. */
+  /** The stored group epoch. The next generation id is higher. */
   readonly epoch: number
   readonly membersMax: number
-  /** How long a new group waits for more members. */
+  /** The initial rebalance delay: how long a new group waits for more members. */
   readonly joinDelayMs: number
 }
 
 export interface JoinDecision {
   readonly next: ClassicState
-  /** The id of the member from now on. */
+  /** The member's id, which is new if the request had none. */
   readonly memberId: string
-  /** It has only been given an id. */
-  readonly mustComeBack: boolean
-  /** The member whose place it has taken. */
+  /** The member was only given an id, and must join again with it. */
+  readonly mustRejoin: boolean
+  /** The previous member id, if this join replaces a static member. */
   readonly replacedId: string | undefined
 }
 
-/** What a member learns when the group has begun a generation. */
-export interface JoinAnswer {
+/** The JoinGroup response, sent when a generation starts. */
+export interface JoinResponse {
   readonly generation: number
   readonly protocolType: string
   readonly protocol: string
   readonly leaderId: string
-  /** The work is divided already: the process of a leader has been replaced by another, and there is nothing for it to do. */
+  /** The generation already has an assignment, so a restarted static leader must not compute one. */
   readonly isAssigned: boolean
-  /** For the leader only: it divides the work. */
+  /** The input for computing the assignment. Empty for members other than the leader. */
   readonly members: readonly { readonly memberId: string; readonly instanceId: string; readonly metadata: Buffer }[]
 }
 
-export interface SyncAnswer {
+export interface SyncResponse {
   readonly protocolType: string
   readonly protocol: string
   readonly assignment: Buffer
 }
 
 export function join(state: ClassicState, request: ClassicJoin, context: ClassicContext): JoinDecision {
-  const { memberId, newMemberId, instanceId, comesBack } = request
-  const place = memberOfInstance(state, instanceId)
+  const { memberId, newMemberId, instanceId, requiresKnownMemberId } = request
+  const staticMember = memberOfInstance(state, instanceId)
   checkProtocols(state, request, context.group)
-  if (memberId === '' && place !== undefined) return replace(state, place, request, context)
+  if (memberId === '' && staticMember !== undefined) return replace(state, staticMember, request, context)
   if (memberId !== '' && !state.pending.has(memberId)) {
     const member = memberOf(state, request, context.group)
-    return { next: rejoin(state, member, request, context), memberId, mustComeBack: false, replacedId: undefined }
+    return { next: rejoin(state, member, request, context), memberId, mustRejoin: false, replacedId: undefined }
   }
-  if (memberId === '') checkRoom(state, context)
+  if (memberId === '') checkGroupSize(state, context)
   const pending = new Map(state.pending)
-  const mustComeBack = memberId === '' && instanceId === '' && comesBack
-  if (mustComeBack) {
+  const mustRejoin = memberId === '' && instanceId === '' && requiresKnownMemberId
+  if (mustRejoin) {
     pending.set(newMemberId, context.nowMs + request.sessionTimeoutMs)
-    return { next: { ...state, pending }, memberId: newMemberId, mustComeBack, replacedId: undefined }
+    return { next: { ...state, pending }, memberId: newMemberId, mustRejoin, replacedId: undefined }
   }
   pending.delete(memberId)
   const member = memberFrom(request, memberId || newMemberId)
   const members = new Map(state.members).set(member.memberId, member)
   const { protocolType } = request
   const next = rebalance({ ...state, protocolType, members, pending }, [member.memberId], context)
-  return { next, memberId: member.memberId, mustComeBack, replacedId: undefined }
+  return { next, memberId: member.memberId, mustRejoin, replacedId: undefined }
 }
 
-/** Undefined while the group is still gathering. Throws why the member has no part in the generation. */
-export function joinAnswer(state: ClassicState, caller: ClassicCaller, group: string): JoinAnswer | undefined {
+/** Undefined while the group is waiting for members to join. Throws if the caller is not in the generation. */
+export function joinResponse(state: ClassicState, caller: ClassicCaller, group: string): JoinResponse | undefined {
   memberOf(state, caller, group)
   if (state.phase === 'joining') return undefined
   const { generation, protocolType, protocol, leaderId } = state
@@ -112,20 +115,20 @@ export function joinAnswer(state: ClassicState, caller: ClassicCaller, group: st
 
 export interface ClassicSync extends ClassicCaller {
   readonly generation: number
-  /** Undefined: the request does not say. */
+  /** Undefined if the request omits it. */
   readonly protocolType: string | undefined
   readonly protocol: string | undefined
-  /** By member id; of the leader. */
+  /** By member id. Only the leader sends assignments. */
   readonly assignments: ReadonlyMap<string, Buffer>
 }
 
-/** A member wants its assignment; the leader brings all of them. */
+/** Handles SyncGroup. The leader's request carries the assignments of all members and makes the group stable. */
 export function sync(state: ClassicState, request: ClassicSync, group: string): ClassicState {
   const member = memberOf(state, request, group)
   checkGeneration(state, request, group)
   const { protocolType = state.protocolType, protocol = state.protocol, assignments } = request
   if (protocolType !== state.protocolType || protocol !== state.protocol)
-    throw inconsistent(group, `goes by ${state.protocolType} ${state.protocol}, not ${protocolType} ${protocol}`)
+    throw inconsistentProtocolError(group, `uses protocol ${state.protocolType} ${state.protocol}, not ${protocolType} ${protocol}`)
   if (state.phase === 'joining') throw rebalancing(group)
   const members = new Map(state.members).set(member.memberId, { ...member, isReady: true })
   if (state.phase === 'stable' || member.memberId !== state.leaderId) return { ...state, members }
@@ -133,123 +136,129 @@ export function sync(state: ClassicState, request: ClassicSync, group: string): 
   return { ...state, phase: 'stable', members }
 }
 
-/** Undefined while the leader has not assigned anything. Throws why the member gets nothing. */
-export function syncAnswer(
+/** Undefined until the leader has sent the assignments. Throws if the member was removed or another rebalance has started. */
+export function syncResponse(
   state: ClassicState,
   caller: ClassicCaller & { readonly generation: number },
   group: string,
-): SyncAnswer | undefined {
+): SyncResponse | undefined {
   const { assignment } = memberOf(state, caller, group)
   if (state.phase === 'joining' || state.generation !== caller.generation) throw rebalancing(group)
   if (state.phase === 'syncing') return undefined
   return { protocolType: state.protocolType, protocol: state.protocol, assignment }
 }
 
-/** Throws why the member has to do something else than to go on. */
+/** Throws if the member is unknown or fenced, has a stale generation, or must rejoin. */
 export function checkHeartbeat(state: ClassicState, caller: ClassicCaller & { readonly generation: number }, group: string): void {
   memberOf(state, caller, group)
   checkGeneration(state, caller, group)
   if (state.phase === 'joining') throw rebalancing(group)
 }
 
-/** Throws unless the member may commit offsets. It may still do so while the next generation gathers, and not once that has begun. */
+/**
+ * Throws unless the member may commit offsets. Members of the previous generation may commit in the `joining` phase, but not in `syncing`.
+ */
 export function checkCommit(state: ClassicState, caller: ClassicCaller & { readonly generation: number }, group: string): void {
   const { isNew } = memberOf(state, caller, group)
   checkGeneration(state, caller, group)
   if (state.phase === 'syncing' || isNew) throw rebalancing(group)
 }
 
-/** A member leaves; a static one may be named by its instance id alone. */
+/** Removes a member. A static member may be identified by its instance id alone. */
 export function leave(state: ClassicState, { memberId, instanceId }: ClassicCaller, context: ClassicContext): ClassicState {
   if (state.pending.has(memberId)) {
     const pending = new Map(state.pending)
     pending.delete(memberId)
-    return advance({ ...state, pending }, context)
+    return tryCompleteJoin({ ...state, pending }, context)
   }
   const named = memberId === '' ? memberOfInstance(state, instanceId) : undefined
   const member = named ?? memberOf(state, { memberId, instanceId }, context.group)
-  return without(state, [member.memberId], context)
+  return removeMembers(state, [member.memberId], context)
 }
 
-/** The connection by which a member waited for the next generation is lost. */
-export function hungUp(state: ClassicState, memberId: string, context: ClassicContext): ClassicState {
+/** Handles the disconnect of a member whose JoinGroup request was parked. */
+export function disconnect(state: ClassicState, memberId: string, context: ClassicContext): ClassicState {
   const member = state.members.get(memberId)
   if (member === undefined || state.phase !== 'joining') return state
-  // Nobody has heard of a new one yet, and it joins anew. The others have their session to come back in.
-  if (member.isNew) return without(state, [memberId], context)
+  // A new member is in no generation yet and will join from scratch. Other members can reconnect within their session timeout.
+  if (member.isNew) return removeMembers(state, [memberId], context)
   return { ...state, members: new Map(state.members).set(memberId, { ...member, isReady: false }) }
 }
 
-/** Time has gone by, in which `silent` were not heard. Returns the same state where nothing follows from it. */
-export function pass(state: ClassicState, silent: readonly string[], context: ClassicContext): ClassicState {
+/** Removes the `expired` members and applies the other timeouts. Returns the same object if nothing changes. */
+export function applyTimeouts(state: ClassicState, expired: readonly string[], context: ClassicContext): ClassicState {
   const { nowMs } = context
   const pending = new Map([...state.pending].filter(([, untilMs]) => nowMs < untilMs))
   const present = pending.size === state.pending.size ? state : { ...state, pending }
-  // Whoever never fetches its assignment does not work on it either.
-  const isLate = present.phase !== 'joining' && nowMs >= present.dueMs
-  const idle = isLate ? [...present.members.values()].flatMap(({ memberId, isReady }) => (isReady ? [] : [memberId])) : []
-  const gone = [...new Set([...silent, ...idle])]
-  if (gone.length > 0) return without(present, gone, context)
-  return present.phase === 'joining' ? advance(present, context) : present
+  // Remove members that did not send SyncGroup in time, because their partitions are not being consumed.
+  const isLate = present.phase !== 'joining' && nowMs >= present.deadlineMs
+  const unsynced = isLate ? [...present.members.values()].flatMap(({ memberId, isReady }) => (isReady ? [] : [memberId])) : []
+  const removed = [...new Set([...expired, ...unsynced])]
+  if (removed.length > 0) return removeMembers(present, removed, context)
+  return present.phase === 'joining' ? tryCompleteJoin(present, context) : present
 }
 
-function without(state: ClassicState, memberIds: readonly string[], context: ClassicContext): ClassicState {
+function removeMembers(state: ClassicState, memberIds: readonly string[], context: ClassicContext): ClassicState {
   const members = new Map(state.members)
   for (const memberId of memberIds) members.delete(memberId)
   if (members.size === 0) return { ...NO_MEMBERS, generation: state.generation, pending: state.pending }
-  return state.phase === 'joining' ? advance({ ...state, members }, context) : rebalance({ ...state, members }, [], context)
+  return state.phase === 'joining' ? tryCompleteJoin({ ...state, members }, context) : rebalance({ ...state, members }, [], context)
 }
 
-/** A known member wants to join again. */
+/** Handles JoinGroup from a known member. */
 function rejoin(state: ClassicState, member: JoinedMember, request: ClassicJoin, context: ClassicContext): ClassicState {
   const { memberId, isNew, assignment } = member
   const members = new Map(state.members).set(memberId, { ...memberFrom(request, memberId), isNew, assignment })
   const { protocolType } = request
   const isSame = isSameProtocols(member.protocols, request.protocols)
-  // It has not got the answer to an earlier request, or looks whether there is anything new.
-  const goesOn = isSame && (state.phase === 'syncing' || (state.phase === 'stable' && memberId !== state.leaderId))
-  return goesOn ? state : rebalance({ ...state, protocolType, members }, [memberId], context)
+  // No rebalance is needed for a retry after a lost response, or for a follower whose protocols are unchanged.
+  const keepsGeneration = isSame && (state.phase === 'syncing' || (state.phase === 'stable' && memberId !== state.leaderId))
+  return keepsGeneration ? state : rebalance({ ...state, protocolType, members }, [memberId], context)
 }
 
-/** Another process of a static member: it takes over the place, and with it the assignment where all else stays as it is. */
-function replace(state: ClassicState, place: JoinedMember, request: ClassicJoin, context: ClassicContext): JoinDecision {
+/** Replaces a static member with its restarted process. The assignment is kept if the protocol and the subscription are unchanged. */
+function replace(state: ClassicState, staticMember: JoinedMember, request: ClassicJoin, context: ClassicContext): JoinDecision {
   const memberId = request.newMemberId
-  const member = { ...memberFrom(request, memberId), assignment: place.assignment, isNew: place.isNew }
-  const members = new Map([...state.members.values()].map((one) => (one === place ? [memberId, member] : [one.memberId, one])))
-  const leaderId = state.leaderId === place.memberId ? memberId : state.leaderId
+  const member = { ...memberFrom(request, memberId), assignment: staticMember.assignment, isNew: staticMember.isNew }
+  const members = new Map([...state.members.values()].map((one) => (one === staticMember ? [memberId, member] : [one.memberId, one])))
+  const leaderId = state.leaderId === staticMember.memberId ? memberId : state.leaderId
   const replaced = { ...state, protocolType: request.protocolType, members, leaderId }
-  const goesOn = state.phase === 'stable' && chosenProtocol(members) === state.protocol && wantsSame(place, member, state)
-  const next = goesOn ? replaced : rebalance(replaced, [memberId], context)
-  return { next, memberId, mustComeBack: false, replacedId: place.memberId }
+  const keepsGeneration =
+    state.phase === 'stable' && selectProtocol(members) === state.protocol && hasSameSubscription(staticMember, member, state)
+  const next = keepsGeneration ? replaced : rebalance(replaced, [memberId], context)
+  return { next, memberId, mustRejoin: false, replacedId: staticMember.memberId }
 }
 
-/** The group gathers for the next generation, with `ready` among those who are there already. */
+/** Starts or continues a rebalance. `ready` lists the members that have already sent JoinGroup. */
 function rebalance(state: ClassicState, ready: readonly string[], context: ClassicContext): ClassicState {
   const { nowMs, joinDelayMs } = context
-  const { phase, dueMs, settledMs } = state
+  const { phase, deadlineMs: dueMs, joinDelayEndMs: settledMs } = state
   const longestMs = Math.max(...[...state.members.values()].map(({ rebalanceTimeoutMs }) => rebalanceTimeoutMs))
   if (phase === 'joining')
-    // Where some come others may follow.
-    return advance({ ...state, settledMs: settledMs === 0 ? 0 : Math.min(nowMs + joinDelayMs, dueMs) }, context)
+    // Each join extends the initial rebalance delay, up to the rebalance deadline.
+    return tryCompleteJoin({ ...state, joinDelayEndMs: settledMs === 0 ? 0 : Math.min(nowMs + joinDelayMs, dueMs) }, context)
   const members = new Map([...state.members].map(([id, member]) => [id, { ...member, isReady: ready.includes(id) }]))
   const isFirst = phase === 'empty' && joinDelayMs > 0
-  return advance({ ...state, phase: 'joining', members, settledMs: isFirst ? nowMs + joinDelayMs : 0, dueMs: nowMs + longestMs }, context)
+  return tryCompleteJoin(
+    { ...state, phase: 'joining', members, joinDelayEndMs: isFirst ? nowMs + joinDelayMs : 0, deadlineMs: nowMs + longestMs },
+    context,
+  )
 }
 
-/** Begins the next generation, if it is time. */
-function advance(state: ClassicState, context: ClassicContext): ClassicState {
+/** Starts the next generation if all members have joined or the rebalance deadline has passed. */
+function tryCompleteJoin(state: ClassicState, context: ClassicContext): ClassicState {
   const { nowMs, epoch } = context
   if (state.phase !== 'joining') return state
-  const everyone = [...state.members.values()]
-  const isComplete = state.pending.size === 0 && everyone.every(({ isReady }) => isReady)
-  if (nowMs < state.settledMs || (!isComplete && nowMs < state.dueMs)) return state
-  // The place of a static member is kept until its session ends.
-  const staying = everyone.filter(({ isReady, instanceId }) => isReady || instanceId !== '')
+  const allMembers = [...state.members.values()]
+  const isComplete = state.pending.size === 0 && allMembers.every(({ isReady }) => isReady)
+  if (nowMs < state.joinDelayEndMs || (!isComplete && nowMs < state.deadlineMs)) return state
+  // A static member that has not rejoined stays in the group until its session expires.
+  const staying = allMembers.filter(({ isReady, instanceId }) => isReady || instanceId !== '')
   const longestMs = Math.max(0, ...staying.map(({ rebalanceTimeoutMs }) => rebalanceTimeoutMs))
   const first = staying.find(({ isReady }) => isReady)
   if (first === undefined) {
     if (staying.length === 0) return { ...NO_MEMBERS, generation: state.generation, pending: state.pending }
-    return { ...state, members: new Map(staying.map((one) => [one.memberId, one])), dueMs: nowMs + longestMs }
+    return { ...state, members: new Map(staying.map((one) => [one.memberId, one])), deadlineMs: nowMs + longestMs }
   }
   const leader = staying.find(({ memberId, isReady }) => isReady && memberId === state.leaderId) ?? first
   const members = new Map(staying.map((one) => [one.memberId, { ...one, isNew: false, isReady: false }]))
@@ -257,33 +266,33 @@ function advance(state: ClassicState, context: ClassicContext): ClassicState {
     ...state,
     phase: 'syncing',
     generation: Math.max(state.generation, epoch) + 1,
-    protocol: chosenProtocol(members),
+    protocol: selectProtocol(members),
     leaderId: leader.memberId,
     members,
-    settledMs: 0,
-    dueMs: nowMs + longestMs,
+    joinDelayEndMs: 0,
+    deadlineMs: nowMs + longestMs,
   }
 }
 
-/** Of the protocols that all of them speak, the one that most of them like best. */
-function chosenProtocol(members: ReadonlyMap<string, JoinedMember>): string {
+/** Each member votes for its first protocol that all members support. The protocol with the most votes wins. */
+function selectProtocol(members: ReadonlyMap<string, JoinedMember>): string {
   const votes = new Map<string, number>()
-  const everyone = [...members.values()]
-  for (const { protocols } of everyone) {
-    const choice = protocols.find(({ name }) => everyone.every((one) => speaks(one, name)))
+  const allMembers = [...members.values()]
+  for (const { protocols } of allMembers) {
+    const choice = protocols.find(({ name }) => allMembers.every((one) => supports(one, name)))
     if (choice !== undefined) votes.set(choice.name, (votes.get(choice.name) ?? 0) + 1)
   }
   return [...votes].reduce((best, one) => (one[1] > best[1] ? one : best), ['', 0] as const)[0]
 }
 
-function speaks({ protocols }: Pick<JoinedMember, 'protocols'>, name: string): boolean {
+function supports({ protocols }: Pick<JoinedMember, 'protocols'>, name: string): boolean {
   return protocols.some((protocol) => protocol.name === name)
 }
 
 function memberFrom(request: ClassicJoin, memberId: string): JoinedMember {
   const { instanceId, clientId, peer, sessionTimeoutMs, rebalanceTimeoutMs, protocols } = request
-  const said = { memberId, instanceId, clientId, peer, sessionTimeoutMs, rebalanceTimeoutMs, protocols }
-  return { ...said, assignment: Buffer.alloc(0), isNew: true, isReady: true }
+  const fields = { memberId, instanceId, clientId, peer, sessionTimeoutMs, rebalanceTimeoutMs, protocols }
+  return { ...fields, assignment: Buffer.alloc(0), isNew: true, isReady: true }
 }
 
 function isSameProtocols(some: readonly ClassicProtocol[], others: readonly ClassicProtocol[]): boolean {
@@ -293,18 +302,18 @@ function isSameProtocols(some: readonly ClassicProtocol[], others: readonly Clas
   )
 }
 
-/** What a consumer says of itself holds more than its topics, such as what it has read until now: a new process says nothing of that. */
-function wantsSame(former: JoinedMember, member: JoinedMember, { protocolType, protocol }: ClassicState): boolean {
+/** Compares only the topics. Consumer metadata also holds state, such as owned partitions, that a restarted process lacks. */
+function hasSameSubscription(former: JoinedMember, member: JoinedMember, { protocolType, protocol }: ClassicState): boolean {
   if (protocolType !== CONSUMER_PROTOCOL) return true
   const [before, now] = [former, member].map((one) => readSubscription(metadataOf(one, protocol)).sort().join())
   return before === now
 }
 
-/** Throws `UNKNOWN_MEMBER_ID`, or `FENCED_INSTANCE_ID` where another process has its place. */
+/** Throws `UNKNOWN_MEMBER_ID`, or `FENCED_INSTANCE_ID` if another member has the instance id. */
 function memberOf(state: ClassicState, { memberId, instanceId }: ClassicCaller, group: string): JoinedMember {
-  const place = memberOfInstance(state, instanceId)
-  if (place !== undefined && place.memberId !== memberId) throw placeTaken(group, instanceId)
-  const member = instanceId === '' || place !== undefined ? state.members.get(memberId) : undefined
+  const staticMember = memberOfInstance(state, instanceId)
+  if (staticMember !== undefined && staticMember.memberId !== memberId) throw fencedInstanceError(group, instanceId)
+  const member = instanceId === '' || staticMember !== undefined ? state.members.get(memberId) : undefined
   if (member === undefined) throw unknownMember(group, memberId)
   return member
 }
@@ -313,32 +322,37 @@ function checkGeneration({ generation }: ClassicState, request: ClassicCaller & 
   if (request.generation === generation) return
   throw new TidemarkError(
     'ILLEGAL_GENERATION',
-    `member ${request.memberId} comes with generation ${request.generation} of group ${group}, which is at ${generation}`,
+    `member ${request.memberId} sent generation ${request.generation}, but group ${group} is at generation ${generation}`,
   )
 }
 
-function checkRoom({ members, pending }: ClassicState, { group, membersMax }: ClassicContext): void {
+function checkGroupSize({ members, pending }: ClassicState, { group, membersMax }: ClassicContext): void {
   const count = members.size + pending.size
   if (count < membersMax) return
   throw new TidemarkError('GROUP_MAX_SIZE_REACHED', `group ${group} has ${count} members, at most ${membersMax} are allowed`)
 }
 
-/** Throws unless all members have a protocol in common with it. */
+/** Throws unless the joining member supports a protocol that all other members support. */
 function checkProtocols(state: ClassicState, { memberId, instanceId, protocolType, protocols }: ClassicJoin, group: string): void {
-  if (protocolType === '' || protocols.length === 0) throw inconsistent(group, 'takes nobody who names no protocol')
+  if (protocolType === '' || protocols.length === 0)
+    throw inconsistentProtocolError(group, 'requires a protocol type and at least one protocol from each member')
   const others = [...state.members.values()].filter(
     (one) => one.memberId !== memberId && (instanceId === '' || one.instanceId !== instanceId),
   )
   if (others.length === 0) return
-  if (protocolType !== state.protocolType) throw inconsistent(group, `is one of ${state.protocolType}, not of ${protocolType}`)
-  if (protocols.some(({ name }) => others.every((one) => speaks(one, name)))) return
-  throw inconsistent(group, `has members that speak none of ${protocols.map(({ name }) => name).join(', ')}`)
+  if (protocolType !== state.protocolType)
+    throw inconsistentProtocolError(group, `has protocol type ${state.protocolType}, not ${protocolType}`)
+  if (protocols.some(({ name }) => others.every((one) => supports(one, name)))) return
+  throw inconsistentProtocolError(
+    group,
+    `has no protocol that all its members support among ${protocols.map(({ name }) => name).join(', ')}`,
+  )
 }
 
-export function inconsistent(group: string, why: string): TidemarkError {
+export function inconsistentProtocolError(group: string, why: string): TidemarkError {
   return new TidemarkError('INCONSISTENT_GROUP_PROTOCOL', `group ${group} ${why}`)
 }
 
 function rebalancing(group: string): TidemarkError {
-  return new TidemarkError('REBALANCE_IN_PROGRESS', `the members of group ${group} are dividing its work anew`)
+  return new TidemarkError('REBALANCE_IN_PROGRESS', `group ${group} is rebalancing`)
 }

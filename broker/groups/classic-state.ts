@@ -1,57 +1,56 @@
 /**
- * The members of a group that speak Kafka's classic protocol, as they are at one moment. Pure.
+ * An immutable snapshot of a group that uses Kafka's classic protocol.
  *
- * They divide the work among themselves: the node gathers them (`joining`), tells one of them, the leader, who there is, and hands out the
- * assignment that the leader has made (`syncing`). From then on all of them belong to one generation, until somebody comes, goes or wants
- * something else.
+ * The clients compute the assignment. The coordinator collects JoinGroup requests (`joining`), sends the member list to the group leader,
+ * and waits for the leader's assignment (`syncing`). The generation then lasts until a member joins, leaves or changes its protocols.
  *
  * ```
- *          somebody joins            all have joined              the leader has assigned
+ *           a member joins            all have joined              the leader has assigned
  *  empty ────────────────> joining ──────────────────> syncing ──────────────────────────> stable
- *                             ^                           │ somebody comes, goes or changes    │
+ *                             ^                           │ a member joins, leaves or changes  │
  *                             └───────────────────────────┴────────────────────────────────────┘
  * ```
- * `classic-membership.ts` decides how one state follows from another. Only a generation with its assignment is recorded: after a failover
- * the members go on with it, or join again.
+ * `classic-membership.ts` implements the transitions. Only stable generations are stored. After a failover, members continue in the stored
+ * generation or rejoin.
  */
 import type { ClassicGeneration, ClassicMember } from './group-state.ts'
 
 export type ClassicPhase = 'empty' | 'joining' | 'syncing' | 'stable'
 
-/** What a member says of itself in one of the protocols it speaks. Only members understand it. */
+/** A protocol that a member supports, with the member's opaque metadata for it. */
 export interface ClassicProtocol {
   readonly name: string
   readonly metadata: Buffer
 }
 
-/** A member that is at work, or about to be. */
+/** A current or joining member. */
 export interface JoinedMember extends Omit<ClassicMember, 'metadata'> {
-  /** What it likes best comes first. */
+  /** In order of preference. */
   readonly protocols: readonly ClassicProtocol[]
-  /** Of its last generation. Empty: it has none. */
+  /** The assignment from the member's last generation. Empty if it has none. */
   readonly assignment: Buffer
-  /** It was in no generation yet, and may not even know its id. */
+  /** The member has not been in a generation yet, and may not have received its id. */
   readonly isNew: boolean
-  /** While the group is joining: it wants to be part of the next generation. Later: it has fetched its assignment. */
+  /** In the `joining` phase: the member has sent JoinGroup. In later phases: it has sent SyncGroup. */
   readonly isReady: boolean
 }
 
 export interface ClassicState {
   readonly phase: ClassicPhase
-  /** The last one that was begun. */
+  /** The id of the latest generation. */
   readonly generation: number
   readonly protocolType: string
-  /** Chosen for the generation. */
+  /** The protocol selected for the generation. */
   readonly protocol: string
   readonly leaderId: string
-  /** By id, in the order in which they joined. */
+  /** By member id, in join order. */
   readonly members: ReadonlyMap<string, JoinedMember>
-  /** Ids that were given out, and until when their members may come back with them (monotonic). */
+  /** Member ids that were issued but not used yet, each with its monotonic expiry time. */
   readonly pending: ReadonlyMap<string, number>
-  /** A new group waits so long for more members (monotonic). */
-  readonly settledMs: number
-  /** Whoever is not ready by then is left behind (monotonic). */
-  readonly dueMs: number
+  /** The end of the initial rebalance delay (monotonic), or 0 if there is none. */
+  readonly joinDelayEndMs: number
+  /** The rebalance deadline (monotonic). Members that are not ready by then are removed. */
+  readonly deadlineMs: number
 }
 
 export const NO_MEMBERS: ClassicState = {
@@ -62,12 +61,12 @@ export const NO_MEMBERS: ClassicState = {
   leaderId: '',
   members: new Map(),
   pending: new Map(),
-  settledMs: 0,
-  dueMs: Number.POSITIVE_INFINITY,
+  joinDelayEndMs: 0,
+  deadlineMs: Number.POSITIVE_INFINITY,
 }
 
-/** A generation as another coordinator has recorded it. */
-export function restored(generation: number, { members, ...recorded }: ClassicGeneration): ClassicState {
+/** Rebuilds the state from a stored generation. */
+export function restoreState(generation: number, { members, ...recorded }: ClassicGeneration): ClassicState {
   return {
     ...NO_MEMBERS,
     ...recorded,
@@ -82,7 +81,7 @@ export function restored(generation: number, { members, ...recorded }: ClassicGe
   }
 }
 
-/** What is recorded of a stable group. */
+/** The stored form of a stable group. */
 export function generationOf({ protocolType, protocol, leaderId, members }: ClassicState): ClassicGeneration {
   return {
     protocolType,
@@ -96,10 +95,10 @@ export function generationOf({ protocolType, protocol, leaderId, members }: Clas
   }
 }
 
-const NOTHING = Buffer.alloc(0)
+const NO_METADATA = Buffer.alloc(0)
 
 export function metadataOf({ protocols }: Pick<JoinedMember, 'protocols'>, protocol: string): Buffer {
-  return protocols.find(({ name }) => name === protocol)?.metadata ?? NOTHING
+  return protocols.find(({ name }) => name === protocol)?.metadata ?? NO_METADATA
 }
 
 export function memberOfInstance({ members }: Pick<ClassicState, 'members'>, instanceId: string): JoinedMember | undefined {

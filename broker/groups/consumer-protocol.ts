@@ -1,9 +1,9 @@
 /**
- * What Kafka's consumers say to each other through their group, where its protocol type is `consumer`: the topics that a member wants, and
- * the partitions that the leader gave it. Pure.
+ * Encodes and decodes the subscriptions and assignments that Kafka consumers embed in classic group requests (protocol type `consumer`).
+ * Pure.
  *
- * The node never acts on it, save that it keeps the offsets of what is read. Newer versions only append, so whatever follows is left alone;
- * what cannot be read says nothing.
+ * The coordinator does not assign partitions from them. It uses them to describe groups and to keep the offsets of subscribed topics. Newer
+ * versions of the format only append fields, so trailing bytes are ignored. Malformed input decodes as an empty list.
  */
 
 export const CONSUMER_PROTOCOL = 'consumer'
@@ -58,27 +58,27 @@ function read<Element>(bytes: Buffer, topicsOf: (reader: Reader) => Element[]): 
   }
 }
 
-/** Throws a `RangeError` where the bytes end too early. */
+/** Throws a `RangeError` if the input is truncated. */
 class Reader {
   readonly #bytes: Buffer
-  /** Behind the version. */
-  #at = 2
+  /** Starts after the version field. */
+  #position = 2
 
   constructor(bytes: Buffer) {
     this.#bytes = bytes
   }
 
   int32(): number {
-    const value = this.#bytes.readInt32BE(this.#at)
-    this.#at += 4
+    const value = this.#bytes.readInt32BE(this.#position)
+    this.#position += 4
     return value
   }
 
   string(): string {
-    const start = this.#at + 2
-    const end = start + Math.max(0, this.#bytes.readInt16BE(this.#at))
-    if (end > this.#bytes.length) throw new RangeError('a text is longer than what holds it')
-    this.#at = end
+    const start = this.#position + 2
+    const end = start + Math.max(0, this.#bytes.readInt16BE(this.#position))
+    if (end > this.#bytes.length) throw new RangeError('string length exceeds the buffer')
+    this.#position = end
     return this.#bytes.toString('utf8', start, end)
   }
 

@@ -1,8 +1,7 @@
 /**
- * The groups that this node coordinates: ends sessions, follows topics that change, lets offsets expire.
+ * The group coordinator's background work: expires sessions and offsets, and rebalances groups when topics or ACLs change.
  *
- * The groups live in the shards of `__consumer_offsets` (`../coordinator/shards.ts`), where every request to a group is decided. This file
- * decides what happens without a request.
+ * Groups are stored in the shards of `__consumer_offsets` (`../coordinator/shards.ts`). Requests are handled in `operations/`.
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
@@ -11,32 +10,35 @@ import { CONSUMER_OFFSETS_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Clock, Runtime, Timer } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { AccessControl } from '../access/access-control.ts'
-import type { NodeConfig } from '../config/config.ts'
-import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
+import type { NodeConfig } from '../config/node-config.ts'
+import { replicationSettings, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
-import type { NodeLifecycle } from '../node/node-lifecycle.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
-import type { ClassicNow } from './classic-group.ts'
+import type { ClassicEnvironment } from './classic-group.ts'
 import type { GroupRecord } from './group-state.ts'
 import { ImageTopics } from './image-topics.ts'
 import type { GroupLag } from './lag.ts'
 import { GROUPS, type LiveGroup } from './live-group.ts'
-import { followTopics } from './member-changes.ts'
+import { rebalanceForTopics } from './member-changes.ts'
 import { expireOffsets } from './offsets.ts'
 import { TopicPatterns } from './topic-patterns.ts'
 import type { TopicView } from './topic-view.ts'
+import type { NodeServices } from '../membership/services.ts'
 
-/** For so long a lag that was asked for counts: leaders on other nodes have to be asked for it. */
-const LAG_FRESH_MS = 1000
+/** How long lag results are cached. Computing lag requires requests to the partition leaders. */
+const LAG_CACHE_TTL_MS = 1000
 
-/** A group that could not be written, as while too few replicas are in sync, is left alone for so long. */
+/** The backoff after a group's records could not be written, for example because the ISR is too small. */
 const RETRY_MS = 1000
 
-/** How often offsets are looked at that may have expired: they may be kept for so much longer than they should. */
+/**
+ * The interval of the offset expiry check is a fraction of the retention, up to this maximum. Offsets can outlive their retention by one
+ * interval.
+ */
 const EXPIRY_PERIOD_MAX_MS = 60_000
-const EXPIRY_PERIOD_PART = 0.1
+const EXPIRY_PERIOD_FRACTION = 0.1
 
 export type GroupShard = Shard<LiveGroup, GroupRecord>
 
@@ -52,9 +54,9 @@ export interface CoordinatorParts {
   readonly offsetsRetentionMs: number
   readonly joinDelayMs: number
   readonly membersMax: number
-  /** The node would know if others led what it leads. One that is cut off must not keep members believing that they are part of a group. */
+  /** False if this node may have missed a leadership change. An isolated node must not keep renewing sessions. */
   readonly isUpToDate: () => boolean
-  /** How long an earlier coordinator may go on without knowing that it is none any more. */
+  /** How long the previous coordinator may keep responding after a failover. */
   readonly graceMs: () => number
 }
 
@@ -64,7 +66,7 @@ export function createCoordinator({
   ...parts
 }: Pick<CoordinatorParts, 'runtime' | 'time' | 'partitions' | 'acls'> & {
   readonly config: NodeConfig
-  readonly cluster: NodeLifecycle
+  readonly cluster: Pick<NodeServices, 'view' | 'controller'> & { readonly isUpToDate: boolean; readonly staleLeaderMaxMs: number }
 }): GroupCoordinator {
   const { view, controller } = cluster
   const { nodeId, groups } = config
@@ -73,7 +75,7 @@ export function createCoordinator({
     view,
     controller,
     partitions: groups.offsetsPartitions,
-    ...copiesWanted(config),
+    ...replicationSettings(config),
   })
   return new GroupCoordinator({
     ...parts,
@@ -84,26 +86,25 @@ export function createCoordinator({
     joinDelayMs: groups.joinDelayMs,
     membersMax: config.limits.groupMembersMax,
     isUpToDate: () => cluster.isUpToDate,
-    graceMs: () => cluster.unawareMaxMs,
+    graceMs: () => cluster.staleLeaderMaxMs,
   })
 }
 
 export class GroupCoordinator {
   readonly topic: InternalTopic
   readonly patterns: TopicPatterns = new TopicPatterns()
-  /** How far groups are behind. */
-  readonly lags: RecentAnswers<ReadonlyMap<string, GroupLag>>
+  readonly lags: TtlCache<ReadonlyMap<string, GroupLag>>
   readonly #parts: CoordinatorParts
   readonly #shards: Shards<LiveGroup, GroupRecord>
   readonly #unsubscribe: () => void
   readonly #expiry: Timer
-  /** The metadata of which the groups have been told. */
-  #followed: MetadataImage
-  /** Topics that may have changed since. */
-  readonly #touched = new Set<string>()
-  /** Whether ACLs have changed since. */
+  /** The metadata image that was last applied to the groups. */
+  #appliedImage: MetadataImage
+  /** Topics that may have changed since `#appliedImage`. */
+  readonly #dirtyTopics = new Set<string>()
+  /** Whether ACLs have changed since `#appliedImage`. */
   #haveAclsChanged = false
-  #isFollowing = false
+  #isUpdateScheduled = false
   #isExpiring = false
   #isClosed = false
 
@@ -111,24 +112,24 @@ export class GroupCoordinator {
     const { runtime, view, time, offsetsRetentionMs } = parts
     this.#parts = parts
     this.topic = parts.topic
-    this.#followed = view.image
+    this.#appliedImage = view.image
     this.#shards = new Shards({
       ...parts,
       kind: GROUPS,
       openLog: (partition) => new PartitionShardLog(partition, runtime, time),
       prepare: (groups) => this.#loadPatterns(groups),
-      // Topics may have changed while nobody coordinated the groups.
-      activated: (shard) => this.#followAll(shard, () => true),
+      // Topics may have changed while the groups had no coordinator.
+      activated: (shard) => this.#rebalanceAll(shard, () => true),
       tick: (shard) => this.#onTick(shard),
     })
     this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics, changedGroups, changedAccess }) => {
       for (const group of changedGroups) for (const shard of this.shards()) shard.entities.get(group)?.parked.wakeAll()
-      for (const { name } of [...changedTopics, ...removedTopics]) this.#touched.add(name)
+      for (const { name } of [...changedTopics, ...removedTopics]) this.#dirtyTopics.add(name)
       this.#haveAclsChanged ||= changedAccess.some(({ before, after }) => (before ?? after)?.$case === 'acl')
-      if (this.#touched.size > 0 || this.#haveAclsChanged) this.#followSoon()
+      if (this.#dirtyTopics.size > 0 || this.#haveAclsChanged) this.#scheduleMetadataUpdate()
     })
-    this.lags = new RecentAnswers(runtime.clock, LAG_FRESH_MS)
-    const expiryPeriodMs = Math.min(EXPIRY_PERIOD_MAX_MS, offsetsRetentionMs * EXPIRY_PERIOD_PART)
+    this.lags = new TtlCache(runtime.clock, LAG_CACHE_TTL_MS)
+    const expiryPeriodMs = Math.min(EXPIRY_PERIOD_MAX_MS, offsetsRetentionMs * EXPIRY_PERIOD_FRACTION)
     this.#expiry = runtime.timers.every(expiryPeriodMs, () => void this.#expireOffsets())
   }
 
@@ -136,24 +137,24 @@ export class GroupCoordinator {
     return new ImageTopics(this.#parts.view.image, this.patterns, this.#parts.acls)
   }
 
-  /** Shards that can be worked on. */
+  /** The shards that have finished loading. */
   shards(): GroupShard[] {
     return this.#shards.active()
   }
 
-  /** Partitions of the topic that are led here and still being read. */
+  /** The partitions of `__consumer_offsets` that this node leads and is still loading. */
   loadingPartitions(): number[] {
     return this.#shards.loading()
   }
 
-  /** As `shardOf` of `Shards`. */
+  /** See `Shards.shardOf`. */
   shardOf(group: string): Promise<GroupShard> {
     return this.#shards.shardOf(group)
   }
 
-  /** As `presentShardOf` of `Shards`. */
-  presentShardOf(group: string): GroupShard {
-    return this.#shards.presentShardOf(group)
+  /** See `Shards.existingShardOf`. */
+  existingShardOf(group: string): GroupShard {
+    return this.#shards.existingShardOf(group)
   }
 
   close(reason: TidemarkError): void {
@@ -172,76 +173,78 @@ export class GroupCoordinator {
     const nowMs = this.#parts.runtime.clock.monotonic()
     for (const group of shard.entities.values()) {
       if (nowMs < group.retryAtMs) continue
-      if (group.isBehind) this.#followTopics(shard, group)
-      if (group.state.members.size > 0) this.#endSessions(shard, group, nowMs)
+      if (group.needsRebalance) this.#rebalance(shard, group)
+      if (group.state.members.size > 0) this.#expireSessions(shard, group, nowMs)
       else this.#tickClassic(shard, group, nowMs)
     }
   }
 
-  #endSessions(shard: GroupShard, group: LiveGroup, monotonicMs: number): void {
+  #expireSessions(shard: GroupShard, group: LiveGroup, monotonicMs: number): void {
     const { state } = group
-    const { overdue, records } = group.endSessions({ ...this.#context(), monotonicMs })
-    if (overdue.length === 0) return
-    const answer = (): void => {
-      for (const { memberId, why } of overdue) this.#parts.runtime.log.info('member.removed', { group: state.group, memberId, why })
+    const { expired, records } = group.expireSessions({ ...this.#context(), monotonicMs })
+    if (expired.length === 0) return
+    const respond = (): void => {
+      for (const { memberId, why } of expired) this.#parts.runtime.log.info('member.removed', { group: state.group, memberId, why })
     }
-    // A later tick finds again what could not be written.
-    this.#write(shard, group, () => ({ records, answer })).catch(() => {})
+    // If the write fails, a later tick finds the same expired sessions.
+    this.#write(shard, group, () => ({ records, respond })).catch(() => {})
   }
 
   #tickClassic(shard: GroupShard, group: LiveGroup, nowMs: number): void {
-    const decision = group.classic.tick(this.classicNow(nowMs))
+    const decision = group.classic.tick(this.classicEnvironment(nowMs))
     if (decision === undefined) return
-    const answer = (): void => {
-      for (const memberId of decision.answer()) this.#parts.runtime.log.info('member.removed', { group: group.state.group, memberId })
+    const respond = (): void => {
+      for (const memberId of decision.respond()) this.#parts.runtime.log.info('member.removed', { group: group.state.group, memberId })
     }
-    this.#write(shard, group, () => ({ records: decision.records, answer })).catch(() => {})
+    this.#write(shard, group, () => ({ records: decision.records, respond })).catch(() => {})
   }
 
-  /** What decisions about Kafka consumers go by. */
-  classicNow(nowMs: number = this.#parts.runtime.clock.monotonic()): ClassicNow {
+  /** The current time and the settings that the classic protocol needs. */
+  classicEnvironment(nowMs: number = this.#parts.runtime.clock.monotonic()): ClassicEnvironment {
     const { time, joinDelayMs, membersMax } = this.#parts
     return { nowMs, timeMs: time.atMost(), joinDelayMs, membersMax }
   }
 
-  /** Once for all changes of the metadata in this turn. */
-  #followSoon(): void {
-    if (this.#isFollowing || this.#isClosed) return
-    this.#isFollowing = true
+  /** Coalesces the metadata changes of one event loop turn. */
+  #scheduleMetadataUpdate(): void {
+    if (this.#isUpdateScheduled || this.#isClosed) return
+    this.#isUpdateScheduled = true
     this.#parts.runtime.timers.nextTurn(() => {
-      this.#isFollowing = false
-      if (!this.#isClosed) this.#follow()
+      this.#isUpdateScheduled = false
+      if (!this.#isClosed) this.#applyMetadata()
     })
   }
 
-  #follow(): void {
+  #applyMetadata(): void {
     const { image } = this.#parts.view
-    const before = this.#followed
-    const changed = new Set([...this.#touched].filter((name) => isOther(before, image, name)))
+    const before = this.#appliedImage
+    const changed = new Set([...this.#dirtyTopics].filter((name) => hasTopicChanged(before, image, name)))
     const hasRemoved = [...changed].some((name) => before.topics.get(name)?.topicId !== image.topics.get(name)?.topicId)
-    this.#touched.clear()
-    this.#followed = image
+    this.#dirtyTopics.clear()
+    this.#appliedImage = image
     const haveAclsChanged = this.#haveAclsChanged
     this.#haveAclsChanged = false
     if (changed.size === 0 && !haveAclsChanged) return
     const mayBeNew = haveAclsChanged ? (topic: string): boolean => changed.has(topic) : undefined
-    for (const shard of this.shards()) this.#followAll(shard, (group) => isConcerned(group, changed), mayBeNew)
+    for (const shard of this.shards()) this.#rebalanceAll(shard, (group) => isAffected(group, changed), mayBeNew)
     if (hasRemoved) void this.#expireOffsets()
   }
 
-  #followAll(shard: GroupShard, isConcerned: (group: LiveGroup) => boolean, mayBeNew?: (topic: string) => boolean): void {
-    // A group that is behind has missed earlier changes, so any of its topics may be new.
+  #rebalanceAll(shard: GroupShard, isAffected: (group: LiveGroup) => boolean, mayBeNew?: (topic: string) => boolean): void {
+    // A group that needs a rebalance has missed earlier changes, so any of its topics may be new.
     for (const group of shard.entities.values())
-      if (isConcerned(group)) this.#followTopics(shard, group, group.isBehind ? undefined : mayBeNew)
+      if (isAffected(group)) this.#rebalance(shard, group, group.needsRebalance ? undefined : mayBeNew)
   }
 
-  #followTopics(shard: GroupShard, group: LiveGroup, mayBeNew?: (topic: string) => boolean): void {
+  #rebalance(shard: GroupShard, group: LiveGroup, mayBeNew?: (topic: string) => boolean): void {
     const { state } = group
-    group.isBehind = false
+    group.needsRebalance = false
     if (state.members.size === 0) return
-    this.#write(shard, group, () => ({ records: followTopics(state, this.#context(), mayBeNew), answer: () => undefined })).catch(() => {
-      group.isBehind = true
-    })
+    this.#write(shard, group, () => ({ records: rebalanceForTopics(state, this.#context(), mayBeNew), respond: () => undefined })).catch(
+      () => {
+        group.needsRebalance = true
+      },
+    )
   }
 
   async #expireOffsets(): Promise<void> {
@@ -254,10 +257,10 @@ export class GroupCoordinator {
         for (const id of [...shard.entities.keys()]) {
           if (!shard.isActive) break
           await shard.changeInPieces(id, ({ state, classic }) =>
-            // The first members of a group are not recorded yet.
+            // The first generation of a classic group is not stored yet, so the stored state wrongly looks empty.
             classic.members.size > 0 && state.classic === undefined
               ? []
-              : // While nobody knows what time it is, only offsets of topics that are gone expire.
+              : // While the cluster time is unknown, only the offsets of deleted topics expire.
                 expireOffsets(state, offsetsRetentionMs, { nowMs: time.atLeast() ?? 0, topics: this.topics }),
           )
           await new Promise<void>((resolve) => timers.nextTurn(resolve))
@@ -286,37 +289,37 @@ export class GroupCoordinator {
   }
 }
 
-function isOther(before: MetadataImage, after: MetadataImage, name: string): boolean {
+function hasTopicChanged(before: MetadataImage, after: MetadataImage, name: string): boolean {
   const [was, is] = [before.topics.get(name), after.topics.get(name)]
   return was?.topicId !== is?.topicId || was?.partitions.length !== is?.partitions.length
 }
 
-function isConcerned({ state }: LiveGroup, changed: ReadonlySet<string>): boolean {
+function isAffected({ state }: LiveGroup, changed: ReadonlySet<string>): boolean {
   return [...state.members.values()].some(({ topics, topicPattern }) => topicPattern !== '' || topics.some((name) => changed.has(name)))
 }
 
-/** Answers that cost something, remembered for a moment: whoever asks meanwhile gets the same one. */
-class RecentAnswers<Answer> {
+/** A cache of expensive results with a fixed time to live. Concurrent callers share one computation. */
+class TtlCache<Value> {
   readonly #clock: Clock
-  readonly #freshMs: number
-  /** The oldest first. */
-  readonly #answers = new Map<string, { readonly atMs: number; readonly answer: Promise<Answer> }>()
+  readonly #ttlMs: number
+  /** In insertion order, which is also expiry order. */
+  readonly #entries = new Map<string, { readonly atMs: number; readonly value: Promise<Value> }>()
 
-  constructor(clock: Clock, freshMs: number) {
+  constructor(clock: Clock, ttlMs: number) {
     this.#clock = clock
-    this.#freshMs = freshMs
+    this.#ttlMs = ttlMs
   }
 
-  get(name: string, ask: () => Promise<Answer>): Promise<Answer> {
+  get(name: string, compute: () => Promise<Value>): Promise<Value> {
     const nowMs = this.#clock.monotonic()
-    for (const [old, { atMs }] of this.#answers) {
-      if (nowMs - atMs < this.#freshMs) break
-      this.#answers.delete(old)
+    for (const [old, { atMs }] of this.#entries) {
+      if (nowMs - atMs < this.#ttlMs) break
+      this.#entries.delete(old)
     }
-    const present = this.#answers.get(name)
-    if (present !== undefined) return present.answer
-    const answer = ask()
-    this.#answers.set(name, { atMs: nowMs, answer })
-    return answer
+    const present = this.#entries.get(name)
+    if (present !== undefined) return present.value
+    const value = compute()
+    this.#entries.set(name, { atMs: nowMs, value })
+    return value
   }
 }

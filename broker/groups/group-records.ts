@@ -1,4 +1,4 @@
-/** The records of groups as keys and values of `__consumer_offsets`. Pure. */
+/** Encodes and decodes group records as the keys and values of `__consumer_offsets`. Pure. */
 import { asBuffer } from '../../protocol/buffers.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
@@ -12,18 +12,18 @@ import { ASSIGNOR_NAMES } from './assignor.ts'
 import type { GroupRecord, GroupValue, Held, Member, StoredOffset } from './group-state.ts'
 import { type PartitionKey, partitionKey, partitionOf, TOPIC_ID_LENGTH, topicIdOf } from './partition-keys.ts'
 
-/** A null value: what the key names is gone. */
+/** A null value is a tombstone. */
 export function encodeRecord(record: GroupRecord): { readonly key: Buffer; readonly value: Buffer | null } {
   return { key: keyOf(record), value: valueOf(record) }
 }
 
-/** Throws `CORRUPT_LOG` for what no version of this code can have written. */
+/** Throws `CORRUPT_LOG` if the record is malformed or of an unknown type. */
 export function decodeRecord(key: Buffer | null, value: Buffer | null): GroupRecord {
   try {
     return decode(GroupRecordKey.decode(key ?? Buffer.alloc(0)), value)
   } catch (error) {
     if (TidemarkError.is(error)) throw error
-    throw new TidemarkError('CORRUPT_LOG', `a record of a group cannot be read: ${String(error)}`, { cause: error })
+    throw new TidemarkError('CORRUPT_LOG', `cannot decode a group record: ${String(error)}`, { cause: error })
   }
 }
 
@@ -68,7 +68,7 @@ function decode({ group, subject }: GroupRecordKey, value: Buffer | null): Group
       return { kind: 'offset', group, topicId, partition, value: value && offsetOf(OffsetRecordValue.decode(value)) }
     }
     default:
-      throw new TidemarkError('CORRUPT_LOG', `a record of group ${JSON.stringify(group)} is of a kind this version does not know`)
+      throw new TidemarkError('CORRUPT_LOG', `a record of group ${JSON.stringify(group)} has a type that this version does not support`)
   }
 }
 
@@ -126,8 +126,8 @@ function unbundle(bundles: readonly HeldPartitions[]): Map<PartitionKey, Held> {
   return held
 }
 
-/** `partitionKey` and its counterparts rely on the length of topic ids. */
+/** `topicIdOf` and `partitionOf` rely on the fixed length of topic ids. */
 function checkTopicId(topicId: string): void {
   if (topicId.length !== TOPIC_ID_LENGTH)
-    throw new TidemarkError('CORRUPT_LOG', `a record of a group names the topic id ${JSON.stringify(topicId.slice(0, 40))}`)
+    throw new TidemarkError('CORRUPT_LOG', `a group record has the invalid topic id ${JSON.stringify(topicId.slice(0, 40))}`)
 }

@@ -1,25 +1,27 @@
 /**
- * The recorded state of a group: what its records amount to, and nothing else. Pure.
+ * The persistent state of a group: exactly the result of applying its records. Pure.
  *
- * A decision makes records from the state (`member-changes.ts`, `offsets.ts`); `apply` is the only way the state changes, when they are
- * written as when they are read again after a restart. What is written here is therefore never lost, and what is not (who was heard when,
- * `sessions.ts`) begins anew.
+ * `member-changes.ts` and `offsets.ts` compute records from the state. `apply` is the only way to change the state, both for new records
+ * and during replay. This state therefore survives a failover, unlike the session times in `sessions.ts`.
  */
 import type { AssignorName } from './assignor.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 
-/** A partition that a member holds. The epochs are those of the member. */
+/** The member epochs of a partition that a member owns. */
 export interface Held {
-  /** The epoch in which the member was given the partition. Commits have to name it. */
+  /** The epoch in which the partition was assigned. Commits must carry it. */
   readonly assigned: number
-  /** The epoch in which the member was told to let go, which it has not done yet; 0: it was not told. */
+  /** The epoch in which the partition was revoked, or 0 if it was not. The member owns a revoked partition until it releases it. */
   readonly revoked: number
 }
 
-/** As `assigned`: the member cannot commit to the partition any more, because the offset was reset while it was letting go. */
+/** An `assigned` epoch that no commit can match. Used when the offset of a revoked partition is reset before its release. */
 export const NEVER: number = Number.MAX_SAFE_INTEGER
 
-/** Whose ACLs limit the topics that a pattern matches. Undefined for a member without a pattern, and on a node without authentication. */
+/**
+ * The identity whose ACLs limit the topics that a pattern matches. Undefined for a member without a pattern, and on a node without
+ * authentication.
+ */
 export interface MemberIdentity {
   readonly principal?: string | undefined
   /** The client's address, without the port. */
@@ -28,63 +30,63 @@ export interface MemberIdentity {
 
 export interface Member extends MemberIdentity {
   readonly memberId: string
-  /** Empty: not a static member. */
+  /** Empty unless the member is static. */
   readonly instanceId: string
   readonly clientId: string
-  /** Names of topics, in order, each once. */
+  /** Topic names, sorted and without duplicates. */
   readonly topics: readonly string[]
-  /** Empty: none. */
+  /** Empty if the member has no pattern subscription. */
   readonly topicPattern: string
   readonly assignor: AssignorName
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
   /**
-   * The epoch of the last change of what the member is told. At least every `assigned` and `revoked` in `held`, at most the epoch of the
-   * group.
+   * The epoch in which the member's assignment last changed. No epoch in `held` is higher (except `NEVER`), and the group epoch is not
+   * lower.
    */
   readonly epoch: number
-  /** Partitions that the member is meant to have. No partition is meant for two members. */
+  /** The target assignment. The targets of different members do not overlap. */
   readonly target: ReadonlySet<PartitionKey>
-  /** Partitions that the member has. No partition is held by two members. */
+  /** The partitions that the member owns, including revoked ones that it has not released. A partition has at most one owner. */
   readonly held: ReadonlyMap<PartitionKey, Held>
-  /** A static member that has left for a while: it has no process, and its place is kept. */
+  /** A static member that has left temporarily. Its assignment is reserved. */
   readonly away: boolean
-  /** It speaks Kafka's consumer protocol: its commits name its epoch, and it cannot be told to begin again at another offset. */
+  /** The member uses Kafka's consumer protocol (KIP-848): it commits with its member epoch, and cannot detect an offset reset. */
   readonly kafka: boolean
-  /** Where it runs, as it says. Empty: not known. */
+  /** The rack that the member reported. Empty if none. */
   readonly rackId: string
 }
 
 export interface StoredOffset {
   readonly offset: number
-  /** -1: not known. */
+  /** -1 if unknown. */
   readonly leaderEpoch: number
   readonly metadata: string
   readonly commitTimeMs: number
-  /** When the offset last moved. */
+  /** When the offset last changed. */
   readonly progressTimeMs: number
-  /** The version of the metadata in which the committer knew the topic. */
+  /** The metadata version at the time of the commit. The topic existed in that version. */
   readonly metadataVersion: number
-  /** The name of the topic, for people: the topic may be gone. */
+  /** The topic name, for display after the topic is deleted. */
   readonly topic: string
 }
 
-/** A member that speaks Kafka's classic protocol, as it is recorded. */
+/** The stored form of a classic protocol member. */
 export interface ClassicMember {
   readonly memberId: string
-  /** Empty: not a static member. */
+  /** Empty unless the member is static. */
   readonly instanceId: string
   readonly clientId: string
-  /** The other end of its connection. */
+  /** The remote address of the member's connection. */
   readonly peer: string
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
-  /** What it says of itself, and what it was given. Only members understand it. */
+  /** The member's protocol metadata and its assignment, both as opaque bytes. */
   readonly metadata: Buffer
   readonly assignment: Buffer
 }
 
-/** Members that speak Kafka's classic protocol, and were given their assignment together. */
+/** A stable generation of a classic group: its members and their assignments. */
 export interface ClassicGeneration {
   readonly protocolType: string
   readonly protocol: string
@@ -94,14 +96,14 @@ export interface ClassicGeneration {
 
 export interface GroupValue {
   readonly epoch: number
-  /** With a `classic` generation: when that began. */
+  /** When the group became empty. If `classic` is set, when that generation was stored. */
   readonly emptySinceMs: number
   readonly classic?: ClassicGeneration | undefined
   /** The group is empty, and its last members used the consumer protocol. */
   readonly hadConsumerProtocol?: boolean | undefined
 }
 
-/** A null value removes what the key names. */
+/** A null value is a tombstone. */
 export type GroupRecord =
   | { readonly kind: 'group'; readonly group: string; readonly value: GroupValue | null }
   | { readonly kind: 'member'; readonly group: string; readonly memberId: string; readonly value: Member | null }
@@ -126,12 +128,12 @@ export class GroupState {
     this.group = group
   }
 
-  /** Grows with every change of the members and of what they are told. That of a classic generation is its number. */
+  /** Increases whenever the members or their assignments change. For a classic group, it is the generation id. */
   get epoch(): number {
     return this.#epoch
   }
 
-  /** When the last member left, in milliseconds since 1970; 0: the group has members. */
+  /** When the last member left, in milliseconds since the Unix epoch. 0 if the group has members. */
   get emptySinceMs(): number {
     return this.#classic === undefined ? this.#emptySinceMs : 0
   }
@@ -140,7 +142,7 @@ export class GroupState {
     return this.#members
   }
 
-  /** Instead of `members`: a group has members of one kind. */
+  /** A group has either a classic generation or `members`, not both. */
   get classic(): ClassicGeneration | undefined {
     return this.#classic
   }
@@ -154,7 +156,7 @@ export class GroupState {
     return this.#offsets
   }
 
-  /** There are no records of the group any more. */
+  /** The group has no records: it was deleted, has expired, or was never stored. */
   get isGone(): boolean {
     return this.#epoch === 0 && this.#members.size === 0 && this.#offsets.size === 0
   }
@@ -186,24 +188,24 @@ export class GroupState {
   }
 }
 
-/** The name by which members are ordered. That of a static member outlives its process. */
+/** The sort key of a member. For a static member it is the instance id, which survives a restart. */
 export function nameOf({ instanceId, memberId }: Pick<Member, 'instanceId' | 'memberId'>): string {
   return instanceId === '' ? memberId : instanceId
 }
 
-/** Partitions that are meant for the member, and held by nobody yet or by another member. */
+/** The partitions in the member's target that are not assigned to it yet. */
 export function pendingOf({ target, held }: Member): PartitionKey[] {
   return [...target].filter((key) => held.get(key)?.revoked !== 0)
 }
 
-/** The member that holds each partition. */
+/** The member id of each partition's owner. */
 export function ownersOf(members: Iterable<Member>): Map<PartitionKey, string> {
   const owners = new Map<PartitionKey, string>()
   for (const { memberId, held } of members) for (const key of held.keys()) owners.set(key, memberId)
   return owners
 }
 
-/** An offset that no member has committed: there is no metadata beside it, and no leader epoch. */
+/** A record for an offset that the coordinator sets itself, without metadata or a leader epoch. */
 export function offsetRecord(
   group: string,
   key: PartitionKey,

@@ -1,4 +1,4 @@
-/** The topics of a metadata image, as groups see them. */
+/** A `TopicView` backed by a metadata image. */
 import type { MetadataImage, TopicMetadata } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AccessControl } from '../access/access-control.ts'
@@ -40,14 +40,14 @@ export class ImageTopics implements TopicView {
     return topics
   }
 
-  /** `describe` alone is not enough: nobody would consume the partitions assigned to such a member. */
+  /** `describe` alone is not enough: the member could not fetch the partitions assigned to it. */
   #mayConsume({ principal, host = '' }: MemberIdentity, topic: string): boolean {
     const acls = this.#acls
     if (principal === undefined || acls?.isEnforced !== true) return true
     return (['describe', 'read'] as const).every((operation) => acls.decide(principal, host, operation, 'topic', topic).isAllowed)
   }
 
-  /** An expression that cannot be used matches nothing. It was checked when its member joined. */
+  /** An invalid pattern matches nothing. Patterns are validated when a member joins. */
   #allMatching(pattern: string): KnownTopic[] {
     try {
       const topics = [...this.#image.topics.values()].filter(({ name, internal }) => !internal && this.#patterns.matches(pattern, name))

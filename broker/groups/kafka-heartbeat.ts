@@ -1,19 +1,19 @@
 /**
- * Heartbeats of Kafka consumers, which say only what has changed since the last one. Pure: completes them by what the group knows of the
- * member, so that all else is decided as for tidemark's own consumers.
+ * Kafka consumers send only the heartbeat fields that changed. This file fills in the rest from the member's state, so that the same code
+ * handles Kafka and native heartbeats. Pure.
  */
 import type { AssignorName } from './assignor.ts'
 import type { GroupState, Member } from './group-state.ts'
-import { type Heartbeat, placeTaken, unknownMember } from './member-changes.ts'
+import { type Heartbeat, fencedInstanceError, unknownMember } from './member-changes.ts'
 import type { PartitionKey } from './partition-keys.ts'
 
 export interface KafkaHeartbeat {
   readonly memberId: string
-  /** 0: it joins. */
+  /** 0 to join. */
   readonly memberEpoch: number
   readonly intent: Heartbeat['intent']
   readonly clientId: string
-  /** Undefined, here and below: as before. */
+  /** For this field and those below, undefined means unchanged. */
   readonly instanceId: string | undefined
   readonly rackId: string | undefined
   readonly topics: readonly string[] | undefined
@@ -23,44 +23,41 @@ export interface KafkaHeartbeat {
   readonly owned: ReadonlySet<PartitionKey> | undefined
 }
 
-/** What is not known of a member that joins. */
-const NOTHING_SAID = { instanceId: '', rackId: '', topics: [], topicPattern: '', assignor: 'uniform', rebalanceTimeoutMs: 0 } as const
+/** Defaults for the fields that a joining member omits. */
+const JOIN_DEFAULTS = { instanceId: '', rackId: '', topics: [], topicPattern: '', assignor: 'uniform', rebalanceTimeoutMs: 0 } as const
 
-/**
- * Throws `UNKNOWN_MEMBER_ID` or `FENCED_INSTANCE_ID` when a member that is not in the group wants to leave. `possiblyOwned` is from the
- * member's session.
- */
-export function completed(
+/** Throws `UNKNOWN_MEMBER_ID` or `FENCED_INSTANCE_ID` if a non-member tries to leave. `possiblyOwned` comes from the member's session. */
+export function completeHeartbeat(
   state: GroupState,
-  said: KafkaHeartbeat,
+  partial: KafkaHeartbeat,
   sessionTimeoutMs: number,
   possiblyOwned?: ReadonlySet<PartitionKey>,
 ): Heartbeat {
-  const { memberId, intent, clientId } = said
+  const { memberId, intent, clientId } = partial
   const member = state.members.get(memberId)
-  if (member === undefined && intent !== 'stay') throw notThere(state, said)
-  const before = member ?? NOTHING_SAID
+  if (member === undefined && intent !== 'stay') throw notMemberError(state, partial)
+  const before = member ?? JOIN_DEFAULTS
   return {
     memberId,
-    // Whoever leaves does not say what it knows.
-    memberEpoch: intent === 'stay' ? said.memberEpoch : (member?.epoch ?? 0),
+    // A leave request carries no member epoch.
+    memberEpoch: intent === 'stay' ? partial.memberEpoch : (member?.epoch ?? 0),
     intent,
     clientId,
-    instanceId: said.instanceId ?? before.instanceId,
-    rackId: said.rackId ?? before.rackId,
-    topics: said.topics ?? before.topics,
-    topicPattern: said.topicPattern ?? before.topicPattern,
-    assignor: said.assignor ?? before.assignor,
-    rebalanceTimeoutMs: said.rebalanceTimeoutMs ?? before.rebalanceTimeoutMs,
+    instanceId: partial.instanceId ?? before.instanceId,
+    rackId: partial.rackId ?? before.rackId,
+    topics: partial.topics ?? before.topics,
+    topicPattern: partial.topicPattern ?? before.topicPattern,
+    assignor: partial.assignor ?? before.assignor,
+    rebalanceTimeoutMs: partial.rebalanceTimeoutMs ?? before.rebalanceTimeoutMs,
     sessionTimeoutMs,
     kafka: true,
-    owned: said.owned ?? (member === undefined ? new Set() : mayHave(member, possiblyOwned)),
+    owned: partial.owned ?? (member === undefined ? new Set() : inferOwned(member, possiblyOwned)),
   }
 }
 
-function notThere(state: GroupState, { memberId, instanceId = '' }: KafkaHeartbeat): Error {
+function notMemberError(state: GroupState, { memberId, instanceId = '' }: KafkaHeartbeat): Error {
   const isReplaced = instanceId !== '' && state.memberOfInstance(instanceId) !== undefined
-  return isReplaced ? placeTaken(state.group, instanceId) : unknownMember(state.group, memberId)
+  return isReplaced ? fencedInstanceError(state.group, instanceId) : unknownMember(state.group, memberId)
 }
 
 /**
@@ -68,7 +65,7 @@ function notThere(state: GroupState, { memberId, instanceId = '' }: KafkaHeartbe
  * acknowledges the revocation of a partition that it did not start: one revoked before the member rejoined, or before the client was sent
  * the partition. Waiting for that would stall the partition until the rebalance timeout.
  */
-function mayHave({ held }: Member, possiblyOwned: ReadonlySet<PartitionKey> | undefined): ReadonlySet<PartitionKey> {
+function inferOwned({ held }: Member, possiblyOwned: ReadonlySet<PartitionKey> | undefined): ReadonlySet<PartitionKey> {
   const owned = [...held].filter(
     ([key, { assigned, revoked }]) => revoked === 0 || (revoked >= assigned && (possiblyOwned?.has(key) ?? true)),
   )

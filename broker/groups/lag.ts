@@ -1,32 +1,25 @@
-/** How far a group is behind in one partition: in records, and in time. Pure. */
+/** Computes the lag of a group in one partition, in records and in time. Pure. */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { StoredOffset } from './group-state.ts'
 import type { PartitionKey } from './partition-keys.ts'
-
-/** What the leader of a partition said about its log. */
-export interface LogPosition {
-  readonly logStartOffset: number
-  readonly highWatermark: number
-  /** The record that was looked up; undefined: there is none. */
-  readonly found: { readonly offset: number; readonly timestampMs: number } | undefined
-}
+import type { LogPosition } from '../records/log-position.ts'
 
 export interface PartitionLag {
   readonly lagRecords: number
-  /** The age of the oldest record that is still to be read; 0 at the end of the log. */
+  /** The age of the oldest unread record, or 0 if there is no lag. */
   readonly lagMs: number
-  /** How long the group has read nothing although there were records; 0 at the end of the log. */
+  /** How long the committed offset has not advanced while there were records to read, or 0 if there is no lag. */
   readonly noProgressMs: number
   readonly logStartOffset: number
   readonly highWatermark: number
 }
 
-/** By partition, with an error where the leader could not be asked. */
+/** Lag by partition, or the error if the request to the partition leader failed. */
 export type GroupLag = ReadonlyMap<PartitionKey, PartitionLag | TidemarkError>
 
 /**
- * `found` is the first record that is still to be read. A group without a committed offset counts from the log start: one that has begun
- * and committed nothing must not look as if it had read everything.
+ * `found` is the first unread record. Without a committed offset, lag counts from the log start offset, so that a group that has committed
+ * nothing does not appear to be caught up.
  */
 export function lagOf(
   stored: StoredOffset | undefined,
@@ -38,7 +31,7 @@ export function lagOf(
   const oldestMs = lagRecords > 0 ? (found?.timestampMs ?? nowMs) : nowMs
   return {
     lagRecords,
-    // The clock of a producer may be ahead.
+    // The producer's clock may be ahead.
     lagMs: Math.max(0, nowMs - oldestMs),
     noProgressMs: lagRecords > 0 ? Math.max(0, nowMs - Math.max(oldestMs, stored?.progressTimeMs ?? 0)) : 0,
     logStartOffset,

@@ -1,35 +1,35 @@
 /**
- * Members that join, stay and leave: what a heartbeat changes. Pure: returns the records that carry the change out, none when nothing
- * changes, or throws why the heartbeat is refused.
+ * Membership changes caused by heartbeats. Pure: returns the records to write (none if nothing changes), or throws the error for the
+ * heartbeat.
  *
  * ```
- *            epoch 0                    leaves, silent for a session,
- * (unknown) ────────> member ─────────> too slow to let go ──────────> (unknown)
- *                     │    ^
- *  leaves for a while v    │ another process of the same instance, or the same again
- *                      away ──────────> silent for a session ────────> (unknown)
+ *             epoch 0              leaves, session timeout,
+ * (unknown) ──────────> member ─── or rebalance timeout ───────> (unknown)
+ *                       │    ^
+ *    leaves temporarily v    │ joins with the same instance id
+ *                        away ──── session timeout ────────────> (unknown)
  * ```
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AssignorName } from './assignor.ts'
 import type { GroupRecord, GroupState, Held, Member, MemberIdentity } from './group-state.ts'
 import { MembersDraft } from './members-draft.ts'
-import { beginnings } from './new-partitions.ts'
+import { initialOffsetRecords } from './new-partitions.ts'
 import type { PartitionKey } from './partition-keys.ts'
-import { reconcile, retarget } from './reconcile.ts'
+import { reconcile, computeTargets } from './reconcile.ts'
 import type { TopicView } from './topic-view.ts'
 
-/** After how long a process asks again for the place of a static member that is still alive. */
-const KNOCK_AGAIN_MS = 1000
+/** The retry delay for a join whose instance id belongs to a live member. */
+const TAKEOVER_RETRY_MS = 1000
 
 export interface Heartbeat extends MemberIdentity {
   readonly memberId: string
-  /** 0: it joins. */
+  /** 0 to join. */
   readonly memberEpoch: number
   readonly intent: 'stay' | 'leave' | 'leave-for-a-while'
   readonly instanceId: string
   readonly clientId: string
-  /** In order, each once. */
+  /** Sorted and without duplicates. */
   readonly topics: readonly string[]
   readonly topicPattern: string
   readonly assignor: AssignorName
@@ -41,11 +41,11 @@ export interface Heartbeat extends MemberIdentity {
 }
 
 export interface MemberContext {
-  /** Milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   readonly nowMs: number
   readonly topics: TopicView
   readonly membersMax: number
-  /** The largest epoch that the member has shown to know; 0: none. */
+  /** The highest epoch that the member has sent, or 0. */
   readonly knownEpoch: number
 }
 
@@ -60,21 +60,21 @@ export function heartbeat(state: GroupState, beat: Heartbeat, context: MemberCon
     case 'leave':
       return removeMembers(state, [member.memberId], context)
     case 'leave-for-a-while':
-      return sendAway(state, member, context)
+      return markAway(state, member, context)
   }
 }
 
-/** For members that leave, and for those whose session is over. */
+/** Removes members that left or timed out, and reassigns their partitions. */
 export function removeMembers(state: GroupState, memberIds: readonly string[], context: TopicsAndTime): GroupRecord[] {
   const draft = new MembersDraft(state)
   for (const memberId of memberIds) draft.remove(memberId)
-  return dividedAnew(state, draft, context)
+  return rebalance(state, draft, context)
 }
 
-/** Keeps the place of a static member whose process is gone. */
-export function sendAway(state: GroupState, member: Member, { nowMs }: Pick<MemberContext, 'nowMs'>): GroupRecord[] {
+/** Marks a static member as away, which reserves its assignment for the next process with its instance id. */
+export function markAway(state: GroupState, member: Member, { nowMs }: Pick<MemberContext, 'nowMs'>): GroupRecord[] {
   if (member.instanceId === '')
-    throw new TidemarkError('INVALID_REQUEST', `member ${member.memberId} has no instance id: it can only leave for good`)
+    throw new TidemarkError('INVALID_REQUEST', `member ${member.memberId} cannot leave temporarily because it has no instance id`)
   if (member.away) return []
   const draft = new MembersDraft(state)
   const kept = [...member.held].filter(([, { revoked }]) => revoked === 0)
@@ -84,104 +84,122 @@ export function sendAway(state: GroupState, member: Member, { nowMs }: Pick<Memb
 }
 
 /**
- * For topics that may have been created, deleted or grown, and for changed ACLs. `mayBeNew` rejects topics that have not changed: if a
- * grant adds one to the subscription, its log may no longer start at offset 0.
+ * Recomputes the assignment after topics were created, deleted or given more partitions, or after ACLs changed. `mayBeNew` returns false
+ * for unchanged topics, which then get no initial offset: if a grant adds such a topic to the subscription, its log may no longer start at
+ * offset 0.
  */
-export function followTopics(state: GroupState, context: TopicsAndTime, mayBeNew: (topic: string) => boolean = () => true): GroupRecord[] {
-  const records = dividedAnew(state, new MembersDraft(state), context)
+export function rebalanceForTopics(
+  state: GroupState,
+  context: TopicsAndTime,
+  mayBeNew: (topic: string) => boolean = () => true,
+): GroupRecord[] {
+  const records = rebalance(state, new MembersDraft(state), context)
   return records.filter((record) => record.kind !== 'offset' || record.value === null || mayBeNew(record.value.topic))
 }
 
 type TopicsAndTime = Pick<MemberContext, 'nowMs' | 'topics'>
 
-function dividedAnew(state: GroupState, draft: MembersDraft, { nowMs, topics }: TopicsAndTime): GroupRecord[] {
-  retarget(draft, topics)
+function rebalance(state: GroupState, draft: MembersDraft, { nowMs, topics }: TopicsAndTime): GroupRecord[] {
+  computeTargets(draft, topics)
   reconcile(draft)
-  return [...draft.records(nowMs), ...beginnings(state, draft.members.values(), nowMs, topics)]
+  return [...draft.records(nowMs), ...initialOffsetRecords(state, draft.members.values(), nowMs, topics)]
 }
 
 function join(state: GroupState, beat: Heartbeat, context: MemberContext): GroupRecord[] {
   const { membersMax } = context
   const { memberId, instanceId } = beat
-  const place = instanceId === '' ? undefined : state.memberOfInstance(instanceId)
-  if (beat.memberEpoch !== 0) throw place === undefined ? unknownMember(state.group, memberId) : placeTaken(state.group, instanceId)
-  if (place !== undefined && !place.away) {
-    throw new TidemarkError('UNRELEASED_INSTANCE_ID', `${instanceId} of group ${state.group} is member ${place.memberId}, which is alive`, {
-      retryAfterMs: KNOCK_AGAIN_MS,
-    })
+  const staticMember = instanceId === '' ? undefined : state.memberOfInstance(instanceId)
+  if (beat.memberEpoch !== 0)
+    throw staticMember === undefined ? unknownMember(state.group, memberId) : fencedInstanceError(state.group, instanceId)
+  if (staticMember !== undefined && !staticMember.away) {
+    throw new TidemarkError(
+      'UNRELEASED_INSTANCE_ID',
+      `instance id ${instanceId} of group ${state.group} is in use by member ${staticMember.memberId}`,
+      {
+        retryAfterMs: TAKEOVER_RETRY_MS,
+      },
+    )
   }
-  if (place === undefined && state.members.size >= membersMax)
+  if (staticMember === undefined && state.members.size >= membersMax)
     throw new TidemarkError(
       'GROUP_MAX_SIZE_REACHED',
       `group ${state.group} has ${state.members.size} members, at most ${membersMax} are allowed`,
     )
   checkOwnsNothing(beat)
   const draft = new MembersDraft(state)
-  if (place !== undefined) draft.remove(place.memberId)
+  if (staticMember !== undefined) draft.remove(staticMember.memberId)
   draft.set({
     memberId,
     instanceId,
     ...subscriptionOf(beat),
     epoch: draft.epoch,
-    target: place?.target ?? new Set(),
-    held: anew(place?.held ?? new Map(), draft.epoch),
+    target: staticMember?.target ?? new Set(),
+    held: withAssignedEpoch(staticMember?.held ?? new Map(), draft.epoch),
     away: false,
   })
-  return dividedAnew(state, draft, context)
+  return rebalance(state, draft, context)
 }
 
 function stay(state: GroupState, member: Member, beat: Heartbeat, context: MemberContext): GroupRecord[] {
   if (beat.memberEpoch === 0) checkOwnsNothing(beat)
   checkOwned(member, beat)
-  const wants = isSameSubscription(member, beat) ? member : { ...member, ...subscriptionOf(beat) }
-  const left = released(wants, beat)
-  // A member that begins anew believes whatever coordinator it asks. So its beginning is written: a former coordinator cannot commit that,
-  // and never answers.
-  const begins = member.away || beat.memberEpoch === 0
-  if (left === member && !begins) return []
+  const updated = isSameSubscription(member, beat) ? member : { ...member, ...subscriptionOf(beat) }
+  const afterRelease = withoutReleased(updated, beat)
+  // A rejoining member accepts any coordinator's response, so the rejoin is always written. A deposed coordinator cannot commit the record,
+  // and therefore never responds.
+  const isRejoin = member.away || beat.memberEpoch === 0
+  if (afterRelease === member && !isRejoin) return []
   const draft = new MembersDraft(state)
-  draft.set(begins ? { ...left, held: anew(left.held, draft.epoch), away: false, epoch: draft.epoch } : left)
-  if (wants !== member) return dividedAnew(state, draft, context)
+  draft.set(
+    isRejoin ? { ...afterRelease, held: withAssignedEpoch(afterRelease.held, draft.epoch), away: false, epoch: draft.epoch } : afterRelease,
+  )
+  if (updated !== member) return rebalance(state, draft, context)
   reconcile(draft)
   return draft.records(context.nowMs)
 }
 
-/** Without the partitions that the member was told to let go of, if it knows that and does not say any more that it holds them. */
-function released(member: Member, { memberEpoch, owned }: Heartbeat): Member {
+/**
+ * Removes the revoked partitions that the member has released: the heartbeat omits them, and its epoch shows that it has seen the
+ * revocation.
+ */
+function withoutReleased(member: Member, { memberEpoch, owned }: Heartbeat): Member {
   const kept = [...member.held].filter(([key, { revoked }]) => revoked === 0 || memberEpoch < revoked || owned.has(key))
   return kept.length === member.held.size ? member : { ...member, held: new Map(kept) }
 }
 
-/** The same partitions, as if given in `epoch`: whoever begins with them knows nothing of what was done before. */
-function anew(held: ReadonlyMap<PartitionKey, Held>, epoch: number): ReadonlyMap<PartitionKey, Held> {
+/** Moves the partitions to a new assignment epoch. This fences commits from before the rejoin. */
+function withAssignedEpoch(held: ReadonlyMap<PartitionKey, Held>, epoch: number): ReadonlyMap<PartitionKey, Held> {
   return new Map([...held].map(([key, { revoked }]) => [key, { assigned: epoch, revoked }]))
 }
 
 function checkIdentity(member: Member, { memberId, instanceId }: Heartbeat): void {
   if (member.instanceId === instanceId) return
-  throw new TidemarkError('INVALID_REQUEST', `member ${memberId} joined with the instance id ${JSON.stringify(member.instanceId)}`)
+  throw new TidemarkError(
+    'INVALID_REQUEST',
+    `member ${memberId} joined with instance id ${JSON.stringify(member.instanceId)} and cannot change it`,
+  )
 }
 
-/** A member may know an older epoch than the last it was told, when answers were lost, but never an older one than it has shown to know. */
+/** The heartbeat's epoch may be behind the member's if responses were lost, but not below an epoch that the member has already sent. */
 function checkEpoch(member: Member, { memberEpoch, intent }: Heartbeat, knownEpoch: number): void {
   if (memberEpoch <= member.epoch && memberEpoch >= knownEpoch) return
-  // The member has lost its state, and joins again.
+  // The member has lost its state and is rejoining.
   if (memberEpoch === 0 && intent === 'stay') return
   throw new TidemarkError(
     'FENCED_MEMBER_EPOCH',
-    `member ${member.memberId} comes with epoch ${memberEpoch}, possible are ${knownEpoch} to ${member.epoch}`,
+    `member ${member.memberId} sent epoch ${memberEpoch}, expected ${knownEpoch} to ${member.epoch}`,
   )
 }
 
 function checkOwned(member: Member, { owned }: Heartbeat): void {
   for (const key of owned) {
     if (!member.held.has(key))
-      throw new TidemarkError('FENCED_MEMBER_EPOCH', `member ${member.memberId} holds ${key}, which is not its own`)
+      throw new TidemarkError('FENCED_MEMBER_EPOCH', `member ${member.memberId} reported partition ${key}, which is not assigned to it`)
   }
 }
 
 function checkOwnsNothing({ memberId, owned }: Heartbeat): void {
-  if (owned.size > 0) throw new TidemarkError('INVALID_REQUEST', `member ${memberId} joins and holds partitions already`)
+  if (owned.size > 0) throw new TidemarkError('INVALID_REQUEST', `member ${memberId} must not report owned partitions when it joins`)
 }
 
 function subscriptionOf(beat: Heartbeat) {
@@ -193,7 +211,7 @@ function isSameSubscription(member: Member, beat: Heartbeat): boolean {
   const { topics, ...rest } = subscriptionOf(beat)
   return (
     topics.length === member.topics.length &&
-    topics.every((name, place) => name === member.topics[place]) &&
+    topics.every((name, index) => name === member.topics[index]) &&
     (Object.keys(rest) as (keyof typeof rest)[]).every((field) => rest[field] === member[field])
   )
 }
@@ -202,6 +220,6 @@ export function unknownMember(group: string, memberId: string): TidemarkError {
   return new TidemarkError('UNKNOWN_MEMBER_ID', `group ${group} has no member ${memberId}`)
 }
 
-export function placeTaken(group: string, instanceId: string): TidemarkError {
-  return new TidemarkError('FENCED_INSTANCE_ID', `another process has taken the place of ${instanceId} in group ${group}`)
+export function fencedInstanceError(group: string, instanceId: string): TidemarkError {
+  return new TidemarkError('FENCED_INSTANCE_ID', `another member has taken over instance id ${instanceId} in group ${group}`)
 }

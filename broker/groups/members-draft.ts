@@ -1,8 +1,8 @@
-/** The members of a group while one decision changes them. All its changes belong to one epoch. Pure. */
+/** A mutable copy of a group's members, used while computing one change. All its modifications share one new epoch. Pure. */
 import { type GroupRecord, type GroupState, type Member } from './group-state.ts'
 
 export class MembersDraft {
-  /** The new epoch of the group, and of every member that the decision changes. */
+  /** The new group epoch. Members whose assignment changes get it as their member epoch. */
   readonly epoch: number
   readonly #before: GroupState
   readonly #members: Map<string, Member>
@@ -25,16 +25,16 @@ export class MembersDraft {
     this.#members.delete(memberId)
   }
 
-  /** The records that carry the change out; none when nothing has changed. */
+  /** The records for the modifications. Empty if there are none. */
   records(nowMs: number): GroupRecord[] {
     const { group, members: before } = this.#before
-    const gone = [...before.keys()].filter((memberId) => !this.#members.has(memberId))
+    const removed = [...before.keys()].filter((memberId) => !this.#members.has(memberId))
     const changed = [...this.#members.values()].filter((member) => before.get(member.memberId) !== member)
-    if (gone.length === 0 && changed.length === 0) return []
+    if (removed.length === 0 && changed.length === 0) return []
     const occupancy = this.#members.size === 0 ? { emptySinceMs: nowMs, hadConsumerProtocol: true } : { emptySinceMs: 0 }
     return [
       { kind: 'group', group, value: { epoch: this.epoch, ...occupancy } },
-      ...gone.map((memberId): GroupRecord => ({ kind: 'member', group, memberId, value: null })),
+      ...removed.map((memberId): GroupRecord => ({ kind: 'member', group, memberId, value: null })),
       ...changed.map((member): GroupRecord => ({ kind: 'member', group, memberId: member.memberId, value: member })),
     ]
   }

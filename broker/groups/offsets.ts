@@ -1,39 +1,39 @@
 /**
- * Committing, looking up, expiring and removing offsets. Pure: a decision returns the records that carry it out, and the answer.
+ * Commits, fetches, resets, expires and deletes offsets. Pure: functions return the records to write and the result.
  *
- * A member commits only to partitions it holds, and names the epoch in which it was given them. So a late commit, from a former holder or
- * from before a reset, is refused. A committed offset goes back only by a reset, or by a commit that says that it may. Any other commit at
- * or below the committed offset is a late repetition: it changes nothing and is no error.
+ * A member may commit only to partitions that it owns, with the epoch in which they were assigned. This fences delayed commits from a
+ * previous owner or from before a reset. A committed offset moves backwards only through a reset or a commit with `mayGoBack`. Any other
+ * commit below the committed offset is treated as a delayed retry: it succeeds and changes nothing.
  *
- * Kafka consumers name the epoch that they know. In the present one they may commit to any partition, in an older one to those that they
- * have held since.
+ * Kafka consumers commit with their member epoch. With the current epoch they may commit to any partition, and with an older epoch only to
+ * partitions that they have owned since then.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type GroupRecord, type GroupState, type Member, offsetRecord, type StoredOffset } from './group-state.ts'
 import { MembersDraft } from './members-draft.ts'
-import { placeTaken, unknownMember } from './member-changes.ts'
+import { fencedInstanceError, unknownMember } from './member-changes.ts'
 import { NEVER } from './group-state.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 import { readersOf } from './readers.ts'
 import type { KnownTopic, TopicView } from './topic-view.ts'
 
-/** Of the text that a client may commit beside an offset. */
+/** The maximum size of the metadata committed with an offset. */
 export const METADATA_BYTES_MAX = 4096
 
 /**
- * An offset that is committed again unchanged is written only when the last commit is older than this part of the retention, which counts
- * from that commit.
+ * Committing an unchanged offset restarts its retention. To save writes, it is stored only if the last commit is older than this fraction
+ * of the retention.
  */
-const RENEWAL_PART = 0.1
+const RENEWAL_FRACTION = 0.1
 
-/** A partition as a request names it: by the id of its topic if it knows that, else by the name. */
+/** A partition in a request. The topic id takes precedence over the name. */
 export interface NamedPartition {
   readonly topic: string
   readonly topicId: string | undefined
   readonly partition: number
 }
 
-export interface WantedCommit extends NamedPartition {
+export interface PartitionCommit extends NamedPartition {
   readonly assignedEpoch: number
   readonly offset: number
   readonly leaderEpoch: number
@@ -41,12 +41,12 @@ export interface WantedCommit extends NamedPartition {
 }
 
 export interface Commit {
-  /** Empty: no member commits. */
+  /** Empty for a commit by a non-member. */
   readonly memberId: string
   readonly instanceId: string
-  /** The epoch that a Kafka consumer knows: it counts instead of that of each partition. */
+  /** The member epoch of a Kafka consumer. If set, it is checked instead of each partition's `assignedEpoch`. */
   readonly memberEpoch?: number | undefined
-  readonly partitions: readonly WantedCommit[]
+  readonly partitions: readonly PartitionCommit[]
   readonly mayGoBack: boolean
 }
 
@@ -54,17 +54,17 @@ export interface CommitResult {
   readonly topic: string
   readonly partition: number
   readonly error: TidemarkError | undefined
-  /** The offset that is committed now. */
+  /** The committed offset after this request. */
   readonly offset: number
 }
 
 export interface OffsetsContext {
-  /** Milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   readonly nowMs: number
   readonly topics: TopicView
-  /** How many offsets the group may have in all. Called only when there is a new one. */
+  /** The maximum number of offsets for this group. Called only when a commit adds a partition. */
   readonly offsetsMax: () => number
-  /** How long offsets are kept that no member reads on from. */
+  /** How long offsets are kept for topics without a subscriber. */
   readonly retentionMs: number
 }
 
@@ -77,18 +77,18 @@ export interface Committed {
 export function commitOffsets(state: GroupState, commit: Commit, context: OffsetsContext): Committed {
   const member = committer(state, commit)
   const records = new Map<PartitionKey, GroupRecord>()
-  const results = commit.partitions.map((wanted): CommitResult => {
-    const { topic, partition } = wanted
+  const results = commit.partitions.map((requested): CommitResult => {
+    const { topic, partition } = requested
     try {
-      const known = knownTopic(wanted, context.topics)
+      const known = knownTopic(requested, context.topics)
       const key = partitionKey(known.topicId, partition)
-      if (records.has(key)) throw new TidemarkError('INVALID_REQUEST', `${topic}-${partition} stands twice in one request`)
-      checkMetadata(wanted)
-      if (commit.memberEpoch === undefined) checkHolder(known, wanted, member)
-      else checkKafkaHolder(known, wanted, member, commit.memberEpoch)
+      if (records.has(key)) throw new TidemarkError('INVALID_REQUEST', `${topic}-${partition} appears twice in the request`)
+      checkMetadata(requested)
+      if (commit.memberEpoch === undefined) checkOwner(known, requested, member)
+      else checkKafkaOwner(known, requested, member, commit.memberEpoch)
       const present = state.offsets.get(key)
-      if (present === undefined) checkRoom(state, records.size, context)
-      const value = nextOffset(present, wanted, commit.mayGoBack, known.name, context)
+      if (present === undefined) checkOffsetLimit(state, records.size, context)
+      const value = nextOffset(present, requested, commit.mayGoBack, known.name, context)
       if (value !== present) records.set(key, { kind: 'offset', group: state.group, topicId: known.topicId, partition, value })
       return { topic: known.name, partition, error: undefined, offset: value.offset }
     } catch (error) {
@@ -96,26 +96,28 @@ export function commitOffsets(state: GroupState, commit: Commit, context: Offset
       return { topic, partition, error, offset: 0 }
     }
   })
-  return { records: [...beginning(state, records.size, context.nowMs), ...records.values()], results }
+  return { records: [...groupCreationRecords(state, records.size, context.nowMs), ...records.values()], results }
 }
 
 /**
- * The offset of one partition; undefined if nothing was committed. A member gets it only if it holds the partition as it says. A
- * coordinator that knows nothing of that is a former one, and may not know the latest commits either.
+ * Returns the committed offset of one partition, if any. For a member, the partition's assignment epoch must match. A coordinator with a
+ * different epoch may be deposed, and may lack the latest commits.
  */
 export function fetchOffset(
   state: GroupState,
-  wanted: NamedPartition & { readonly assignedEpoch: number },
+  requested: NamedPartition & { readonly assignedEpoch: number },
   member: Member | undefined,
   topics: TopicView,
 ): { readonly key: PartitionKey; readonly topic: string; readonly stored: StoredOffset | undefined } {
-  const known = knownTopic(wanted, topics)
-  const key = partitionKey(known.topicId, wanted.partition)
-  checkHolder(known, wanted, member)
+  const known = knownTopic(requested, topics)
+  const key = partitionKey(known.topicId, requested.partition)
+  checkOwner(known, requested, member)
   return { key, topic: known.name, stored: state.offsets.get(key) }
 }
 
-/** Sets offsets, whoever holds the partitions. Their members begin again at the new offset, and commits from before are refused. */
+/**
+ * Overwrites committed offsets and fences the partitions' owners. They restart at the new offsets, and their earlier commits are rejected.
+ */
 export function resetOffsets(
   state: GroupState,
   offsets: ReadonlyMap<PartitionKey, { readonly topic: string; readonly offset: number }>,
@@ -124,13 +126,13 @@ export function resetOffsets(
   const draft = new MembersDraft(state)
   for (const member of draft.members.values()) fence(draft, member, offsets)
   const members = draft.records(nowMs)
-  const records = [...offsets].map(([key, place]) => offsetRecord(state.group, key, place, nowMs, topics.version))
-  return [...(members.length > 0 ? members : beginning(state, records.length, nowMs)), ...records]
+  const records = [...offsets].map(([key, position]) => offsetRecord(state.group, key, position, nowMs, topics.version))
+  return [...(members.length > 0 ? members : groupCreationRecords(state, records.length, nowMs)), ...records]
 }
 
 /**
- * Removes offsets of topics that are gone, offsets that no member has needed for `retentionMs`, and then the group itself, if it has
- * neither offsets nor members.
+ * Deletes the offsets of deleted topics, and offsets that no member has used for `retentionMs`. Also deletes the group once it has no
+ * offsets and has been empty for `retentionMs`.
  */
 export function expireOffsets(
   state: GroupState,
@@ -140,18 +142,19 @@ export function expireOffsets(
   const readers = readersOf(state, topics)
   const read = new Set(readers.flatMap((reader) => (reader.topics ?? []).map(({ topicId }) => topicId)))
   const held = new Set(readers.flatMap((reader) => reader.held))
-  // Of what only its members understand all may be read.
-  const isReadUnseen = readers.some((reader) => reader.topics === undefined)
+  // A member with a non-consumer protocol has an opaque subscription, so it may be reading any topic.
+  const hasOpaqueSubscription = readers.some((reader) => reader.topics === undefined)
   const expired = [...state.offsets].filter(([key, { commitTimeMs, metadataVersion }]) => {
     const topicId = topicIdOf(key)
-    // A topic is gone only if this node has metadata as new as the committer had. Else it may have yet to hear of the topic.
+    // A missing topic counts as deleted only if this node's metadata is at least as new as the commit. Otherwise the node may not have
+    // received the topic yet.
     if (topics.byId(topicId) === undefined && topics.version >= metadataVersion) return true
-    if (isReadUnseen || read.has(topicId) || held.has(key)) return false
+    if (hasOpaqueSubscription || read.has(topicId) || held.has(key)) return false
     return nowMs - Math.max(commitTimeMs, state.emptySinceMs) >= retentionMs
   })
   const records = expired.map(([key]) => tombstone(state.group, key))
-  const isOver = readers.length === 0 && expired.length === state.offsets.size && nowMs - state.emptySinceMs >= retentionMs
-  return isOver ? [...records, { kind: 'group', group: state.group, value: null }] : records
+  const isGroupExpired = readers.length === 0 && expired.length === state.offsets.size && nowMs - state.emptySinceMs >= retentionMs
+  return isGroupExpired ? [...records, { kind: 'group', group: state.group, value: null }] : records
 }
 
 /** Throws `NON_EMPTY_GROUP`. */
@@ -160,25 +163,29 @@ export function deleteGroup(state: GroupState): GroupRecord[] {
   return [...[...state.offsets.keys()].map((key) => tombstone(state.group, key)), { kind: 'group', group: state.group, value: null }]
 }
 
-/** Throws `NON_EMPTY_GROUP`. */
 function checkEmpty({ group, members, classic }: GroupState): void {
   const count = members.size + (classic?.members.length ?? 0)
   if (count > 0) throw new TidemarkError('NON_EMPTY_GROUP', `group ${group} has ${count} members`)
 }
 
-/** Throws `GROUP_SUBSCRIBED_TO_TOPIC` when a member reads the topic of `key`, `NON_EMPTY_GROUP` when nobody can tell what members read. */
+/**
+ * Throws `GROUP_SUBSCRIBED_TO_TOPIC` if a member reads the topic of `key`, or `NON_EMPTY_GROUP` if the members' subscriptions are opaque.
+ */
 export function deleteOffset(state: GroupState, key: PartitionKey, topics: TopicView): GroupRecord {
   const topicId = topicIdOf(key)
   for (const reader of readersOf(state, topics)) {
     if (reader.topics === undefined) checkEmpty(state)
     const read = reader.topics?.find((topic) => topic.topicId === topicId)
     if (read !== undefined || reader.held.includes(key))
-      throw new TidemarkError('GROUP_SUBSCRIBED_TO_TOPIC', `member ${reader.memberId} of group ${state.group} reads ${read?.name ?? 'it'}`)
+      throw new TidemarkError(
+        'GROUP_SUBSCRIBED_TO_TOPIC',
+        `member ${reader.memberId} of group ${state.group} is subscribed to ${read?.name ?? 'the topic'}`,
+      )
   }
   return tombstone(state.group, key)
 }
 
-/** Throws `UNKNOWN_TOPIC`, `UNKNOWN_TOPIC_ID`, `UNKNOWN_PARTITION`. */
+/** Throws `UNKNOWN_TOPIC`, `UNKNOWN_TOPIC_ID` or `UNKNOWN_PARTITION`. */
 export function knownTopic({ topic, topicId, partition }: NamedPartition, topics: TopicView): KnownTopic {
   const known = topicId === undefined ? topics.byName(topic) : topics.byId(topicId)
   if (known === undefined) {
@@ -186,58 +193,61 @@ export function knownTopic({ topic, topicId, partition }: NamedPartition, topics
     throw new TidemarkError('UNKNOWN_TOPIC_ID', `no topic has the id ${topicId}`)
   }
   if (partition < 0 || partition >= known.partitionCount)
-    throw new TidemarkError('UNKNOWN_PARTITION', `topic ${known.name} has ${known.partitionCount} partitions, there is no ${partition}`)
+    throw new TidemarkError(
+      'UNKNOWN_PARTITION',
+      `topic ${known.name} has no partition ${partition}: it has ${known.partitionCount} partitions`,
+    )
   return known
 }
 
-/** The member that commits; undefined: none, which is allowed only while the group has no members. */
+/** Returns the committing member, or undefined for a non-member. Non-members may commit only to an empty group. */
 function committer(state: GroupState, { memberId, instanceId, memberEpoch }: Commit): Member | undefined {
   const { group, members } = state
   if (memberId === '') {
     if (members.size === 0) return undefined
-    throw new TidemarkError('UNKNOWN_MEMBER_ID', `group ${group} has ${members.size} members: only they commit`)
+    throw new TidemarkError('UNKNOWN_MEMBER_ID', `group ${group} has ${members.size} members, so it accepts commits only from members`)
   }
   const member = members.get(memberId)
   if (member !== undefined) return member
-  // Kafka consumers hear of a successor only from their heartbeats.
+  // Kafka consumers get `FENCED_INSTANCE_ID` only in heartbeat responses.
   throw memberEpoch === undefined && instanceId !== '' && state.memberOfInstance(instanceId) !== undefined
-    ? placeTaken(group, instanceId)
+    ? fencedInstanceError(group, instanceId)
     : unknownMember(group, memberId)
 }
 
-function checkRoom({ group, offsets }: GroupState, added: number, { offsetsMax }: OffsetsContext): void {
+function checkOffsetLimit({ group, offsets }: GroupState, added: number, { offsetsMax }: OffsetsContext): void {
   const max = offsetsMax()
   if (offsets.size + added >= max) throw new TidemarkError('LIMIT_EXCEEDED', `group ${group} would have more than ${max} offsets`)
 }
 
-function checkMetadata({ topic, partition, metadata }: WantedCommit): void {
+function checkMetadata({ topic, partition, metadata }: PartitionCommit): void {
   const bytes = Buffer.byteLength(metadata)
   if (bytes <= METADATA_BYTES_MAX) return
   throw new TidemarkError(
     'OFFSET_METADATA_TOO_LARGE',
-    `${bytes} bytes beside the offset of ${topic}-${partition}, at most ${METADATA_BYTES_MAX} are allowed`,
+    `the offset metadata of ${topic}-${partition} has ${bytes} bytes, at most ${METADATA_BYTES_MAX} are allowed`,
   )
 }
 
-/** Throws unless the member holds the partition since `assignedEpoch`. Without a member there is nothing to check. */
-function checkHolder(
+/** Throws unless the partition was assigned to the member in `assignedEpoch`. Non-members are not checked. */
+function checkOwner(
   { name, topicId }: KnownTopic,
-  wanted: { readonly partition: number; readonly assignedEpoch: number },
+  requested: { readonly partition: number; readonly assignedEpoch: number },
   member: Member | undefined,
 ): void {
-  const { partition, assignedEpoch } = wanted
+  const { partition, assignedEpoch } = requested
   const held = member?.held.get(partitionKey(topicId, partition))
   if (member === undefined || held?.assigned === assignedEpoch) return
   throw new TidemarkError(
     'STALE_MEMBER_EPOCH',
     held === undefined
-      ? `member ${member.memberId} does not hold ${name}-${partition}`
-      : `member ${member.memberId} holds ${name}-${partition} since epoch ${held.assigned}, not ${assignedEpoch}`,
+      ? `${name}-${partition} is not assigned to member ${member.memberId}`
+      : `${name}-${partition} was assigned to member ${member.memberId} in epoch ${held.assigned}, not ${assignedEpoch}`,
   )
 }
 
-/** As Kafka has it. */
-function checkKafkaHolder(
+/** Applies Kafka's rule for member epochs, described at the top of this file. */
+function checkKafkaOwner(
   { name, topicId }: KnownTopic,
   { partition }: { readonly partition: number },
   member: Member | undefined,
@@ -248,13 +258,13 @@ function checkKafkaHolder(
   if (memberEpoch > member.epoch || memberEpoch < assigned)
     throw new TidemarkError(
       'STALE_MEMBER_EPOCH',
-      `member ${member.memberId} is at epoch ${member.epoch}, and did not hold ${name}-${partition} in epoch ${memberEpoch}`,
+      `member ${member.memberId} is at epoch ${member.epoch}, and did not own ${name}-${partition} in epoch ${memberEpoch}`,
     )
 }
 
 function nextOffset(
   present: StoredOffset | undefined,
-  { offset, leaderEpoch, metadata }: WantedCommit,
+  { offset, leaderEpoch, metadata }: PartitionCommit,
   mayGoBack: boolean,
   topic: string,
   { nowMs, topics, retentionMs }: OffsetsContext,
@@ -262,18 +272,21 @@ function nextOffset(
   if (present !== undefined) {
     if (offset < present.offset && !mayGoBack) return present
     const isSame = offset === present.offset && leaderEpoch === present.leaderEpoch && metadata === present.metadata
-    if (isSame && nowMs - present.commitTimeMs < retentionMs * RENEWAL_PART) return present
+    if (isSame && nowMs - present.commitTimeMs < retentionMs * RENEWAL_FRACTION) return present
   }
   const progressTimeMs = present?.offset === offset ? present.progressTimeMs : nowMs
   return { offset, leaderEpoch, metadata, commitTimeMs: nowMs, progressTimeMs, metadataVersion: topics.version, topic }
 }
 
-/** The first offset makes the group, which counts as empty from now on. */
-function beginning(state: GroupState, changeCount: number, nowMs: number): GroupRecord[] {
+/** The first committed offset creates the group, as an empty group. */
+function groupCreationRecords(state: GroupState, changeCount: number, nowMs: number): GroupRecord[] {
   return changeCount > 0 && state.epoch === 0 ? [{ kind: 'group', group: state.group, value: { epoch: 1, emptySinceMs: nowMs } }] : []
 }
 
-/** A member that is letting go of a partition cannot commit to it any more. A member that keeps it begins anew. */
+/**
+ * Invalidates the member's assignment epochs for the reset partitions. The member restarts those that it keeps, and can no longer commit to
+ * those that it is releasing.
+ */
 function fence(draft: MembersDraft, member: Member, offsets: ReadonlyMap<PartitionKey, unknown>): void {
   const fenced = [...member.held].filter(([key]) => offsets.has(key))
   if (fenced.length === 0) return

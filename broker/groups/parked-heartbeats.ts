@@ -1,4 +1,4 @@
-/** The heartbeats of one group that wait for a change, at most one of each member. */
+/** The parked (long-polling) heartbeats of one group, at most one per member. */
 import type { Timers } from '../../runtime/runtime.ts'
 import type { Member } from './group-state.ts'
 
@@ -16,7 +16,9 @@ export interface ParkOptions {
 export class ParkedHeartbeats {
   readonly #parked = new Map<string, Parked>()
 
-  /** Resolves when the member gets another epoch or is gone, when its next heartbeat comes, after `waitMs`, or when `signal` aborts. */
+  /**
+   * Resolves when the member's epoch changes, the member is removed or sends another heartbeat, `waitMs` has passed, or `signal` aborts.
+   */
   park(memberId: string, memberEpoch: number, options: ParkOptions): Promise<void> {
     this.wake(memberId)
     const { waitMs, timers, signal } = options
@@ -39,7 +41,7 @@ export class ParkedHeartbeats {
     this.#parked.get(memberId)?.wake()
   }
 
-  /** Wakes the heartbeats of members that have something to learn. */
+  /** Wakes the heartbeats of members that were removed or have a new epoch. */
   wakeChanged(members: ReadonlyMap<string, Member>): void {
     for (const [memberId, { memberEpoch, wake }] of this.#parked) if (members.get(memberId)?.epoch !== memberEpoch) wake()
   }

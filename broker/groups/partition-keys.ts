@@ -1,9 +1,8 @@
-/** A partition by the id of its topic, as one text: the key of maps and sets. Pure. */
+/** A topic id and a partition number as one string, for use as a key in maps and sets. Pure. */
 
 /** `<topic id>/<partition>`. */
 export type PartitionKey = string
 
-/** Topic ids have 22 characters. */
 export const TOPIC_ID_LENGTH = 22
 
 export function partitionKey(topicId: string, partition: number): PartitionKey {

@@ -1,4 +1,4 @@
-/** Who reads what in a group, whichever protocol its members speak. Pure. */
+/** A protocol-independent view of each member's subscribed topics and owned partitions. Pure. */
 import { CONSUMER_PROTOCOL, readAssignment, readSubscription } from './consumer-protocol.ts'
 import type { ClassicGeneration, ClassicMember, GroupState } from './group-state.ts'
 import { type PartitionKey, partitionKey } from './partition-keys.ts'
@@ -6,9 +6,9 @@ import { type KnownTopic, subscribedTopics, type TopicView } from './topic-view.
 
 export interface Reader {
   readonly memberId: string
-  /** Topics that it subscribes to. Undefined: only members know what they use the group for. */
+  /** The subscribed topics. Undefined for a non-consumer protocol, whose subscription is opaque. */
   readonly topics: readonly KnownTopic[] | undefined
-  /** Partitions that it has, of topics that exist. */
+  /** The partitions that the member owns. */
   readonly held: readonly PartitionKey[]
 }
 
@@ -21,7 +21,7 @@ export function readersOf({ members, classic }: GroupState, view: TopicView): Re
   }))
 }
 
-/** The member that has each partition. */
+/** The member id of each partition's owner. */
 export function holdersOf(state: GroupState, view: TopicView): Map<PartitionKey, string> {
   return new Map(readersOf(state, view).flatMap(({ memberId, held }) => held.map((key) => [key, memberId] as const)))
 }
@@ -35,7 +35,7 @@ function classicReader({ memberId, metadata, assignment }: ClassicMember, { prot
   }
 }
 
-/** Of an assignment as Kafka's consumers write it: partitions of topics that exist. */
+/** Decodes a classic consumer assignment, omitting topics that do not exist. */
 export function assignedPartitions(assignment: Buffer, view: TopicView): PartitionKey[] {
   return readAssignment(assignment).flatMap(({ topic, partitions }) => {
     const topicId = view.byName(topic)?.topicId

@@ -1,39 +1,45 @@
 /**
- * The sessions of members: when each was heard, and when its time is over. Pure. Kept in memory only: a coordinator that takes over gives
- * every member its whole time anew. Times are monotonic.
+ * Session and rebalance timeouts of members. Pure, with monotonic times. Sessions are kept only in memory, so a new coordinator restarts
+ * all timeouts.
  *
- * A member ends its own time, by its own clock, before the coordinator ends it, and only then its partitions are given away:
- * - its session counts from when it sent a heartbeat, here from when that arrived;
- * - its time to let go counts from the answer that told it, here from the heartbeat that shows that it knows.
+ * Each timeout expires on the member before it expires here, so the member stops before its partitions are reassigned:
+ * - The session timeout starts when the member sends a heartbeat; here, when the heartbeat arrives.
+ * - The rebalance timeout starts when the member receives a revocation; here, when a heartbeat confirms it.
  */
 import type { Member } from './group-state.ts'
 import type { PartitionKey } from './partition-keys.ts'
 
-/** A process that wants the place of a static member asks at least this often. */
-const KNOCK_WINDOW_MS = 5000
+/** A process that is waiting to take over an instance id retries at least this often. */
+const TAKEOVER_WINDOW_MS = 5000
 
 interface Session {
-  heardMs: number
-  /** The largest epoch the member has shown to know. */
+  lastHeartbeatMs: number
+  /** The highest epoch that the member has sent. */
   knownEpoch: number
-  /** The other end of the member's connection. */
+  /** The remote address of the member's connection. */
   peer: string
-  /** The oldest epoch in which the member was told to let go of a partition that it still holds; 0: none. */
+  /** The oldest revocation epoch among the partitions that the member has not released, or 0. */
   revokedEpoch: number
-  /** When its time to let go begins: the member knows by then, or has dropped everything because nobody answered it. */
-  toldMs: number
-  /** When another process last asked for its place. */
-  knockedMs: number
-  /** Replaces the session timeout while the place is kept only for the process that asked for it. */
+  /**
+   * When the rebalance timeout starts. By then the member has either received the revocation or dropped its partitions for lack of
+   * responses.
+   */
+  rebalanceStartMs: number
+  /** When another process last tried to join with this member's instance id. */
+  takeoverAttemptMs: number
+  /** Replaces the session timeout while the assignment is reserved for that process. */
   graceMs: number | undefined
   /** The partitions that a Kafka consumer last reported, plus those sent to it since. Undefined until its first report. */
   possiblyOwned?: ReadonlySet<PartitionKey>
 }
 
-/** A member whose time is over. */
-export interface Overdue {
+/** A member whose session or rebalance timeout has expired. */
+export interface ExpiredMember {
   readonly memberId: string
-  /** The member was silent for a session, did not let go in time, or was silent while another process waits for its place. */
+  /**
+   * `silent`: session timeout. `slow`: rebalance timeout. `succeeded`: session timeout while another process is waiting for the instance
+   * id. These values appear in the `member.removed` log event.
+   */
   readonly why: 'silent' | 'slow' | 'succeeded'
 }
 
@@ -50,11 +56,11 @@ export class Sessions {
 
   silentMs(memberId: string, nowMs: number): number {
     const session = this.#sessions.get(memberId)
-    return session === undefined ? 0 : Math.max(0, nowMs - session.heardMs)
+    return session === undefined ? 0 : Math.max(0, nowMs - session.lastHeartbeatMs)
   }
 
-  /** Begins the sessions of new members, and ends those of members that are gone. */
-  follow(members: ReadonlyMap<string, Member>, nowMs: number): void {
+  /** Creates sessions for new members, deletes those of removed members, and starts the rebalance timeout for new revocations. */
+  syncMembers(members: ReadonlyMap<string, Member>, nowMs: number): void {
     for (const memberId of this.#sessions.keys()) if (!members.has(memberId)) this.#sessions.delete(memberId)
     for (const [memberId, member] of members) {
       const session = this.#sessions.get(memberId) ?? newSession(nowMs)
@@ -62,20 +68,24 @@ export class Sessions {
       const revokedEpoch = oldestRevoked(member)
       if (revokedEpoch === session.revokedEpoch) continue
       session.revokedEpoch = revokedEpoch
-      session.toldMs = session.knownEpoch >= revokedEpoch ? nowMs : nowMs + member.sessionTimeoutMs
+      session.rebalanceStartMs = session.knownEpoch >= revokedEpoch ? nowMs : nowMs + member.sessionTimeoutMs
     }
   }
 
-  /** A heartbeat of the member arrived, with the epoch that the member knows. */
-  heard({ memberId, sessionTimeoutMs }: Pick<Member, 'memberId' | 'sessionTimeoutMs'>, epoch: number, peer: string, nowMs: number): void {
+  /** Renews the session. `epoch` is the member epoch in the heartbeat. */
+  recordHeartbeat(
+    { memberId, sessionTimeoutMs }: Pick<Member, 'memberId' | 'sessionTimeoutMs'>,
+    epoch: number,
+    peer: string,
+    nowMs: number,
+  ): void {
     const session = this.#sessions.get(memberId)
     if (session === undefined) return
-    // The member does not know yet that it has to let go. It has dropped everything and joins again, or learns it from the answer to this
-    // heartbeat.
-    if (epoch === 0 || epoch < session.revokedEpoch) session.toldMs = nowMs + sessionTimeoutMs
-    session.heardMs = nowMs
+    // The member has not seen the revocation yet: it is rejoining, or it will receive the revocation in the response to this heartbeat.
+    if (epoch === 0 || epoch < session.revokedEpoch) session.rebalanceStartMs = nowMs + sessionTimeoutMs
+    session.lastHeartbeatMs = nowMs
     session.knownEpoch = Math.max(session.knownEpoch, epoch)
-    if (epoch > 0 && epoch >= session.revokedEpoch) session.toldMs = Math.min(session.toldMs, nowMs)
+    if (epoch > 0 && epoch >= session.revokedEpoch) session.rebalanceStartMs = Math.min(session.rebalanceStartMs, nowMs)
     session.peer = peer
     session.graceMs = undefined
   }
@@ -84,56 +94,56 @@ export class Sessions {
     return this.#sessions.get(memberId)?.possiblyOwned
   }
 
-  /** A Kafka consumer is sent a heartbeat response with its current assignment. `reported`: the partitions in its request, if any. */
-  responded({ memberId, held }: Member, reported: ReadonlySet<PartitionKey> | undefined): void {
+  /** Records that a Kafka consumer was sent its current assignment. `reported` is the partitions listed in its request, if any. */
+  recordResponse({ memberId, held }: Member, reported: ReadonlySet<PartitionKey> | undefined): void {
     const session = this.#sessions.get(memberId)
     const before = reported ?? session?.possiblyOwned
     if (session === undefined || before === undefined) return
     session.possiblyOwned = new Set([...held].flatMap(([key, { revoked }]) => (revoked === 0 || before.has(key) ? [key] : [])))
   }
 
-  /** Another process wants the place of a static member. */
-  knocked(memberId: string, nowMs: number): void {
+  /** Records that another process tried to join with this member's instance id. */
+  recordTakeoverAttempt(memberId: string, nowMs: number): void {
     const session = this.#sessions.get(memberId)
-    if (session !== undefined) session.knockedMs = nowMs
+    if (session !== undefined) session.takeoverAttemptMs = nowMs
   }
 
-  /** Keeps the place of the member a little longer, for the process that asked for it. */
-  giveGrace(memberId: string, nowMs: number): void {
+  /** Extends the session briefly, so that the waiting process can take over the assignment. */
+  reserveForTakeover(memberId: string, nowMs: number): void {
     const session = this.#sessions.get(memberId)
     if (session === undefined) return
-    session.heardMs = nowMs
-    session.graceMs = KNOCK_WINDOW_MS
+    session.lastHeartbeatMs = nowMs
+    session.graceMs = TAKEOVER_WINDOW_MS
   }
 
-  overdue(members: ReadonlyMap<string, Member>, nowMs: number): Overdue[] {
+  expired(members: ReadonlyMap<string, Member>, nowMs: number): ExpiredMember[] {
     return [...members.values()].flatMap((member) => {
       const session = this.#sessions.get(member.memberId)
-      const why = session && reasonToGo(member, session, nowMs)
+      const why = session && expiryReason(member, session, nowMs)
       return why === undefined ? [] : [{ memberId: member.memberId, why }]
     })
   }
 }
 
-function reasonToGo(member: Member, session: Session, nowMs: number): Overdue['why'] | undefined {
-  if (nowMs - session.heardMs >= (session.graceMs ?? member.sessionTimeoutMs)) {
-    const isAwaited = !member.away && member.instanceId !== '' && nowMs - session.knockedMs < KNOCK_WINDOW_MS
-    return isAwaited ? 'succeeded' : 'silent'
+function expiryReason(member: Member, session: Session, nowMs: number): ExpiredMember['why'] | undefined {
+  if (nowMs - session.lastHeartbeatMs >= (session.graceMs ?? member.sessionTimeoutMs)) {
+    const hasSuccessor = !member.away && member.instanceId !== '' && nowMs - session.takeoverAttemptMs < TAKEOVER_WINDOW_MS
+    return hasSuccessor ? 'succeeded' : 'silent'
   }
-  // The member may have let go in time, and the heartbeat that says so may be on its way, or lost. Within a session another one arrives, or
-  // the member has ended itself.
-  const dueMs = session.toldMs + member.rebalanceTimeoutMs + member.sessionTimeoutMs
-  return session.revokedEpoch > 0 && nowMs >= dueMs ? 'slow' : undefined
+  // The member may have released the partition in time, with the heartbeat that reports it delayed or lost. Within one more session
+  // timeout, another heartbeat arrives or the member has dropped its partitions.
+  const deadlineMs = session.rebalanceStartMs + member.rebalanceTimeoutMs + member.sessionTimeoutMs
+  return session.revokedEpoch > 0 && nowMs >= deadlineMs ? 'slow' : undefined
 }
 
 function newSession(nowMs: number): Session {
   return {
-    heardMs: nowMs,
+    lastHeartbeatMs: nowMs,
     knownEpoch: 0,
     peer: '',
     revokedEpoch: 0,
-    toldMs: nowMs,
-    knockedMs: Number.NEGATIVE_INFINITY,
+    rebalanceStartMs: nowMs,
+    takeoverAttemptMs: Number.NEGATIVE_INFINITY,
     graceMs: undefined,
   }
 }

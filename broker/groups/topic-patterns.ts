@@ -1,8 +1,8 @@
 /**
- * Finds topics by regular expressions in the syntax of RE2, which match in time proportional to the text and the size of the expression. An
- * expression that is too large is refused. Matches are remembered.
+ * Matches topic names against subscription patterns, and caches the results. RE2 runs in time proportional to the length of the name and
+ * the size of the pattern, and patterns that are too large are rejected.
  *
- * The engine is loaded when the first expression is used.
+ * The RE2 engine is loaded on first use.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { invariant } from '../../runtime/invariant.ts'
@@ -10,28 +10,28 @@ import { invariant } from '../../runtime/invariant.ts'
 /** In characters. */
 export const PATTERN_LENGTH_MAX = 256
 
-/** Instructions of the compiled expression: a name of 249 characters is then matched within a millisecond. */
+/** The maximum number of instructions in a compiled pattern. At this size, a name of 249 characters is matched within a millisecond. */
 const PROGRAM_SIZE_MAX = 1000
 
-/** Expressions kept compiled. */
+/** The maximum number of compiled patterns to cache. */
 const PATTERNS_MAX = 1000
 
-/** Answers remembered of one expression. */
-const ANSWERS_MAX = 100_000
+/** The maximum number of match results to cache per pattern. */
+const RESULTS_MAX = 100_000
 
 type Engine = typeof import('re2js').RE2JS
 
 interface Matcher {
   readonly isMatch: (name: string) => boolean
-  readonly answers: Map<string, boolean>
+  readonly results: Map<string, boolean>
 }
 
 export class TopicPatterns {
   #engine: Engine | undefined
-  /** The least recently used one first. */
+  /** In LRU order, least recently used first. */
   readonly #matchers = new Map<string, Matcher>()
 
-  /** To be awaited before the first expression is used. */
+  /** Must be awaited before `check` or `matches`. */
   async load(): Promise<void> {
     this.#engine ??= (await import('re2js')).RE2JS
   }
@@ -42,13 +42,13 @@ export class TopicPatterns {
   }
 
   matches(pattern: string, name: string): boolean {
-    const { isMatch, answers } = this.#matcher(pattern)
-    const known = answers.get(name)
-    if (known !== undefined) return known
-    if (answers.size >= ANSWERS_MAX) answers.clear()
-    const answer = isMatch(name)
-    answers.set(name, answer)
-    return answer
+    const { isMatch, results } = this.#matcher(pattern)
+    const cached = results.get(name)
+    if (cached !== undefined) return cached
+    if (results.size >= RESULTS_MAX) results.clear()
+    const result = isMatch(name)
+    results.set(name, result)
+    return result
   }
 
   #matcher(pattern: string): Matcher {
@@ -68,7 +68,7 @@ export class TopicPatterns {
     try {
       const compiled = this.#engine.compile(pattern)
       if (compiled.programSize() > PROGRAM_SIZE_MAX) throw invalid(pattern, 'is too large: use fewer repetitions')
-      return { isMatch: (name) => compiled.matches(name), answers: new Map() }
+      return { isMatch: (name) => compiled.matches(name), results: new Map() }
     } catch (error) {
       if (TidemarkError.is(error)) throw error
       throw invalid(pattern, error instanceof Error ? error.message : String(error))

@@ -1,4 +1,4 @@
-/** The topics of the cluster as groups see them, at one version of the metadata. */
+/** The topic metadata that the group coordinator needs, at one metadata version. */
 import type { Member, MemberIdentity } from './group-state.ts'
 
 export interface KnownTopic {
@@ -8,7 +8,6 @@ export interface KnownTopic {
 }
 
 export interface TopicView {
-  /** The version of the metadata. */
   readonly version: number
   byName(name: string): KnownTopic | undefined
   byId(topicId: string): KnownTopic | undefined

@@ -1,22 +1,23 @@
 /**
- * The uniform assignor: balanced and sticky. A member keeps its partitions unless another one has too few. Pure.
+ * The uniform assignor: balanced and sticky. A member keeps its partitions unless another member has too few. Pure.
  *
- * 1. Each member keeps what it was meant to have and still subscribes to.
- * 2. Each partition that is left goes to the subscriber that has fewest.
- * 3. As long as a member has two partitions more than another that could take one, a partition moves. It may move by way of others: A gives
- *    B a partition of a topic that C does not read, and B gives C one of another topic. When no such way is left, no assignment is more
- *    balanced (a semi-matching without a cost-reducing path is optimal).
+ * 1. Each member keeps the partitions of its previous target that it still subscribes to.
+ * 2. Each remaining partition goes to the subscriber with the fewest partitions.
+ * 3. While a member has at least two more partitions than a member that it can reach, one partition moves. The move may be a chain: A gives
+ *    B a partition of a topic that C does not subscribe to, and B gives C a partition of another topic. When no such chain is left, the
+ *    assignment is optimally balanced (a semi-matching without a cost-reducing path is optimal).
  *
- * If all members read the same topics, their shares differ by one at most, and no assignment that is as balanced moves fewer partitions.
+ * If all members subscribe to the same topics, their partition counts differ by at most one, and no equally balanced assignment moves fewer
+ * partitions.
  */
 import { invariant } from '../../runtime/invariant.ts'
 import type { Assignment, Subscriber } from './assignor.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 
-/** The partitions of one member. */
+/** The partitions assigned to one member so far. */
 class Share {
   readonly memberId: string
-  /** By topic id; never empty. */
+  /** By topic id. No array is empty. */
   readonly byTopic: Map<string, PartitionKey[]> = new Map()
   count = 0
 
@@ -32,11 +33,11 @@ class Share {
     this.count++
   }
 
-  /** Removes the partition of a topic that was added last. The member has at least one. */
+  /** Removes and returns the last added partition of a topic. The member must have one. */
   take(topicId: string): PartitionKey {
     const present = this.byTopic.get(topicId) ?? []
     const key = present.pop()
-    invariant(key !== undefined, 'a way of relief leads over members that have something of its topics')
+    invariant(key !== undefined, 'each member on a rebalancing path has a partition of the topic that it passes on')
     if (present.length === 0) this.byTopic.delete(topicId)
     this.count--
     return key
@@ -45,13 +46,13 @@ class Share {
 
 type SharesByTopic = ReadonlyMap<string, readonly Share[]>
 
-/** `subscribers` in the order that decides between equals. */
+/** The order of `subscribers` breaks ties. */
 export function assignUniformly(subscribers: readonly Subscriber[], partitionCounts: ReadonlyMap<string, number>): Assignment {
   const shares = subscribers.map(({ memberId }) => new Share(memberId))
   const kept = keep(subscribers, shares, partitionCounts)
-  const interested = sharesByTopic(subscribers, shares, partitionCounts)
-  distribute(interested, partitionCounts, kept)
-  balance(shares, interested)
+  const subscribersByTopic = sharesByTopic(subscribers, shares, partitionCounts)
+  distribute(subscribersByTopic, partitionCounts, kept)
+  balance(shares, subscribersByTopic)
   return new Map(shares.map(({ memberId, byTopic }) => [memberId, new Set([...byTopic.values()].flat())]))
 }
 
@@ -61,13 +62,13 @@ function keep(
   partitionCounts: ReadonlyMap<string, number>,
 ): ReadonlySet<PartitionKey> {
   const kept = new Set<PartitionKey>()
-  subscribers.forEach(({ topicIds, target }, place) => {
+  subscribers.forEach(({ topicIds, target }, index) => {
     for (const key of target) {
       const topicId = topicIdOf(key)
-      // Topics only grow: a partition exists as long as its topic does.
+      // Partition counts never shrink, so a partition exists as long as its topic does.
       if (!partitionCounts.has(topicId) || !topicIds.has(topicId) || kept.has(key)) continue
       kept.add(key)
-      shares[place]?.add(key)
+      shares[index]?.add(key)
     }
   })
   // As in Kafka, a member gives up its highest partitions first, regardless of the order in which it received them.
@@ -81,11 +82,11 @@ function sharesByTopic(
   partitionCounts: ReadonlyMap<string, number>,
 ): SharesByTopic {
   const byTopic = new Map<string, Share[]>()
-  subscribers.forEach(({ topicIds }, place) => {
+  subscribers.forEach(({ topicIds }, index) => {
     for (const topicId of topicIds) {
       if (!partitionCounts.has(topicId)) continue
       const present = byTopic.get(topicId)
-      const share = shares[place] as Share
+      const share = shares[index] as Share
       if (present === undefined) byTopic.set(topicId, [share])
       else present.push(share)
     }
@@ -93,9 +94,13 @@ function sharesByTopic(
   return byTopic
 }
 
-/** Topics with the fewest subscribers first: they have the least choice. */
-function distribute(interested: SharesByTopic, partitionCounts: ReadonlyMap<string, number>, kept: ReadonlySet<PartitionKey>): void {
-  const topics = [...interested].sort(([a, sharesA], [b, sharesB]) => sharesA.length - sharesB.length || (a < b ? -1 : 1))
+/** Assigns the remaining partitions. Topics with the fewest subscribers go first, because they are the most constrained. */
+function distribute(
+  subscribersByTopic: SharesByTopic,
+  partitionCounts: ReadonlyMap<string, number>,
+  kept: ReadonlySet<PartitionKey>,
+): void {
+  const topics = [...subscribersByTopic].sort(([a, sharesA], [b, sharesB]) => sharesA.length - sharesB.length || (a < b ? -1 : 1))
   for (const [topicId, shares] of topics) {
     const partitionCount = partitionCounts.get(topicId) ?? 0
     for (let partition = 0; partition < partitionCount; partition++) {
@@ -109,15 +114,15 @@ function leastLoaded(shares: readonly Share[]): Share {
   return shares.reduce((least, share) => (share.count < least.count ? share : least))
 }
 
-function balance(shares: readonly Share[], interested: SharesByTopic): void {
-  /** Members that have no way to give a partition away, as things are. */
+function balance(shares: readonly Share[], subscribersByTopic: SharesByTopic): void {
+  /** Members that cannot pass on a partition in the current assignment. */
   const stuck = new Set<Share>()
   for (;;) {
     const loaded = shares.filter((share) => !stuck.has(share))
     if (loaded.length === 0) return
     const most = loaded.reduce((largest, share) => (share.count > largest.count ? share : largest))
     if (most.count - leastLoaded(shares).count <= 1) return
-    if (relieve(most, interested)) stuck.clear()
+    if (shiftLoad(most, subscribersByTopic)) stuck.clear()
     else stuck.add(most)
   }
 }
@@ -127,18 +132,18 @@ interface Step {
   readonly topicId: string
 }
 
-/** Moves the load of one partition from `share` to the reachable member that has fewest, if that has at least two fewer. */
-function relieve(share: Share, interested: SharesByTopic): boolean {
+/** Moves one partition's worth of load from `share` to the least loaded reachable member, if that member has at least two fewer. */
+function shiftLoad(share: Share, subscribersByTopic: SharesByTopic): boolean {
   const steps = new Map<Share, Step | undefined>([[share, undefined]])
   const expanded = new Set<string>()
   let taker = share
-  // The map grows while it is walked: breadth first.
+  // Breadth-first search: the map grows during iteration.
   for (const [giver] of steps) {
     if (giver.count < taker.count) taker = giver
     for (const topicId of giver.byTopic.keys()) {
       if (expanded.has(topicId)) continue
       expanded.add(topicId)
-      for (const next of interested.get(topicId) ?? []) if (!steps.has(next)) steps.set(next, { giver, topicId })
+      for (const next of subscribersByTopic.get(topicId) ?? []) if (!steps.has(next)) steps.set(next, { giver, topicId })
     }
   }
   if (share.count - taker.count <= 1) return false

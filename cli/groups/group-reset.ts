@@ -1,4 +1,4 @@
-/** `tidemark group reset`: shows what would change, changes it, and says how to undo it. */
+/** `tidemark group reset`: previews an offset reset, applies it, and prints the commands that undo it. */
 import type { Command } from 'commander'
 import type { ResetResult, ResetTarget, Tidemark, Time } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -23,27 +23,27 @@ interface ResetFlags {
 export function addGroupReset(group: Command): void {
   group
     .command('reset <group>')
-    .description('let a group go on from other offsets; its members, if it has any, begin again there')
+    .description('reset the committed offsets of a group; active members restart at the new offsets')
     .requiredOption('--to <target>', 'earliest, latest, @time, +n, -n, an offset, or topic:partition=offset,…')
     .option(
       '--topic <topic[:partitions]>',
-      'only this topic, such as orders or orders:0,2; may be repeated',
+      'reset only this topic, such as orders or orders:0,2; repeatable',
       collect,
       [] as readonly string[],
     )
-    .option('--dry-run', 'show what would be, change nothing')
+    .option('--dry-run', 'show the new offsets without changing them')
     .action((name: string, flags: ResetFlags, command: Command) => reset(name, flags, command.optsWithGlobals()))
 }
 
 async function reset(name: string, flags: ResetFlags, options: GlobalOptions): Promise<void> {
   const target = parseTarget(flags.to, Date.now())
   const topics = flags.topic.map(selectionOf)
-  if (typeof target === 'object' && 'at' in target) note(`the time is ${new Date(target.at).toISOString()}`)
+  if (typeof target === 'object' && 'at' in target) note(`target time: ${new Date(target.at).toISOString()}`)
   await withClient(options, async (tm) => {
-    const wanted = typeof target === 'object' && 'all' in target ? await everywhere(tm, name, target.all, topics) : target
-    const preview = await tm.admin.groups.resetOffsets(name, wanted, { topics, dryRun: true })
+    const resolved = typeof target === 'object' && 'all' in target ? await sameOffsetTarget(tm, name, target.all, topics) : target
+    const preview = await tm.admin.groups.resetOffsets(name, resolved, { topics, dryRun: true })
     if (preview.length === 0)
-      throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${name} has no partitions to reset: name topics with --topic`)
+      throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${name} has no partitions to reset: select topics with --topic`)
     if (flags.dryRun) {
       await print(preview, options)
       note('nothing was changed (--dry-run)')
@@ -51,8 +51,8 @@ async function reset(name: string, flags: ResetFlags, options: GlobalOptions): P
       return
     }
     if (!options.yes && process.stdin.isTTY) await print(preview, options)
-    await confirm(`Set ${preview.length} partitions of ${name}`, options)
-    const results = await tm.admin.groups.resetOffsets(name, wanted, { topics })
+    await confirm(`Reset the offsets of ${preview.length} partitions of group ${name}`, options)
+    const results = await tm.admin.groups.resetOffsets(name, resolved, { topics })
     await print(results, options)
     for (const line of undoOf(name, results)) note(`undo: ${commandFor(options.bootstrap)} group ${line} --yes`)
     throwFirst(results)
@@ -64,10 +64,10 @@ function throwFirst(results: readonly ResetResult[]): void {
   if (failed?.error !== undefined) throw failed.error
 }
 
-type WantedTarget = Exclude<ResetTarget, { group: string } | { at: Time }> | { readonly at: number } | { readonly all: bigint }
+type ParsedTarget = Exclude<ResetTarget, { group: string } | { at: Time }> | { readonly at: number } | { readonly all: bigint }
 
-/** Parses `--to`. With `all`, every partition goes to this offset. Throws `USAGE`. */
-export function parseTarget(text: string, nowMs: number): WantedTarget {
+/** Parses `--to`. A plain offset is returned as `all`, and applies to every selected partition. Throws `USAGE`. */
+export function parseTarget(text: string, nowMs: number): ParsedTarget {
   if (text === 'earliest' || text === 'start') return 'earliest'
   if (text === 'latest' || text === 'end') return 'latest'
   if (/^[+-]\d{1,15}$/.test(text)) return { shift: Number(text) }
@@ -87,7 +87,7 @@ export function parseTarget(text: string, nowMs: number): WantedTarget {
     }
   throw new TidemarkError(
     'USAGE',
-    `${JSON.stringify(text)} is no place to go to: use earliest, latest, @time, +n, -n, an offset, or topic:partition=offset,…`,
+    `invalid reset target ${JSON.stringify(text)}: use earliest, latest, @time, +n, -n, an offset, or topic:partition=offset,…`,
   )
 }
 
@@ -97,8 +97,8 @@ export function selectionOf(text: string): Selection {
   return { topic, partitions: partitions === '' ? [] : partitions.split(',').map((one) => wholeNumber(one.trim(), '--topic')) }
 }
 
-/** Asks for the partitions by a dry run. */
-async function everywhere({ admin }: Tidemark, name: string, offset: bigint, topics: readonly Selection[]): Promise<ResetTarget> {
+/** Builds a target with the same offset for every selected partition. A dry run lists the partitions. */
+async function sameOffsetTarget({ admin }: Tidemark, name: string, offset: bigint, topics: readonly Selection[]): Promise<ResetTarget> {
   const partitions = await admin.groups.resetOffsets(name, 'earliest', { topics, dryRun: true })
   return { offsets: partitions.map(({ topic, partition }) => ({ topic, partition, offset })) }
 }
@@ -118,11 +118,11 @@ async function print(results: readonly ResetResult[], options: GlobalOptions): P
   )
 }
 
-/** The commands that bring back the offsets from before. */
+/** The commands that restore the previous offsets. */
 export function undoOf(name: string, results: readonly ResetResult[]): string[] {
   const changed = results.filter(({ error, previous, offset }) => error === undefined && previous !== offset)
   const moved = changed.filter(({ previous }) => previous !== undefined)
-  const made = Map.groupBy(
+  const created = Map.groupBy(
     changed.filter(({ previous }) => previous === undefined),
     ({ topic }) => topic,
   )
@@ -132,8 +132,10 @@ export function undoOf(name: string, results: readonly ResetResult[]): string[] 
     const offsets = moved.map(({ topic, partition, previous }) => `${topic}:${partition}=${previous}`).join(',')
     lines.push(`reset ${group} --to ${offsets}`)
   }
-  if (made.size > 0) {
-    const topics = [...made].map(([topic, ones]) => `--topic ${topic}:${ones.map(({ partition }) => partition).join(',')}`).join(' ')
+  if (created.size > 0) {
+    const topics = [...created]
+      .map(([topic, partitions]) => `--topic ${topic}:${partitions.map(({ partition }) => partition).join(',')}`)
+      .join(' ')
     lines.push(`delete ${group} ${topics}`)
   }
   return lines

@@ -12,26 +12,26 @@ import { confirm } from '../terminal/prompt.ts'
 const WATCH_EVERY_MS = 2000
 
 export function addGroup(program: Command): void {
-  const group = program.command('group').description('look at consumer groups, pause them, set them to other offsets, delete them')
+  const group = program.command('group').description('list, describe, pause, reset and delete consumer groups')
   group
     .command('list')
-    .description('all groups')
+    .description('list all consumer groups')
     .action((_flags: object, command: Command) => list(command.optsWithGlobals()))
   group
     .command('describe <group>')
-    .description('members, partitions, offsets and lag of a group')
-    .option('-w, --watch', 'again every two seconds')
+    .description('show the members, partitions, committed offsets and lag of a group')
+    .option('-w, --watch', 'refresh every two seconds')
     .action((name: string, flags: { watch?: boolean }, command: Command) => describe(name, flags.watch ?? false, command.optsWithGlobals()))
   group
     .command('lag [group]')
-    .description('how far a group is behind in each partition; without a group, all of them')
+    .description('show the lag of a group per partition, or the total lag of every group')
     .action((name: string | undefined, _flags: object, command: Command) => lag(name, command.optsWithGlobals()))
   addGroupPause(group)
   addGroupReset(group)
   group
     .command('delete <groups...>')
-    .description('delete groups without members, with their offsets')
-    .option('--topic <topic[:partitions]>', 'only offsets of this topic; may be repeated', collect, [] as readonly string[])
+    .description('delete empty groups and their committed offsets')
+    .option('--topic <topic[:partitions]>', 'delete only the offsets of this topic; repeatable', collect, [] as readonly string[])
     .action((names: readonly string[], flags: { topic: readonly string[] }, command: Command) =>
       remove(names, flags.topic, command.optsWithGlobals()),
     )
@@ -135,19 +135,19 @@ async function lagOfAll({ admin }: Tidemark, options: GlobalOptions): Promise<Ro
           : { lagMs: behindMs, noProgressMs }),
       })
     } catch (error) {
-      // The group was deleted meanwhile.
+      // The group was deleted after it was listed.
       if (!TidemarkError.is(error) || error.code !== 'GROUP_ID_NOT_FOUND') throw error
     }
   }
   return rows
 }
 
-/** People want to know first that a group stands still on purpose. */
+/** In a table, `paused` replaces the state, because it explains why the group makes no progress. */
 function stateOf({ state, paused }: Pick<GroupDescription, 'state' | 'paused'>, { output }: GlobalOptions): Row {
   return output === 'table' ? { state: paused ? 'paused' : state } : { state, paused }
 }
 
-/** The row of a partition, in the form for people. */
+/** The human-readable table row of a partition. */
 function rowOf({ topic, partition, committed, highWatermark, lag: records, lagMs, noProgressMs, memberId, error }: GroupPartition): Row {
   return {
     topic,
@@ -167,8 +167,9 @@ function plainLag({ topic, partition, committed, highWatermark, lag: records, la
 
 async function remove(names: readonly string[], topics: readonly string[], options: GlobalOptions): Promise<void> {
   const selection = topics.map(selectionOf)
-  const what = topics.length === 0 ? 'with all offsets' : `their offsets of ${topics.join(', ')}`
-  await confirm(`Delete ${names.join(', ')} ${what}`, options)
+  const groups = names.join(', ')
+  const action = topics.length === 0 ? `Delete ${groups} with all offsets` : `Delete the offsets of ${groups} for ${topics.join(', ')}`
+  await confirm(action, options)
   await withClient(options, async ({ admin }) => {
     for (const name of names) {
       if (selection.length === 0) {
@@ -182,7 +183,7 @@ async function remove(names: readonly string[], topics: readonly string[], optio
   })
 }
 
-/** Formats a duration for people: one number and its unit. */
+/** Formats a duration as one rounded number and its unit. */
 export function roughly(ms: number): string {
   if (ms < 1000) return `${Math.round(ms)}ms`
   for (const [unitMs, unit, most] of [

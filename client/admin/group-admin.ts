@@ -40,7 +40,7 @@ export interface GroupCall {
   readonly signal?: AbortSignal
 }
 
-/** How long to wait for one node: another one may coordinate the group by now. */
+/** The timeout of one attempt. It is short because the coordinator may have moved to another node. */
 const ATTEMPT_TIMEOUT_MS = 5000
 
 /** Administration of consumer groups: `tidemark.admin.groups`. */
@@ -57,13 +57,13 @@ export class GroupAdmin {
     const deadlineMs = client.runtime.clock.monotonic() + client.requestTimeoutMs
     const found = await withRetries(client.runtime, deadlineMs, signal, async () => {
       const addresses = await this.#coordinators()
-      const answers = await Promise.all(
+      const responses = await Promise.all(
         addresses.map((address) =>
           client.connection(address).call('listGroups', { states: [] }, { timeoutMs: ATTEMPT_TIMEOUT_MS, signal }),
         ),
       )
-      if (answers.some(({ loadingPartitions }) => loadingPartitions.length > 0)) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')
-      return answers.flatMap(({ groups }) => groups)
+      if (responses.some(({ loadingPartitions }) => loadingPartitions.length > 0)) throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS')
+      return responses.flatMap(({ groups }) => groups)
     })
     return found
       .map(({ group, state, memberCount, idleMemberCount, offsetCount, topics, paused }) => ({
@@ -81,9 +81,11 @@ export class GroupAdmin {
   /** Describes a group: its members, their partitions, the committed offsets and the lag. Throws `GROUP_ID_NOT_FOUND`. */
   async describe(group: string, { signal }: GroupCall = {}): Promise<GroupDescription> {
     const request = { groups: [group], withoutLag: false }
-    const { groups } = await this.#calls(group).call('describeGroups', request, { signal }, (answer) => throwIf(answer.groups[0]?.error))
+    const { groups } = await this.#calls(group).call('describeGroups', request, { signal }, (response) =>
+      throwIf(response.groups[0]?.error),
+    )
     const [found] = groups
-    if (found === undefined) throw new TidemarkError('GROUP_ID_NOT_FOUND', `the node says nothing of group ${group}`)
+    if (found === undefined) throw new TidemarkError('GROUP_ID_NOT_FOUND', `the DescribeGroups response has no entry for group ${group}`)
     return descriptionOf(found)
   }
 
@@ -96,8 +98,9 @@ export class GroupAdmin {
   }
 
   /**
-   * Sets the committed offsets of a group, by default of all its partitions. The group may be at work: its members start again at the new
-   * offsets, and later commits of what they read before are refused. With `dryRun`, returns what would change and changes nothing.
+   * Resets the committed offsets of a group, by default in all its partitions. The group may have active members: they restart at the new
+   * offsets, and their commits for records read before the reset are rejected. With `dryRun`, returns the new offsets without applying
+   * them.
    */
   async resetOffsets(group: string, target: ResetTarget, options: ResetOptions = {}): Promise<ResetResult[]> {
     const { dryRun = false, topics = [], signal } = options
@@ -115,14 +118,14 @@ export class GroupAdmin {
   }
 
   /**
-   * Pauses a group, of consumers or of workers: its members get no more records until `resume`. What they have they may finish. The group
-   * need not exist yet. Kafka consumers cannot be paused (`isKafka` of a member), but share groups can.
+   * Pauses a consumer group or a group of queue workers. Members finish the records in flight and receive no more until `resume`. The group
+   * does not have to exist yet. Kafka consumers (members with `isKafka`) cannot be paused, but Kafka share groups can.
    */
   pause(group: string, options: GroupCall = {}): Promise<void> {
     return this.#setPaused(group, { set: { paused: 'true' }, reset: [] }, options)
   }
 
-  /** Lets a group that was paused go on where it was. */
+  /** Resumes a paused group. */
   resume(group: string, options: GroupCall = {}): Promise<void> {
     return this.#setPaused(group, { set: {}, reset: ['paused'] }, options)
   }
@@ -135,8 +138,8 @@ export class GroupAdmin {
       asOfVersions: version === undefined ? [] : [version],
     })
     await this.#change(group, 'deleteGroups', requestAt, attempts, ({ groups }) => {
-      // An earlier attempt, whose answer was lost, has deleted the group.
-      if (!attempts.mayExplain(groups[0]?.error, 'GROUP_ID_NOT_FOUND')) attempts.throwIf(groups[0]?.error)
+      // An earlier attempt may have deleted the group, and its response was lost.
+      if (!attempts.mayHaveCaused(groups[0]?.error, 'GROUP_ID_NOT_FOUND')) attempts.throwIf(groups[0]?.error)
     })
   }
 
@@ -149,24 +152,22 @@ export class GroupAdmin {
     topics: readonly { readonly topic: string; readonly partitions?: readonly number[] }[],
     { signal }: GroupCall = {},
   ): Promise<TopicPartition[]> {
-    const wanted = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
-    const requestAt = (asOfVersion: number | undefined): DeleteOffsetsRequest => ({ group, topics: wanted, asOfVersion })
-    const answer = await this.#change(group, 'deleteOffsets', requestAt, new Attempts({ signal }))
-    for (const { error } of answer.partitions) throwIf(error)
-    return answer.partitions.map(({ topic, partition }) => ({ topic, partition }))
+    const selection = topics.map(({ topic, partitions }) => ({ topic, partitions: [...(partitions ?? [])] }))
+    const requestAt = (asOfVersion: number | undefined): DeleteOffsetsRequest => ({ group, topics: selection, asOfVersion })
+    const response = await this.#change(group, 'deleteOffsets', requestAt, new Attempts({ signal }))
+    for (const { error } of response.partitions) throwIf(error)
+    return response.partitions.map(({ topic, partition }) => ({ topic, partition }))
   }
 
-  async #setPaused(name: string, wanted: Pick<AlterConfig, 'set' | 'reset'>, options: GroupCall): Promise<void> {
+  async #setPaused(name: string, update: Pick<AlterConfig, 'set' | 'reset'>, options: GroupCall): Promise<void> {
     const attempts = new Attempts(options)
     const resource = { scope: ConfigScope.GROUP, name }
-    const request = { resources: [{ resource, ...wanted }], validateOnly: false, asOfVersion: 0 }
+    const request = { resources: [{ resource, ...update }], validateOnly: false, asOfVersion: 0 }
     const { resources } = await change(this.#client, attempts, () => this.#client.call('alterConfigs', request, attempts))
     attempts.throwIf(resources[0]?.error)
   }
 
-  /**
-   * Works out the offsets first. If each attempt shifted by itself, an attempt whose answer was lost would be followed by a second shift.
-   */
+  /** Resolves the shift to absolute offsets first. Retrying a relative shift after a lost response would apply it twice. */
   async #shift(group: string, target: ResetTarget, options: ResetOptions): Promise<ResetResult[]> {
     const planned = await this.resetOffsets(group, target, { ...options, dryRun: true })
     const done = new Map<string, ResetResult>()
@@ -175,13 +176,13 @@ export class GroupAdmin {
     return planned.map((plan) => {
       const result = done.get(`${plan.partition} ${plan.topic}`)
       if (result === undefined) return plan
-      // When the answer to the first attempt was lost, the second one finds the offset that the first has set.
+      // If the first response was lost, the retry reports the offset that the first attempt set as the previous one.
       const previous = result.previous === result.offset ? plan.previous : result.previous
       return { ...result, previous, isClamped: plan.isClamped || result.isClamped }
     })
   }
 
-  /** Each attempt names the version of the group that it was made for. An attempt that arrives late, after other changes, does nothing. */
+  /** Each attempt carries the group version that it read, so a delayed attempt cannot overwrite a later change. */
   #change<Name extends 'resetOffsets' | 'deleteGroups' | 'deleteOffsets'>(
     group: string,
     name: Name,
@@ -206,7 +207,7 @@ export class GroupAdmin {
     return new GroupCalls(this.#client, group)
   }
 
-  /** The nodes that coordinate groups: they lead the partitions of the internal topic, which exists once there are groups. */
+  /** The addresses of the group coordinators: the leaders of `__consumer_offsets`. That topic does not exist until a group is used. */
   async #coordinators(): Promise<string[]> {
     try {
       const { partitions } = await this.#client.refresh(CONSUMER_OFFSETS_TOPIC)
@@ -217,7 +218,7 @@ export class GroupAdmin {
     } catch (error) {
       if (TidemarkError.is(error) && error.code === 'UNKNOWN_TOPIC') return []
       if (!TidemarkError.is(error) || error.code !== 'TOPIC_AUTHORIZATION_FAILED') throw error
-      // The caller may not see which brokers these are, so all are asked.
+      // The caller may not describe the internal topic, so query every broker.
       const { nodes } = await this.#client.describeCluster({})
       return nodes.filter(({ alive, roles }) => alive && roles.includes('broker')).map(({ host, port }) => formatAddress(host, port))
     }
@@ -291,7 +292,7 @@ function descriptionOf({
 
 function memberOf(member: WireMember): MemberDescription {
   const { memberId, instanceId, clientId, peer, memberEpoch, topics, topicPattern, pendingPartitions, silentMs } = member
-  const placesOf = (bundles: WireMember['assignment']): TopicPartition[] =>
+  const partitionsOf = (bundles: WireMember['assignment']): TopicPartition[] =>
     bundles.flatMap(({ topic, partitions }) => partitions.map((partition) => ({ topic, partition })))
   return {
     memberId,
@@ -301,8 +302,8 @@ function memberOf(member: WireMember): MemberDescription {
     epoch: memberEpoch,
     topics,
     topicPattern,
-    assigned: placesOf(member.assignment),
-    revoking: placesOf(member.revoking),
+    assigned: partitionsOf(member.assignment),
+    revoking: partitionsOf(member.revoking),
     pendingPartitions,
     isIdle: member.idle,
     isAway: member.away,

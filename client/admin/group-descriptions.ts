@@ -1,86 +1,86 @@
-/** What administration tells about consumer groups. Points in time are milliseconds since 1970. */
+/** Types of the consumer group admin API. Timestamps are milliseconds since the Unix epoch. */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Time } from '../../protocol/times.ts'
 import type { PartitionPosition } from '../types.ts'
 
 /**
- * `empty`: the group has no members. `stable`: every member has the partitions meant for it. `reconciling`: partitions are on their way
- * from one member to another. `unknown`: a state that only newer versions of this package know.
+ * `empty`: the group has no members. `stable`: every member owns its target assignment. `reconciling`: a rebalance is in progress.
+ * `unknown`: the node reported a state that this version of the package does not support.
  */
 export type GroupState = 'empty' | 'stable' | 'reconciling' | 'unknown'
 
-/** A group, in short. */
+/** A group as returned by `list`. */
 export interface GroupSummary {
   readonly group: string
   readonly state: GroupState
   readonly memberCount: number
-  /** Members that have no partition. */
+  /** The number of members without partitions. */
   readonly idleMemberCount: number
-  /** Partitions for which the group has committed an offset. */
+  /** The number of partitions with a committed offset. */
   readonly offsetCount: number
-  /** Topics that members read, or for which the group has committed offsets. */
+  /** Topics that members subscribe to, or for which the group has committed offsets. */
   readonly topics: readonly string[]
-  /** An operator has paused it. */
+  /** Whether the group is paused. */
   readonly paused: boolean
 }
 
 /** A member of a group. */
 export interface MemberDescription {
   readonly memberId: string
-  /** The `instanceId` of a static member. Empty: the member has none. */
+  /** The `instanceId` of a static member. Empty for other members. */
   readonly instanceId: string
   readonly clientId: string
   /** The network address from which the member connects. */
   readonly peer: string
-  /** Grows with every change of the partitions that are meant for the member. */
+  /** The member epoch. It increases whenever the member's assignment changes. */
   readonly epoch: number
-  /** The topics that the member named. Empty when it reads by `topicPattern`. */
+  /** The topics subscribed to by name. Empty for a pattern subscription. */
   readonly topics: readonly string[]
-  /** The regular expression that picks the member's topics. Empty when it named them. */
+  /** The regular expression of a pattern subscription. Empty for a subscription by name. */
   readonly topicPattern: string
-  /** Partitions that the member has. */
+  /** The partitions assigned to the member. */
   readonly assigned: readonly TopicPartition[]
-  /** Partitions that the member was told to give back, and still has. */
+  /** Partitions that were revoked and that the member has not released yet. */
   readonly revoking: readonly TopicPartition[]
-  /** How many partitions are meant for the member, and still with other members. */
+  /** The number of partitions in the member's target assignment that other members have not released yet. */
   readonly pendingPartitions: number
-  /** True when the group has more members than partitions, and none is left for this member. */
+  /** True if the member has no partitions because the group has more members than partitions. */
   readonly isIdle: boolean
-  /** True for a static member that has left and is expected back. */
+  /** True for a static member that has left temporarily. It keeps its assignment until its session expires. */
   readonly isAway: boolean
   /** Milliseconds since the last heartbeat of the member. */
   readonly silentMs: number
-  /** How long the member may be silent before its partitions go to others. */
+  /** How long the coordinator waits for a heartbeat before it removes the member. */
   readonly sessionTimeoutMs: number
-  /** How long the member may take to finish its work on a partition that it has to give back. */
+  /** How long the member may take to release a revoked partition. */
   readonly rebalanceTimeoutMs: number
-  /** A Kafka consumer, which reads on while the group is paused. */
+  /** True for a Kafka consumer. Kafka consumers keep reading while the group is paused. */
   readonly isKafka: boolean
 }
 
-/** How far a group is in one partition. */
+/** The committed offset and lag of a group in one partition. */
 export interface GroupPartition extends TopicPartition {
-  /** The member that reads the partition. Empty: none does. */
+  /** The member that owns the partition. Empty if it is unassigned. */
   readonly memberId: string
-  /** The next offset that the group reads. Undefined: the group has committed none. */
+  /** The committed offset, which is the next offset to read. Undefined if there is none. */
   readonly committed: bigint | undefined
-  /** The text that was committed with the offset. */
+  /** The metadata that was committed with the offset. */
   readonly metadata: string
-  /** When the offset was committed. 0: never. */
+  /** When the offset was committed, or 0 if there is no committed offset. */
   readonly commitTimeMs: number
   /**
-   * The oldest offset that can be read. This field and those below are undefined when the leader of the partition gave no answer. Then
-   * `error` says why.
+   * The log start offset. This field and the offset and lag fields below are undefined if the request to the partition leader failed;
+   * `error` then has the cause.
    */
   readonly logStart: bigint | undefined
-  /** One past the last record that can be read. */
+  /** The offset after the last readable record. */
   readonly highWatermark: bigint | undefined
-  /** How many records are left to read. */
+  /** The number of records left to read. */
   readonly lag: bigint | undefined
-  /** The age of the oldest record that is left to read, in milliseconds. 0: there is none. */
+  /** The age of the oldest unread record in milliseconds, or 0 if there is none. */
   readonly lagMs: number | undefined
-  /** For how many milliseconds there has been something to read while the committed offset did not move. */
+  /** How long the committed offset has not advanced while there were records to read, in milliseconds. */
   readonly noProgressMs: number | undefined
   readonly error: TidemarkError | undefined
 }
@@ -89,62 +89,62 @@ export interface GroupPartition extends TopicPartition {
 export interface GroupDescription {
   readonly group: string
   readonly state: GroupState
-  /** How partitions are assigned: `uniform` or `range`. Empty: the group has no members. */
+  /** The assignment strategy: `uniform` or `range`. Empty if the group has no members. */
   readonly assignor: string
-  /** Grows with every change of members and assignment. */
+  /** The group epoch. It increases whenever the members or their assignments change. */
   readonly epoch: number
   /** The id of the node that coordinates the group. */
   readonly coordinatorId: number
-  /** Since when the group has no members. 0: it has some, or never had any. */
+  /** When the last member left. 0 if the group has members or never had any. */
   readonly emptySinceMs: number
   readonly members: readonly MemberDescription[]
   /** Partitions that are assigned to a member or have a committed offset. */
   readonly partitions: readonly GroupPartition[]
-  /** An operator has paused it. */
+  /** Whether the group is paused. */
   readonly paused: boolean
 }
 
-/** An offset that a group has committed, the text that came with it, and when it was committed. */
+/** A committed offset with its metadata and commit time. */
 export interface CommittedOffset extends PartitionPosition {
   readonly metadata: string
   readonly commitTimeMs: number
 }
 
 /**
- * Where a group is to continue:
+ * The target of an offset reset:
  *
- * - `earliest`, `latest`: at the start or the end of each partition.
- * - `at`: at the first record at or after a time, or at the end where there is none.
- * - `shift`: that many records after the committed offset, or before it when negative.
- * - `group`: where another group is.
- * - `offsets`: at these offsets.
+ * - `earliest`, `latest`: the start or the end of each partition.
+ * - `at`: the first record at or after this time, or the end of the partition if there is none.
+ * - `shift`: this many records after the committed offset, or before it if negative.
+ * - `group`: the committed offsets of another group.
+ * - `offsets`: explicit offsets.
  */
 export type ResetTarget =
   | 'earliest'
   | 'latest'
   | { readonly at: Time }
-  /** Counted from what is committed when the call begins. */
+  /** Relative to the offsets that are committed when the call starts. */
   | { readonly shift: number }
   | { readonly group: string }
   | { readonly offsets: readonly PartitionPosition[] }
 
-/** Which offsets of a group to set, and whether to do it. */
+/** The options of `resetOffsets`. */
 export interface ResetOptions {
-  /** Only returns what would change. Default false. */
+  /** Returns the new offsets without applying them. Default false. */
   readonly dryRun?: boolean
-  /** Whole topics, or some of their partitions. Default: all partitions that are assigned to a member or have a committed offset. */
+  /** The topics or partitions to reset. Default: all partitions that are assigned to a member or have a committed offset. */
   readonly topics?: readonly { readonly topic: string; readonly partitions?: readonly number[] }[]
   readonly signal?: AbortSignal
 }
 
-/** The new offset of one partition. With `dryRun` it is what the offset would be. */
+/** The new offset of one partition. With `dryRun`, the offset that would be set. */
 export interface ResetResult extends PartitionPosition {
-  /** Why this partition was not reset. The other partitions were. */
+  /** Why this partition was not reset. An error here does not affect the other partitions. */
   readonly error: TidemarkError | undefined
-  /** The offset that was committed before. Undefined: there was none. */
+  /** The previous committed offset. Undefined if there was none. */
   readonly previous: bigint | undefined
-  /** True when the target lay outside the log. `offset` is then the start or the end of the log. */
+  /** True if the target was outside the log. `offset` is then the start or the end of the log. */
   readonly isClamped: boolean
-  /** The member that reads the partition, and starts again at the new offset. Empty: none does. */
+  /** The member that owns the partition and restarts at the new offset. Empty if the partition is unassigned. */
   readonly memberId: string
 }

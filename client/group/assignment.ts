@@ -1,9 +1,9 @@
 /**
- * The partitions that are assigned to a member, each until it is released.
+ * Tracks a member's partitions from assignment to release.
  *
- * A partition is read from the offset that the group has committed. When it is revoked, it is released once no work on it is in hand and
- * all finished work is committed, or when that takes too long. A partition that returns to the member waits for the work that is still in
- * hand from before: a record is never in hand twice.
+ * Reading starts at the group's committed offset. A revoked partition is released when it has no work in flight and all finished work is
+ * committed, or shortly before the rebalance timeout. If a partition is assigned to the member again, it waits for the work from the
+ * previous assignment, so the same record is never in flight twice.
  */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
@@ -13,30 +13,30 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { Reader } from '../consumer/reader.ts'
 import type { GroupCalls } from '../group-calls.ts'
-import { atMost, backoffMs, pause, untilAborted } from '../../protocol/retry.ts'
+import { waitAtMost, backoffMs, sleep, untilAborted } from '../../protocol/retry.ts'
 import { type Commits, isFencing } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
 import type { GroupSettings } from './settings.ts'
 import { type StartingPoint, startingPoints } from './starting-points.ts'
 import type { AssignedPartition } from './types.ts'
-import { type Piece, Watermark } from './watermark.ts'
+import { type WorkRange, Watermark } from './watermark.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 
 /**
- * Shares of the rebalance timeout. After the first, the signal of work in hand aborts. After the second, the partition is released whatever
- * is in hand.
+ * Fractions of the rebalance timeout. At the first, the signal of in-flight work aborts. At the second, the partition is released even if
+ * work is still in flight.
  */
-const ABORT_SHARE = 0.8
-const DROP_SHARE = 0.9
+const ABORT_FRACTION = 0.8
+const RELEASE_FRACTION = 0.9
 
 /**
- * How long partitions look up their starting offsets together, with few requests. After that each does alone, so that one without a leader
- * blocks no others.
+ * The timeout for looking up the start offsets of several partitions in shared requests. After it, each partition is looked up separately,
+ * so that one without a leader does not block the others.
  */
-const TOGETHER_MS = 2000
+const SHARED_LOOKUP_TIMEOUT_MS = 2000
 
-/** The topic was deleted, and perhaps created again: the coordinator will take the partition away. */
-const GONE: ReadonlySet<ErrorCode> = new Set(['UNKNOWN_TOPIC', 'UNKNOWN_TOPIC_ID', 'UNKNOWN_PARTITION'])
+/** The topic was deleted, and possibly re-created. The coordinator will revoke the partition. */
+const TOPIC_DELETED_CODES: ReadonlySet<ErrorCode> = new Set(['UNKNOWN_TOPIC', 'UNKNOWN_TOPIC_ID', 'UNKNOWN_PARTITION'])
 
 /** `<topic id in URL-safe base64>/<partition>`. */
 export type PartitionKey = string
@@ -47,17 +47,17 @@ export interface MemberPartition {
   readonly topic: string
   readonly topicId: Buffer
   readonly partition: number
-  /** The member epoch in which it was assigned. */
+  /** The member epoch in which the partition was assigned. */
   readonly epoch: number
 }
 
-/** Records of a partition that the application gets together. */
-export interface Work extends Piece {
-  readonly assigned: Assigned
-  /** Seeks in the partition before this work was planned. */
+/** A message or batch that is delivered to the application as one unit. */
+export interface Work extends WorkRange {
+  readonly assigned: PartitionState
+  /** The partition's seek count when this work was planned. */
   readonly seekCount: number
-  /** When it began, monotonic. Undefined: it has not yet. */
-  beganMs: number | undefined
+  /** Monotonic start time. Undefined until the work starts. */
+  startedMs: number | undefined
 }
 
 export interface AssignmentParts<K, V> {
@@ -70,165 +70,168 @@ export interface AssignmentParts<K, V> {
   readonly memberId: string
   /** Aborted when the member leaves. */
   readonly leaving: AbortSignal
-  /** Whether the partition was added to its topic while the member ran. */
-  readonly isNew: (assigned: Assigned) => boolean
+  /** Whether the partition was added to its topic after the member started. */
+  readonly isNew: (assigned: PartitionState) => boolean
   /** Whether the member could not see the topic when it started: the topic was created, or access was granted, later. */
-  readonly isNewTopic: (assigned: Assigned) => boolean
-  /** Accepts errors after which starting a partition is retried although their code is not retriable. */
+  readonly isNewTopic: (assigned: PartitionState) => boolean
+  /** Returns true for errors after which starting a partition is retried, although their code is not retriable. */
   readonly isTransient: (error: TidemarkError) => boolean
   readonly isPaused: () => boolean
   /** Commits the finished work of a partition that is about to be released. Never rejects. */
-  readonly lastCommit: (assigned: Assigned) => Promise<void>
-  readonly released: (assigned: Assigned) => void
+  readonly lastCommit: (assigned: PartitionState) => Promise<void>
+  readonly released: (assigned: PartitionState) => void
   readonly failed: (error: unknown) => void
 }
 
 export class Assignment<K, V> {
   readonly #parts: AssignmentParts<K, V>
-  readonly #partitions = new Map<PartitionKey, Assigned>()
-  readonly #byFetch = new Map<PartitionFetch, Assigned>()
-  /** No longer assigned, but with work still in hand. */
-  readonly #leftovers = new Map<PartitionKey, Assigned>()
+  readonly #partitions = new Map<PartitionKey, PartitionState>()
+  readonly #byFetch = new Map<PartitionFetch, PartitionState>()
+  /** Partitions that are no longer assigned but still have work in flight. */
+  readonly #draining = new Map<PartitionKey, PartitionState>()
 
   constructor(parts: AssignmentParts<K, V>) {
     this.#parts = parts
   }
 
-  get all(): Iterable<Assigned> {
+  get all(): Iterable<PartitionState> {
     return this.#partitions.values()
   }
 
   /** Undefined when the partition is no longer assigned. */
-  of(fetch: PartitionFetch): Assigned | undefined {
+  of(fetch: PartitionFetch): PartitionState | undefined {
     return this.#byFetch.get(fetch)
   }
 
-  /** A partition that is read, or is being revoked. Throws `UNKNOWN_PARTITION`. */
-  find({ topic, partition }: TopicPartition): Assigned {
+  /** Finds a partition that is being read or released. Throws `UNKNOWN_PARTITION`. */
+  find({ topic, partition }: TopicPartition): PartitionState {
     const found = this.#partitions.values().find((one) => one.topic === topic && one.partition === partition && one.state !== 'starting')
-    if (found === undefined) throw new TidemarkError('UNKNOWN_PARTITION', `${topic}-${partition} is not this member's`)
+    if (found === undefined) throw new TidemarkError('UNKNOWN_PARTITION', `${topic}-${partition} is not assigned to this member`)
     return found
   }
 
-  /** A partition that was read and is being revoked. */
-  releasing({ topic, partition }: TopicPartition): Assigned | undefined {
+  /** Finds a revoked partition that has been read from and is not released yet. */
+  releasing({ topic, partition }: TopicPartition): PartitionState | undefined {
     return this.#partitions
       .values()
       .find((one) => one.topic === topic && one.partition === partition && one.state === 'releasing' && one.fetch !== undefined)
   }
 
   add(partitions: readonly MemberPartition[]): void {
-    const free: Assigned[] = []
+    const free: PartitionState[] = []
     for (const partition of partitions) {
-      const assigned = new Assigned(partition)
+      const assigned = new PartitionState(partition)
       this.#partitions.set(partition.key, assigned)
-      const leftover = this.#leftovers.get(partition.key)
-      if (leftover === undefined) free.push(assigned)
-      else void leftover.handsEmpty().then(() => this.#start([assigned]))
+      const draining = this.#draining.get(partition.key)
+      if (draining === undefined) free.push(assigned)
+      else void draining.drained().then(() => this.#start([assigned]))
     }
     void this.#start(free)
   }
 
-  /** These partitions go to other members: releases each as soon as its work allows. */
+  /** Stops reading these partitions, and releases each one when its in-flight work is done. */
   revoke(keys: readonly PartitionKey[]): void {
-    const going = this.#named(keys)
-    const read = going.filter(({ state }) => state === 'reading')
-    for (const assigned of going) {
+    const revoked = this.#byKeys(keys)
+    const read = revoked.filter(({ state }) => state === 'reading')
+    for (const assigned of revoked) {
       assigned.state = 'releasing'
       if (assigned.fetch !== undefined) this.#parts.reader.remove(assigned.fetch)
     }
-    const told = read.length === 0 ? Promise.resolve() : this.#parts.emitter.emit('revoked', { partitions: read.map(({ place }) => place) })
-    told.catch((error: unknown) => this.#parts.failed(error))
-    for (const assigned of going) void this.#release(assigned, told)
+    const listenersDone =
+      read.length === 0 ? Promise.resolve() : this.#parts.emitter.emit('revoked', { partitions: read.map(({ publicView }) => publicView) })
+    listenersDone.catch((error: unknown) => this.#parts.failed(error))
+    for (const assigned of revoked) void this.#release(assigned, listenersDone)
   }
 
-  /** These partitions are gone already: work in hand does not count any more. */
+  /** Drops partitions that the member no longer owns. Their in-flight work is aborted and will not be committed. */
   lose(keys: readonly PartitionKey[], error: TidemarkError): void {
-    const gone = this.#named(keys)
-    for (const assigned of gone) {
+    const lost = this.#byKeys(keys)
+    for (const assigned of lost) {
       assigned.abort(error)
-      this.#forget(assigned)
+      this.#remove(assigned)
     }
-    const partitions = gone.map(({ place }) => place)
-    if (gone.length > 0) this.#parts.emitter.emit('lost', { partitions, error }).catch((caught: unknown) => this.#parts.failed(caught))
+    const partitions = lost.map(({ publicView }) => publicView)
+    if (lost.length > 0) this.#parts.emitter.emit('lost', { partitions, error }).catch((caught: unknown) => this.#parts.failed(caught))
   }
 
-  unreadable(fetch: PartitionFetch, error: TidemarkError): void {
-    // If the coordinator does not take the partition away, the watchdog reports that it stands still.
+  onFetchError(fetch: PartitionFetch, error: TidemarkError): void {
+    // If the coordinator does not revoke the partition, the watchdog reports a stall.
     fetch.failureCount++
     fetch.isWaiting = true
-    if (GONE.has(error.code)) return
+    if (TOPIC_DELETED_CODES.has(error.code)) return
     this.#parts.failed(new TidemarkError(error.code, `${fetch.topic}-${fetch.partition}: ${error.message}`, { cause: error }))
   }
 
   /**
-   * Reading jumps to `offset`, because the position was deleted. The offset is committed first: another member must not jump again, over
-   * records written in the meantime. Work in hand may stay uncommitted, because its records are deleted. After a seek beyond the end of the
-   * log, or back behind the committed offset, nothing is committed.
+   * Handles a reset of an out-of-range position to `offset`. The new offset is committed first. Otherwise the next owner would reset again,
+   * and skip the records written in the meantime. In-flight work may stay uncommitted, because its records are deleted. Nothing is
+   * committed if the position came from a seek past the log end or below the committed offset.
    */
   async jump(fetch: PartitionFetch, offset: number): Promise<void> {
     const assigned = this.of(fetch)
     assigned?.jump(offset)
     if (assigned === undefined || fetch.fetchOffset > offset || fetch.fetchOffset < assigned.committed) return
-    await this.#parts.commits.insist(assigned, { offset, leaderEpoch: -1, metadata: '', mayGoBack: false })
+    await this.#parts.commits.requestUntilCommitted(assigned, { offset, leaderEpoch: -1, metadata: '', mayGoBack: false })
   }
 
-  /** The first partition that could not start for too long, as an error. */
+  /** Returns a `STALLED` error for the first partition that has not started within `stallTimeout`. */
   stalled(): TidemarkError | undefined {
     const { client, settings } = this.#parts
     const beforeMs = client.runtime.clock.monotonic() - settings.stallTimeoutMs
-    for (const { state, startingSinceMs, obstacle, topic, partition } of this.all) {
+    for (const { state, startingSinceMs, startError, topic, partition } of this.all) {
       if (state !== 'starting' || startingSinceMs === undefined || startingSinceMs >= beforeMs) continue
       const limit = formatDuration(settings.stallTimeoutMs)
-      const why = obstacle?.message ?? 'no answer from `offsets.load` or the nodes'
-      return new TidemarkError('STALLED', `${topic}-${partition} could not be begun for more than ${limit}: ${why}`, { cause: obstacle })
+      const why = startError?.message ?? 'no response from `offsets.load` or the cluster'
+      return new TidemarkError('STALLED', `could not start reading ${topic}-${partition} for more than ${limit}: ${why}`, {
+        cause: startError,
+      })
     }
     return undefined
   }
 
-  /** Resolves when no work is in hand. */
-  async handsEmpty(): Promise<void> {
-    await Promise.all([...this.#partitions.values(), ...this.#leftovers.values()].map((assigned) => assigned.handsEmpty()))
+  /** Resolves when no work is in flight. */
+  async drained(): Promise<void> {
+    await Promise.all([...this.#partitions.values(), ...this.#draining.values()].map((assigned) => assigned.drained()))
   }
 
-  /** Aborts the signal of all work in hand. */
+  /** Aborts the signal of all in-flight work. */
   abortAll(reason: TidemarkError): void {
-    for (const assigned of [...this.#partitions.values(), ...this.#leftovers.values()]) assigned.abort(reason)
+    for (const assigned of [...this.#partitions.values(), ...this.#draining.values()]) assigned.abort(reason)
   }
 
   /** Drops all partitions. */
   clear(): void {
-    for (const assigned of [...this.#partitions.values()]) this.#forget(assigned)
+    for (const assigned of [...this.#partitions.values()]) this.#remove(assigned)
   }
 
-  async #start(partitions: readonly Assigned[]): Promise<void> {
+  async #start(partitions: readonly PartitionState[]): Promise<void> {
     const { client, calls, leaving, failed } = this.#parts
     for (let attempt = 1; ; attempt++) {
       const live = partitions.filter(({ state }) => state === 'starting')
       if (live.length === 0 || leaving.aborted) return
       for (const assigned of live) assigned.startingSinceMs ??= client.runtime.clock.monotonic()
       const late = new AbortController()
-      const timer = live.length === 1 ? undefined : client.runtime.timers.after(TOGETHER_MS, () => late.abort())
+      const timer = live.length === 1 ? undefined : client.runtime.timers.after(SHARED_LOOKUP_TIMEOUT_MS, () => late.abort())
       try {
         const points = await withAnySignal([leaving, late.signal], (signal) =>
           untilAborted(startingPoints(live, { ...this.#parts, signal }), signal),
         )
         timer?.cancel()
-        await this.#pin(live, points)
-        this.#read(live, points)
+        await this.#commitStartOffsets(live, points)
+        this.#startReading(live, points)
         return
       } catch (caught) {
         timer?.cancel()
         const error = late.signal.aborted ? new TidemarkError('REQUEST_TIMED_OUT') : TidemarkError.from(caught)
         if (leaving.aborted) return
-        // Either this member or the node that was asked is behind. If it is the node, another one coordinates the group.
+        // Either this member or the responding node is out of date. Look up the coordinator again in case it has moved.
         if (isFencing(error)) calls.forget()
-        else if (!error.retriable && !GONE.has(error.code) && !this.#parts.isTransient(error)) {
+        else if (!error.retriable && !TOPIC_DELETED_CODES.has(error.code) && !this.#parts.isTransient(error)) {
           failed(caught)
           return
         }
-        for (const assigned of live) assigned.obstacle = error
-        await pause(backoffMs(attempt, client.runtime.random, error.retryAfterMs), client.runtime.timers, leaving).catch(() => {})
+        for (const assigned of live) assigned.startError = error
+        await sleep(backoffMs(attempt, client.runtime.random, error.retryAfterMs), client.runtime.timers, leaving).catch(() => {})
         if (live.length === 1 || (isFencing(error) && attempt === 1)) continue
         for (const assigned of live) void this.#start([assigned])
         return
@@ -236,21 +239,21 @@ export class Assignment<K, V> {
     }
   }
 
-  /** Commits the offset at which a group begins before reading from it: the next member must not begin elsewhere. */
-  async #pin(partitions: readonly Assigned[], points: readonly StartingPoint[]): Promise<void> {
-    const pinned = partitions.map(async (assigned, index) => {
+  /** Commits the start offset of partitions that have no committed offset, so that a later owner does not resolve `start` differently. */
+  async #commitStartOffsets(partitions: readonly PartitionState[], points: readonly StartingPoint[]): Promise<void> {
+    const commits = partitions.map(async (assigned, index) => {
       const { offset, committed } = points[index] as StartingPoint
       assigned.committed = committed ?? -1
       assigned.requested = assigned.committed
       if (committed !== undefined || assigned.state !== 'starting') return
       await this.#parts.commits.request(assigned, { offset, leaderEpoch: -1, metadata: '', mayGoBack: false })
     })
-    await Promise.all(pinned)
+    await Promise.all(commits)
   }
 
-  #read(partitions: readonly Assigned[], points: readonly StartingPoint[]): void {
+  #startReading(partitions: readonly PartitionState[], points: readonly StartingPoint[]): void {
     const { client, reader, emitter, isPaused, failed } = this.#parts
-    const begun = partitions.flatMap((assigned, index) => {
+    const started = partitions.flatMap((assigned, index) => {
       if (assigned.state !== 'starting') return []
       const { offset } = points[index] as StartingPoint
       const fetch = new PartitionFetch(assigned.topic, assigned.partition, offset, client.runtime.clock.monotonic())
@@ -262,41 +265,44 @@ export class Assignment<K, V> {
       assigned.state = 'reading'
       this.#byFetch.set(fetch, assigned)
       reader.add(fetch)
-      return [{ ...assigned.place, offset: BigInt(offset) }]
+      return [{ ...assigned.publicView, offset: BigInt(offset) }]
     })
-    if (begun.length > 0) emitter.emit('assigned', { partitions: begun }).catch(failed)
+    if (started.length > 0) emitter.emit('assigned', { partitions: started }).catch(failed)
   }
 
-  async #release(assigned: Assigned, told: Promise<void>): Promise<void> {
+  async #release(assigned: PartitionState, listenersDone: Promise<void>): Promise<void> {
     const { lastCommit, released } = this.#parts
     await this.#withinTimeout(assigned, async () => {
-      await Promise.allSettled([assigned.handsEmpty(), told])
+      await Promise.allSettled([assigned.drained(), listenersDone])
       await lastCommit(assigned)
     })
     if (assigned.state === 'over') return
-    this.#forget(assigned)
+    this.#remove(assigned)
     released(assigned)
   }
 
   /**
-   * The coordinator removes a member that does not release a partition in time. So the member gives up work on that partition before it
-   * would lose all.
+   * The coordinator removes a member that exceeds the rebalance timeout. Abandoning the work on one partition before that keeps the
+   * member's other partitions.
    */
-  async #withinTimeout(assigned: Assigned, work: () => Promise<void>): Promise<void> {
+  async #withinTimeout(assigned: PartitionState, work: () => Promise<void>): Promise<void> {
     const { client, settings } = this.#parts
     const { timers } = client.runtime
-    const late = new TidemarkError('STALE_MEMBER_EPOCH', `${assigned.topic}-${assigned.partition} has to go to another member`)
-    const aborts = timers.after(settings.rebalanceTimeoutMs * ABORT_SHARE, () => assigned.abort(late))
-    await atMost(timers, settings.rebalanceTimeoutMs * DROP_SHARE, work())
+    const late = new TidemarkError(
+      'STALE_MEMBER_EPOCH',
+      `${assigned.topic}-${assigned.partition} was revoked and is being assigned to another member`,
+    )
+    const aborts = timers.after(settings.rebalanceTimeoutMs * ABORT_FRACTION, () => assigned.abort(late))
+    await waitAtMost(timers, settings.rebalanceTimeoutMs * RELEASE_FRACTION, work())
     aborts.cancel()
     assigned.abort(late)
   }
 
-  #named(keys: readonly PartitionKey[]): Assigned[] {
+  #byKeys(keys: readonly PartitionKey[]): PartitionState[] {
     return keys.flatMap((key) => this.#partitions.get(key) ?? [])
   }
 
-  #forget(assigned: Assigned): void {
+  #remove(assigned: PartitionState): void {
     const { key, fetch } = assigned
     assigned.state = 'over'
     if (this.#partitions.get(key) === assigned) this.#partitions.delete(key)
@@ -304,48 +310,54 @@ export class Assignment<K, V> {
       this.#parts.reader.remove(fetch)
       this.#byFetch.delete(fetch)
     }
-    if (!assigned.isInHand) return
-    this.#leftovers.set(key, assigned)
-    void assigned.handsEmpty().then(() => {
-      if (this.#leftovers.get(key) === assigned) this.#leftovers.delete(key)
+    if (!assigned.hasWorkInFlight) return
+    this.#draining.set(key, assigned)
+    void assigned.drained().then(() => {
+      if (this.#draining.get(key) === assigned) this.#draining.delete(key)
     })
   }
 }
 
-/** A partition from when it is assigned to this member until nothing of it is in hand any more. */
-export class Assigned implements MemberPartition {
+/** The state of one partition, from its assignment until its last in-flight work ends. */
+export class PartitionState implements MemberPartition {
   readonly key: PartitionKey
   readonly topic: string
   readonly topicId: Buffer
   readonly partition: number
   readonly epoch: number
-  /** `starting`: its offset is being looked up. `releasing`: no new work begins, commits still count. `over`: commits are refused. */
+  /**
+   * `starting`: the start offset is being looked up. `releasing`: revoked; no new work starts, but commits are accepted. `over`: commits
+   * are rejected.
+   */
   state: 'starting' | 'reading' | 'releasing' | 'over' = 'starting'
   fetch: PartitionFetch | undefined
-  /** Since when its starting offset is being looked up, monotonic, and why that failed last. */
+  /** When the lookup of the start offset began (monotonic), and its last error. */
   startingSinceMs: number | undefined
-  obstacle: TidemarkError | undefined
-  /** At -1 before reading begins: there is nothing to commit. */
+  startError: TidemarkError | undefined
+  /** At -1 until reading starts, so that nothing is committed. */
   watermark: Watermark = new Watermark(-1)
-  /** How far the application said that it is done, where it commits itself. Nothing behind that is committed. */
-  mark = -1
-  /** The offset that was last asked to be committed, and the one that is known to be. */
+  /** With manual commits: the offset up to which the application has committed. Higher offsets are not sent. */
+  manualOffset = -1
+  /** The offset of the latest commit request, and the offset that the coordinator has confirmed. */
   requested = -1
   committed = -1
-  /** How far work was done when the application committed an earlier offset. That earlier offset stands until more is done. */
-  overruled = -1
-  /** The value of `overruled` that belongs to `committed`. */
-  #committedOverruled = -1
-  /** Seeks so far, and the offset of the last one. */
+  /**
+   * The watermark when the application explicitly committed a lower offset, or -1. Automatic commits are suppressed until the watermark
+   * passes it.
+   */
+  rewoundFrom = -1
+  /** The value of `rewoundFrom` for the confirmed commit. Restored when a later commit fails. */
+  #committedRewoundFrom = -1
+  /** The number of seeks, and the target of the last one. */
   #seekCount = 0
-  #soughtOffset = -1
-  /** The end of the furthest work that is finished, whatever is unfinished before it. */
+  #seekTarget = -1
+  /** The highest end offset of finished work, even if earlier work is unfinished. */
   #doneOffset = -1
-  /** The committed offset when the watchdog last found it in order, and when that was, monotonic. */
-  inOrder: { readonly committed: number; readonly atMs: number } = { committed: -1, atMs: 0 }
+  /** The committed offset and the monotonic time of the last watchdog check that found no stalled commit. */
+  lastHealthy: { readonly committed: number; readonly atMs: number } = { committed: -1, atMs: 0 }
   readonly #abort = new AbortController()
-  #inHandCount = 0
-  #handsEmpty: Deferred<void> | undefined
+  #inFlightCount = 0
+  #drained: Deferred<void> | undefined
 
   constructor({ key, topic, topicId, partition, epoch }: MemberPartition) {
     this.key = key
@@ -355,12 +367,12 @@ export class Assigned implements MemberPartition {
     this.epoch = epoch
   }
 
-  /** Aborts when the results of work in hand do not count any more. */
+  /** Aborts when in-flight work can no longer be committed. */
   get signal(): AbortSignal {
     return this.#abort.signal
   }
 
-  get place(): AssignedPartition {
+  get publicView(): AssignedPartition {
     return { topic: this.topic, partition: this.partition, epoch: this.epoch }
   }
 
@@ -368,70 +380,68 @@ export class Assigned implements MemberPartition {
     this.#abort.abort(reason)
   }
 
-  /** Reading begins at `offset`. */
   startAt(offset: number): void {
     this.watermark = new Watermark(offset)
   }
 
-  /** The application continues from `offset`. */
+  /** Records a seek by the application. */
   seek(offset: number): void {
     this.watermark.seek(offset)
     this.#seekCount++
-    this.#soughtOffset = offset
+    this.#seekTarget = offset
     this.#doneOffset = -1
-    // Skipping records does not say that they are done.
-    this.mark = Math.min(this.mark, offset)
-    this.overruled = -1
-    this.#committedOverruled = -1
+    // A backward seek lowers the manual commit offset. A forward seek does not raise it: skipped records are not committed by themselves.
+    this.manualOffset = Math.min(this.manualOffset, offset)
+    this.rewoundFrom = -1
+    this.#committedRewoundFrom = -1
   }
 
-  /** Reading continues from `offset`, because the log does not have the offset where it was. */
+  /** Records that an out-of-range position was reset to `offset`. */
   jump(offset: number): void {
-    if (this.#soughtOffset > offset) this.seek(offset)
+    if (this.#seekTarget > offset) this.seek(offset)
   }
 
-  /** Whether the application has seeked since this work was planned. */
-  hasMovedSince({ seekCount }: Work): boolean {
+  hasSeekedSince({ seekCount }: Work): boolean {
     return seekCount !== this.#seekCount
   }
 
-  /** Whether the application has gone back since, to before the end of this work: its records come again. */
+  /** Whether a later seek went back before the end of this work, so that its records will be redelivered. */
   isSuperseded(work: Work): boolean {
-    return this.hasMovedSince(work) && work.nextOffset > this.#soughtOffset
+    return this.hasSeekedSince(work) && work.nextOffset > this.#seekTarget
   }
 
-  /** The application asks for an offset of its choice to be committed. */
-  overrule(offset: number): void {
+  /** Records a commit of an explicit offset, which may be below the watermark. */
+  requestExplicit(offset: number): void {
     const { low } = this.watermark
     this.requested = offset
-    this.overruled = offset < low ? low : -1
+    this.rewoundFrom = offset < low ? low : -1
   }
 
-  /** The offset is committed. `overruled`: its value when that was asked for. */
-  accepted(offset: number, mayGoBack: boolean, overruled: number): void {
+  /** `rewoundFrom` is the value that this field had when the commit was requested. */
+  onCommitSuccess(offset: number, mayGoBack: boolean, rewoundFrom: number): void {
     this.committed = mayGoBack ? offset : Math.max(this.committed, offset)
-    this.#committedOverruled = overruled
+    this.#committedRewoundFrom = rewoundFrom
   }
 
-  /** The commit failed: what was committed before it stands. */
-  refused(): void {
+  /** Rolls back to the last confirmed commit. */
+  onCommitFailure(): void {
     this.requested = this.committed
-    this.overruled = this.#committedOverruled
+    this.rewoundFrom = this.#committedRewoundFrom
   }
 
-  /** The offset to commit without being asked; -1: none. */
-  due(isManual: boolean): number {
+  /** The offset for the next automatic commit, or -1 if there is none. */
+  offsetToCommit(isManual: boolean): number {
     const { low } = this.watermark
-    const offset = isManual ? Math.min(this.mark, low) : low
-    // After a seek beyond the end of the log no member could begin there.
-    if (offset === this.#soughtOffset && offset > (this.fetch?.highWatermark ?? offset)) return -1
-    return offset > this.overruled ? offset : -1
+    const offset = isManual ? Math.min(this.manualOffset, low) : low
+    // Do not commit a seek target past the log end: no member could start there.
+    if (offset === this.#seekTarget && offset > (this.fetch?.highWatermark ?? offset)) return -1
+    return offset > this.rewoundFrom ? offset : -1
   }
 
-  /** The application does not get this work. It counts as committed by the application if everything before it is. */
-  passOver(work: Work): void {
+  /** Skips work that is not delivered to the application. With manual commits, it counts as committed if all earlier work is. */
+  skip(work: Work): void {
     const { first, low } = this.watermark
-    if (first === work && Math.max(this.mark, this.committed) >= low) this.mark = work.nextOffset
+    if (first === work && Math.max(this.manualOffset, this.committed) >= low) this.manualOffset = work.nextOffset
   }
 
   finish(work: Work): void {
@@ -439,11 +449,11 @@ export class Assigned implements MemberPartition {
     if (!this.isSuperseded(work)) this.#doneOffset = Math.max(this.#doneOffset, work.nextOffset)
   }
 
-  /** Whether finished work is not committed although no unfinished work before it explains that. */
-  get isOwed(): boolean {
+  /** Whether finished work is uncommitted although no earlier unfinished work blocks the commit. */
+  get isCommitDue(): boolean {
     const { first } = this.watermark
-    const isExplained = first !== undefined && first.state !== 'over'
-    return this.#doneOffset > Math.max(this.committed, this.overruled) && !isExplained
+    const isBlocked = first !== undefined && first.state !== 'over'
+    return this.#doneOffset > Math.max(this.committed, this.rewoundFrom) && !isBlocked
   }
 
   plan(nextOffset: number, leaderEpoch: number): Work {
@@ -454,30 +464,30 @@ export class Assigned implements MemberPartition {
       leaderEpoch,
       isFinished: false,
       state: 'planned',
-      beganMs: undefined,
+      startedMs: undefined,
     }
     this.watermark.add(work)
     return work
   }
 
-  took(): void {
-    this.#inHandCount++
+  onWorkStart(): void {
+    this.#inFlightCount++
   }
 
-  putDown(): void {
-    if (--this.#inHandCount > 0) return
-    this.#handsEmpty?.resolve()
-    this.#handsEmpty = undefined
+  onWorkEnd(): void {
+    if (--this.#inFlightCount > 0) return
+    this.#drained?.resolve()
+    this.#drained = undefined
   }
 
-  get isInHand(): boolean {
-    return this.#inHandCount > 0
+  get hasWorkInFlight(): boolean {
+    return this.#inFlightCount > 0
   }
 
-  /** Resolves when no work on it is in hand. */
-  handsEmpty(): Promise<void> {
-    if (this.#inHandCount === 0) return Promise.resolve()
-    this.#handsEmpty ??= createDeferred<void>()
-    return this.#handsEmpty.promise
+  /** Resolves when the partition has no work in flight. */
+  drained(): Promise<void> {
+    if (this.#inFlightCount === 0) return Promise.resolve()
+    this.#drained ??= createDeferred<void>()
+    return this.#drained.promise
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Commits offsets at the coordinator. One request is under way at a time, and all commits that are asked for in the meantime share the next
- * one: an application may commit after every record. Repeating a commit changes nothing, so a request may be sent again.
+ * Sends offset commits to the coordinator. One request is in flight at a time, and commits made in the meantime are coalesced into the next
+ * one, so an application can afford to commit after every record. Commits are idempotent, so requests can be retried.
  */
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { CommitOffsetsRequest } from '../../protocol/gen/tidemark/v1/groups.ts'
@@ -8,11 +8,11 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { Attempts } from '../admin/changes.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { PARTITIONS_PER_REQUEST_MAX } from '../transport/transport.ts'
-import { backoffMs, pause, type RetryRuntime } from '../../protocol/retry.ts'
-import type { Assigned } from './assignment.ts'
+import { backoffMs, sleep, type RetryRuntime } from '../../protocol/retry.ts'
+import type { PartitionState } from './assignment.ts'
 
-/** Errors which say that the coordinator knows something that the member does not. */
-const FENCED: ReadonlySet<ErrorCode> = new Set([
+/** Errors that mean that the member's view of its assignment is out of date. */
+const FENCING_CODES: ReadonlySet<ErrorCode> = new Set([
   'STALE_MEMBER_EPOCH',
   'UNKNOWN_MEMBER_ID',
   'FENCED_INSTANCE_ID',
@@ -20,18 +20,18 @@ const FENCED: ReadonlySet<ErrorCode> = new Set([
   'UNKNOWN_TOPIC',
 ])
 
-export interface CommitWish {
+export interface OffsetCommit {
   readonly offset: number
-  /** -1: not known. */
+  /** -1 if unknown. */
   readonly leaderEpoch: number
   readonly metadata: string
   /** Whether the offset may be lower than the committed one. */
   readonly mayGoBack: boolean
 }
 
-interface Wanted extends CommitWish {
-  readonly assigned: Assigned
-  /** `Assigned.overruled` when the commit was asked for. */
+interface PendingCommit extends OffsetCommit {
+  readonly assigned: PartitionState
+  /** `PartitionState.rewoundFrom` when the commit was requested. */
   readonly overruled: number
   readonly done: Deferred<void>
 }
@@ -41,19 +41,19 @@ export interface CommitsParts {
   readonly runtime: RetryRuntime
   readonly memberId: string
   readonly instanceId: string
-  /** A commit was refused because the coordinator has news for the member. */
+  /** Called when a commit fails because the member's assignment is out of date. */
   readonly fenced: () => void
-  /** Accepts errors that mean that the coordinator revokes the partition. They are reported as `STALE_MEMBER_EPOCH`. */
+  /** Returns true for errors that mean that the coordinator is about to revoke the partition. They are reported as `STALE_MEMBER_EPOCH`. */
   readonly isRevocation: (error: TidemarkError) => boolean
 }
 
 export class Commits {
   readonly #parts: CommitsParts
-  readonly #wanted = new Map<Assigned, Wanted>()
-  /** What the request under way carries. */
-  #sent: readonly Wanted[] = []
+  readonly #queued = new Map<PartitionState, PendingCommit>()
+  /** The commits of the request in flight. */
+  #inFlight: readonly PendingCommit[] = []
   #isSending = false
-  /** Since when no commit got through, monotonic. Undefined: the last one did, or nothing is to be committed. */
+  /** When commit requests started failing (monotonic). Undefined if the last one succeeded or there is nothing to commit. */
   failingSinceMs: number | undefined
 
   constructor(parts: CommitsParts) {
@@ -61,52 +61,52 @@ export class Commits {
   }
 
   /**
-   * Resolves when the offset is committed. Rejects with `STALE_MEMBER_EPOCH` when the partition is not the member's, and with what the
-   * coordinator refuses.
+   * Resolves when the offset is committed. Rejects with `STALE_MEMBER_EPOCH` if the member no longer owns the partition, or with the
+   * coordinator's error.
    */
-  request(assigned: Assigned, wish: CommitWish): Promise<void> {
-    if (assigned.state === 'over') return Promise.reject(refusal(assigned))
-    const present = this.#wanted.get(assigned)
-    if (wish.mayGoBack) assigned.overrule(wish.offset)
-    else assigned.requested = Math.max(assigned.requested, wish.offset)
-    if (present !== undefined && wish.offset < present.offset && !wish.mayGoBack) return present.done.promise
-    const done = present?.done ?? createDeferred<void>()
-    if (present === undefined) done.promise.catch(() => {})
-    const mayGoBack = wish.mayGoBack || (present?.mayGoBack ?? false)
-    this.#wanted.set(assigned, { ...wish, mayGoBack, assigned, overruled: assigned.overruled, done })
+  request(assigned: PartitionState, commit: OffsetCommit): Promise<void> {
+    if (assigned.state === 'over') return Promise.reject(notAssignedError(assigned))
+    const queued = this.#queued.get(assigned)
+    if (commit.mayGoBack) assigned.requestExplicit(commit.offset)
+    else assigned.requested = Math.max(assigned.requested, commit.offset)
+    if (queued !== undefined && commit.offset < queued.offset && !commit.mayGoBack) return queued.done.promise
+    const done = queued?.done ?? createDeferred<void>()
+    if (queued === undefined) done.promise.catch(() => {})
+    const mayGoBack = commit.mayGoBack || (queued?.mayGoBack ?? false)
+    this.#queued.set(assigned, { ...commit, mayGoBack, assigned, overruled: assigned.rewoundFrom, done })
     if (!this.#isSending) void this.#send()
     return done.promise
   }
 
-  /**
-   * Retries until the offset is committed, however long that takes. Returns false when the partition is not assigned to the member any
-   * more.
-   */
-  async insist(assigned: Assigned, wish: CommitWish): Promise<boolean> {
+  /** Retries without a deadline until the offset is committed. Returns false if the member no longer owns the partition. */
+  async requestUntilCommitted(assigned: PartitionState, commit: OffsetCommit): Promise<boolean> {
     const { random, timers } = this.#parts.runtime
     for (let attempt = 1; !assigned.signal.aborted; attempt++) {
       try {
-        await this.request(assigned, wish)
+        await this.request(assigned, commit)
         return true
       } catch (caught) {
         const error = TidemarkError.from(caught)
         if (isFencing(error)) return false
         if (!error.retriable) throw error
-        await pause(backoffMs(attempt, random, error.retryAfterMs), timers, assigned.signal).catch(() => {})
+        await sleep(backoffMs(attempt, random, error.retryAfterMs), timers, assigned.signal).catch(() => {})
       }
     }
     return false
   }
 
-  /** Everything that is due has been requested. If nothing was, no commit fails any more: a failed one may have gone with its partition. */
+  /**
+   * Call after requesting all due commits. If there were none, clears `failingSinceMs`: the failed commit may belong to a released
+   * partition.
+   */
   allRequested(): void {
     if (!this.#isSending) this.failingSinceMs = undefined
   }
 
-  /** Resolves when no commit of this partition is under way. */
-  async settled(assigned: Assigned): Promise<void> {
+  /** Resolves when this partition has no queued or in-flight commit. */
+  async settled(assigned: PartitionState): Promise<void> {
     for (;;) {
-      const open = this.#sent.find((one) => one.assigned === assigned) ?? this.#wanted.get(assigned)
+      const open = this.#inFlight.find((one) => one.assigned === assigned) ?? this.#queued.get(assigned)
       if (open === undefined) return
       await open.done.promise.catch(() => {})
     }
@@ -114,49 +114,49 @@ export class Commits {
 
   async #send(): Promise<void> {
     this.#isSending = true
-    // Commits of the same turn share a request.
+    // Lets commits from the same event loop turn share a request.
     await Promise.resolve()
-    while (this.#wanted.size > 0) {
-      const mayGoBack = [...this.#wanted.values()].some((wanted) => wanted.mayGoBack)
-      const batch = [...this.#wanted.values()].filter((wanted) => wanted.mayGoBack === mayGoBack).slice(0, PARTITIONS_PER_REQUEST_MAX)
-      for (const { assigned } of batch) this.#wanted.delete(assigned)
+    while (this.#queued.size > 0) {
+      const mayGoBack = [...this.#queued.values()].some((pending) => pending.mayGoBack)
+      const batch = [...this.#queued.values()].filter((pending) => pending.mayGoBack === mayGoBack).slice(0, PARTITIONS_PER_REQUEST_MAX)
+      for (const { assigned } of batch) this.#queued.delete(assigned)
       await this.#sendBatch(batch, mayGoBack)
-      this.#sent = []
+      this.#inFlight = []
     }
     this.#isSending = false
   }
 
-  async #sendBatch(batch: readonly Wanted[], mayGoBack: boolean): Promise<void> {
+  async #sendBatch(batch: readonly PendingCommit[], mayGoBack: boolean): Promise<void> {
     const { calls, runtime, fenced } = this.#parts
-    const live = batch.filter((wanted) => wanted.assigned.state !== 'over')
-    for (const { assigned, done } of batch) if (assigned.state === 'over') done.reject(refusal(assigned))
-    this.#sent = live
+    const live = batch.filter((pending) => pending.assigned.state !== 'over')
+    for (const { assigned, done } of batch) if (assigned.state === 'over') done.reject(notAssignedError(assigned))
+    this.#inFlight = live
     if (live.length === 0) return
     const attempts = new Attempts()
     try {
       const { partitions } = await calls.call('commitOffsets', this.#requestOf(live, mayGoBack), attempts)
       this.failingSinceMs = undefined
-      for (const [index, wanted] of live.entries())
-        this.#settle(wanted, partitions[index]?.error && attempts.refusal(partitions[index].error))
+      for (const [index, pending] of live.entries())
+        this.#settle(pending, partitions[index]?.error && attempts.rejectionError(partitions[index].error))
     } catch (caught) {
       const error = TidemarkError.from(caught)
       this.failingSinceMs ??= runtime.clock.monotonic()
-      if (FENCED.has(error.code)) fenced()
+      if (FENCING_CODES.has(error.code)) fenced()
       for (const { assigned, done } of live) {
-        this.#refused(assigned)
+        this.#rollBack(assigned)
         done.reject(error)
       }
     }
   }
 
-  #requestOf(wanted: readonly Wanted[], rewind: boolean): CommitOffsetsRequest {
+  #requestOf(pending: readonly PendingCommit[], rewind: boolean): CommitOffsetsRequest {
     const { calls, memberId, instanceId } = this.#parts
     return {
       group: calls.group,
       memberId,
       instanceId,
       rewind,
-      partitions: wanted.map(({ assigned, offset, leaderEpoch, metadata }) => ({
+      partitions: pending.map(({ assigned, offset, leaderEpoch, metadata }) => ({
         topic: assigned.topic,
         topicId: assigned.topicId,
         partition: assigned.partition,
@@ -168,31 +168,31 @@ export class Commits {
     }
   }
 
-  #settle({ assigned, offset, mayGoBack, overruled, done }: Wanted, error: TidemarkError | undefined): void {
+  #settle({ assigned, offset, mayGoBack, overruled, done }: PendingCommit, error: TidemarkError | undefined): void {
     if (error === undefined) {
-      assigned.accepted(offset, mayGoBack, overruled)
+      assigned.onCommitSuccess(offset, mayGoBack, overruled)
       done.resolve()
       return
     }
-    this.#refused(assigned)
+    this.#rollBack(assigned)
     const reported = this.#parts.isRevocation(error)
       ? new TidemarkError('STALE_MEMBER_EPOCH', error.message, { outcome: 'failed', cause: error })
       : error
-    if (FENCED.has(reported.code)) this.#parts.fenced()
+    if (FENCING_CODES.has(reported.code)) this.#parts.fenced()
     done.reject(reported)
   }
 
-  /** A commit that was asked for since then is still to be sent, and stands. */
-  #refused(assigned: Assigned): void {
-    if (!this.#wanted.has(assigned)) assigned.refused()
+  /** Does not roll back if a newer commit of the partition is queued. */
+  #rollBack(assigned: PartitionState): void {
+    if (!this.#queued.has(assigned)) assigned.onCommitFailure()
   }
 }
 
-/** Whether the member lost the partition, or its place in the group. Its heartbeats bring the same news. */
+/** Whether the member has lost the partition or its membership. The next heartbeat reports the same. */
 export function isFencing(error: TidemarkError): boolean {
-  return FENCED.has(error.code)
+  return FENCING_CODES.has(error.code)
 }
 
-function refusal({ topic, partition }: Assigned): TidemarkError {
-  return new TidemarkError('STALE_MEMBER_EPOCH', `${topic}-${partition} is not this member's any more`, { outcome: 'failed' })
+function notAssignedError({ topic, partition }: PartitionState): TidemarkError {
+  return new TidemarkError('STALE_MEMBER_EPOCH', `${topic}-${partition} is no longer assigned to this member`, { outcome: 'failed' })
 }

@@ -16,7 +16,7 @@ import { StoredMessage } from '../consumer/messages.ts'
 import { Producer } from '../producer/producer.ts'
 import { reasonOf } from '../reason.ts'
 import { createTopic } from '../admin/topic-changes.ts'
-import { topicsNow } from '../topic-metadata.ts'
+import { metadataRequest } from '../topic-metadata.ts'
 import type { Message } from '../types.ts'
 import type { GroupHandler } from './types.ts'
 
@@ -45,13 +45,13 @@ export class DeadLetters {
         await handler(message, context)
       } catch (error) {
         if (context.signal.aborted) throw error
-        await this.setAside(error, message)
+        await this.write(error, message)
       }
     }
   }
 
   /** Resolves when the copy is durable. */
-  async setAside(error: unknown, message: Message<unknown, unknown>): Promise<void> {
+  async write(error: unknown, message: Message<unknown, unknown>): Promise<void> {
     const { topic, partition, offset, timestamp, rawKey, raw } = message
     const death = {
       topic,
@@ -62,9 +62,9 @@ export class DeadLetters {
       reason: reasonOf(error),
       timestampMs: timestamp,
     }
-    const own = StoredMessage.headersOf(message)
-    // Nodes do not trust the history in a letter from a client. They take it from the original record.
-    const headers = deadHeaders(own, death, claimedHistory(own))
+    const originalHeaders = StoredMessage.headersOf(message)
+    // Nodes do not trust the history headers that a client writes. They read the history from the original record.
+    const headers = deadHeaders(originalHeaders, death, claimedHistory(originalHeaders))
     const { name, partitionCount } = await this.#destinationOf(topic)
     await this.#producer.send(name, { key: rawKey, value: raw, headers, partition: partition % partitionCount })
   }
@@ -83,19 +83,19 @@ export class DeadLetters {
   /** Creates the dead-letter topic unless it exists. */
   async #ensure(topic: string): Promise<Destination> {
     const names = deadLetterTopics(topic, this.#group)
-    // One at a time: an ACL may cover only the first name, and a refusal for the second would be audited.
+    // Sequential, because an ACL may cover only the first name, and a denied request for the second would appear in the audit log.
     for (const name of names) {
-      const present = await this.#describe(name)
-      if (present !== undefined) return { name, partitionCount: present.partitions.length }
+      const existing = await this.#describe(name)
+      if (existing !== undefined) return { name, partitionCount: existing.partitions.length }
     }
     const source = await this.#describe(topic)
     if (source === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
-    const name = await createDeadLetterTopic(names, (wanted) => createTopic(this.#client, wanted, deadLetterTopicOptions(source)))
+    const name = await createDeadLetterTopic(names, (candidate) => createTopic(this.#client, candidate, deadLetterTopicOptions(source)))
     return { name, partitionCount: (await this.#client.refresh(name)).partitions.length }
   }
 
   async #describe(name: string): Promise<SourceTopic | undefined> {
-    const [topic] = (await this.#client.call('describeTopics', topicsNow([name]))).topics
+    const [topic] = (await this.#client.call('describeTopics', metadataRequest([name]))).topics
     return topic?.error === undefined ? topic : undefined
   }
 }

@@ -1,33 +1,33 @@
-/** What a member of a group tells its application, and who listens. */
+/** The events of a group consumer, and their emitter. */
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { PartitionPosition } from '../types.ts'
 import type { AssignedPartition } from './types.ts'
 
-/** The events of a consumer in a group, and what their listeners get. */
+/** The events of a group consumer and their payloads. */
 export interface GroupEvents {
-  /** These partitions are read from now on, from these offsets. */
+  /** These partitions were assigned, and reading starts at these offsets. */
   readonly assigned: { readonly partitions: readonly (AssignedPartition & PartitionPosition)[] }
   /**
-   * These partitions go to other members once work in hand is done, and the promises of the listeners have settled. Commits still count.
+   * These partitions were revoked. They are released when in-flight work has finished and the listeners' promises have settled. Until then,
+   * commits are still accepted.
    */
   readonly revoked: { readonly partitions: readonly AssignedPartition[] }
-  /** These partitions are gone already: the session ended, or offsets were reset. Commits are refused. */
+  /** These partitions were lost without a handover, because the session expired or their offsets were reset. Commits are rejected. */
   readonly lost: { readonly partitions: readonly AssignedPartition[]; readonly error: TidemarkError }
-  /** `isIdle`: there are more members than partitions, and this member waits in reserve. Otherwise it is needed again. */
+  /** The member became a standby because the group has more members than partitions (`isIdle` is true), or stopped being one. */
   readonly idle: { readonly isIdle: boolean }
-  /** An operator has paused the group, or resumed it. While it is paused, no more records come. */
+  /** The group was paused or resumed. No records are delivered while it is paused. */
   readonly paused: { readonly isPaused: boolean }
   /**
-   * Another process has the place of this one's `instanceId`: it is alive, or its session has not ended yet. This member keeps asking until
-   * it gets the place, or fails with `STALLED` after `stallTimeout`. That is expected after a restart; two running processes with the same
-   * `instanceId` are a mistake.
+   * Another member with the same `instanceId` is running, or its session has not expired yet. This member retries until it can join, or
+   * fails with `STALLED` after `stallTimeout`. The event is expected after a restart. Two running processes must not share an `instanceId`.
    */
   readonly waiting: { readonly error: TidemarkError }
-  /** There is no progress although there should be. The consumer fails with `error` right after. */
+  /** The consumer made no progress for `stallTimeout`. It fails with `error` immediately after this event. */
   readonly stalled: { readonly error: TidemarkError }
 }
 
-/** Called for each event. Of `revoked`, the promise is awaited before the partitions go to other members. */
+/** An event listener. For `revoked`, the returned promise is awaited before the partitions are released. */
 export type GroupListener<Name extends keyof GroupEvents> = (event: GroupEvents[Name]) => void | Promise<void>
 
 export class GroupEmitter {

@@ -1,20 +1,21 @@
 /**
- * A consumer in a group: each partition is assigned to one member, and the group commits how far it has read.
+ * The group consumer: each partition is assigned to one member, and the group commits its progress.
  *
- * Work is in hand from when the application gets it until it is done. With the iterator that is the last message or batch, until the next
- * is asked for. With `run` it is what handlers work on. A partition goes to another member only when no work on it is in hand.
+ * Work is in flight from when the application receives it until it is done. With the iterator, that is the last message or batch, until the
+ * next one is requested. With `run`, it is the messages whose handlers are running. A revoked partition is released when it has no work in
+ * flight.
  */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { streamOf } from '../consumer/messages.ts'
-import { portionsOf, type Taken } from '../consumer/reader.ts'
+import { portionsOf, type TakenBatch } from '../consumer/reader.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { cancelled } from '../../protocol/retry.ts'
 import type { ReadTopic } from '../topic.ts'
 import type { PartitionPosition } from '../types.ts'
-import type { Assigned, Work } from './assignment.ts'
+import type { PartitionState, Work } from './assignment.ts'
 import { DeadLetters } from './dead-letters.ts'
 import { GroupEmitter, type GroupEvents, type GroupListener } from './events.ts'
 import { runHandler } from './run.ts'
@@ -23,14 +24,14 @@ import { type CommitSetting, type GroupSettings, groupSettings } from './setting
 import { subscriptionTo } from './subscription.ts'
 import type { GroupBatch, GroupConsumerOptions, GroupHandler, GroupMessage, GroupPartitionLag, RunOptions } from './types.ts'
 
-/** A member of a consumer group. The application reads with the iterator, `batches`, `run` or `readable`. */
+/** A member of a consumer group. Read from it with the async iterator, `batches`, `run` or `readable`. */
 export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, AsyncDisposable {
   readonly #client: ClusterClient
   readonly #settings: GroupSettings
   readonly #session: GroupSession<K, V>
   readonly #emitter = new GroupEmitter()
-  /** The last message or batch of the iterator. */
-  #inHand: Work | undefined
+  /** The message or batch that the iterator yielded last. */
+  #inFlight: Work | undefined
 
   constructor(client: ClusterClient, topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp, options: GroupConsumerOptions) {
     this.#client = client
@@ -53,106 +54,106 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     return this.#session.memberId
   }
 
-  /** Resolves when the consumer is closed, whoever closed it. */
+  /** Resolves when the consumer has closed, for any reason. */
   get ended(): Promise<void> {
     return this.#session.ended
   }
 
-  /**
-   * Calls `listener` for each event of this name. Returns a function that removes the listener. A listener that fails ends the consumer.
-   */
+  /** Adds an event listener, and returns a function that removes it. If a listener throws or rejects, the consumer fails. */
   on<Name extends keyof GroupEvents>(name: Name, listener: GroupListener<Name>): () => void {
     return this.#emitter.on(name, listener)
   }
 
   /**
-   * One message after the other. Asking for the next one says that the last one is done. Ends with `close`. Throws errors that retries
-   * cannot solve.
+   * Iterates over messages. Requesting the next message marks the previous one as done. The iteration ends on `close`, and throws
+   * non-retriable errors.
    */
   async *[Symbol.asyncIterator](): AsyncGenerator<GroupMessage<K, V>, void, undefined> {
-    for await (const { taken, assigned } of this.#taken()) {
+    for await (const { taken, assigned } of this.#fetchedBatches()) {
       for (const { message, nextOffset } of this.#session.reader.messagesOf(taken)) {
-        const work = await this.#take(taken, assigned, nextOffset)
+        const work = await this.#beginWork(taken, assigned, nextOffset)
         if (work === undefined) break
-        const putAside = taken.undecodable.get(message)
-        if (putAside === undefined) yield this.#session.messageOf(work, message)
-        else await this.#session.passOver(work, putAside)
+        const handleUndecodable = taken.undecodable.get(message)
+        if (handleUndecodable === undefined) yield this.#session.messageOf(work, message)
+        else await this.#session.skipUndecodable(work, handleUndecodable)
         this.#session.finish(work)
       }
     }
   }
 
-  /** Messages in the batches in which they were stored. Asking for the next batch says that the last one is done. */
+  /** Iterates over messages in the batches in which they were stored. Requesting the next batch marks the previous one as done. */
   async *batches(): AsyncGenerator<GroupBatch<K, V>, void, undefined> {
-    for await (const { taken, assigned } of this.#taken()) {
-      for (const { batch, putAside, nextOffset } of portionsOf(taken)) {
-        const work = await this.#take(taken, assigned, nextOffset)
+    for await (const { taken, assigned } of this.#fetchedBatches()) {
+      for (const { batch, handleUndecodable, nextOffset } of portionsOf(taken)) {
+        const work = await this.#beginWork(taken, assigned, nextOffset)
         if (work === undefined) break
-        if (putAside === undefined) yield this.#session.batchOf(work, batch)
-        else await this.#session.passOver(work, putAside)
+        if (handleUndecodable === undefined) yield this.#session.batchOf(work, batch)
+        else await this.#session.skipUndecodable(work, handleUndecodable)
         this.#session.finish(work)
       }
     }
   }
 
-  /** The messages as a web stream. Pulling the next message says that the last one is done. */
+  /** The messages as a web stream. Pulling the next message marks the previous one as done. */
   readable(): ReadableStream<GroupMessage<K, V>> {
     return streamOf(this[Symbol.asyncIterator](), () => this.close())
   }
 
   /**
-   * Calls `handler` for each message. When `signal` or `close` ends it, resolves after handlers have finished and offsets are committed.
-   * Rejects with the error of a handler, and with errors that retries cannot solve.
+   * Calls `handler` for each message. When stopped by `signal` or `close`, resolves after handlers have finished and offsets are committed.
+   * Rejects if a handler throws or a non-retriable error occurs.
    */
   async run(handler: GroupHandler<K, V>, options: RunOptions = {}): Promise<void> {
     const { signal } = options
     const stop = (): void => void this.close()
     if (signal?.aborted) stop()
     signal?.addEventListener('abort', stop, { once: true })
-    const letters = options.onFailure === 'dead-letter' ? this.#deadLetters() : undefined
+    const deadLetters = options.onFailure === 'dead-letter' ? this.#deadLetters() : undefined
     try {
       await this.#start('handled')
-      await runHandler(this.#session, letters?.handlerOf(handler) ?? handler, options, this.#settings.delivery)
+      await runHandler(this.#session, deadLetters?.handlerOf(handler) ?? handler, options, this.#settings.delivery)
     } catch (error) {
       if (!(TidemarkError.is(error) && error.code === 'CANCELLED' && error === this.#session.reader.failure)) throw error
     } finally {
       signal?.removeEventListener('abort', stop)
       await this.close()
-      await letters?.close()
+      await deadLetters?.close()
     }
   }
 
   /**
-   * Commits everything that is done. With the iterator that includes the last message; with `run` it is what handlers have returned from.
+   * Commits all finished messages. With the iterator, that includes the last message yielded; with `run`, the messages whose handlers have
+   * returned.
    *
-   * With `offsets`, commits these instead. They may go back, and stand until more work is done.
+   * If `offsets` is given, commits those offsets instead. They may be lower than the committed offsets, and stay in effect until more
+   * messages finish.
    */
   async commit(offsets?: readonly (PartitionPosition & { readonly metadata?: string })[]): Promise<void> {
     if (offsets !== undefined) {
-      await Promise.all(offsets.map((one) => this.#session.commitTo(one, one.metadata ?? '')))
+      await Promise.all(offsets.map((one) => this.#session.commitExplicit(one, one.metadata ?? '')))
       return
     }
-    if (this.#inHand !== undefined && this.#inHand.state !== 'over') await this.#session.commit(this.#inHand)
+    if (this.#inFlight !== undefined && this.#inFlight.state !== 'over') await this.#session.commit(this.#inFlight)
     await this.#session.commitAll()
   }
 
   /**
-   * Continues from an offset, in a partition that is assigned to this member. The committed offset does not go back. Throws
-   * `UNKNOWN_PARTITION`, `USAGE`.
+   * Moves the read position in an assigned partition. Seeking backwards does not lower the committed offset. Throws `UNKNOWN_PARTITION` or
+   * `USAGE`.
    */
   seek(position: PartitionPosition): void {
     this.#session.seek(position)
   }
 
   /**
-   * Pauses these partitions. By default pauses all, and those that are assigned later. The consumer stays in its group. Throws
-   * `UNKNOWN_PARTITION`.
+   * Pauses these partitions. Without an argument, pauses all partitions, including those assigned later. The consumer stays in its group.
+   * Throws `UNKNOWN_PARTITION`.
    */
   pause(partitions?: readonly TopicPartition[]): void {
     this.#session.pause(partitions)
   }
 
-  /** Continues with these partitions, by default with all. Throws `UNKNOWN_PARTITION`. */
+  /** Resumes these partitions, by default all. Throws `UNKNOWN_PARTITION`. */
   resume(partitions?: readonly TopicPartition[]): void {
     this.#session.resume(partitions)
   }
@@ -162,12 +163,12 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     return this.#session.reader.positions()
   }
 
-  /** How far behind the group is in the partitions of this member, in records and in time. */
+  /** The lag of the group in this member's partitions, in records and in time. */
   lag(options: { readonly signal?: AbortSignal } = {}): Promise<GroupPartitionLag[]> {
     return lagOf(this.#session.calls, this.positions(), options.signal)
   }
 
-  /** Waits for work in hand, up to `closeTimeout`. Commits what is done, unless the application commits itself. Then leaves the group. */
+  /** Waits up to `closeTimeout` for in-flight work, commits finished messages (unless commits are manual), and leaves the group. */
   close(): Promise<void> {
     return this.#session.close()
   }
@@ -176,50 +177,50 @@ export class GroupConsumer<K, V> implements AsyncIterable<GroupMessage<K, V>>, A
     return this.close()
   }
 
-  async *#taken(): AsyncGenerator<{ readonly taken: Taken<K, V>; readonly assigned: Assigned }, void, undefined> {
+  async *#fetchedBatches(): AsyncGenerator<{ readonly taken: TakenBatch<K, V>; readonly assigned: PartitionState }, void, undefined> {
     try {
       await this.#start('manual')
       for (let next = await this.#session.next(); next !== undefined; next = await this.#session.next()) yield next
     } finally {
-      // Leaving the loop does not say that the last message is done.
-      if (this.#inHand !== undefined) this.#session.abandon(this.#inHand)
+      // Leaving the loop does not mark the last message as done.
+      if (this.#inFlight !== undefined) this.#session.abandon(this.#inFlight)
       await this.close()
     }
   }
 
-  /** Begins work on a part of the batch. Undefined when it may not begin any more. */
-  async #take(taken: Taken<K, V>, assigned: Assigned, nextOffset: number): Promise<Work | undefined> {
+  /** Starts work on part of a batch. Returns undefined if the partition was revoked or repositioned in the meantime. */
+  async #beginWork(taken: TakenBatch<K, V>, assigned: PartitionState, nextOffset: number): Promise<Work | undefined> {
     if (!this.#session.isCurrent(taken)) return undefined
     const work = assigned.plan(nextOffset, taken.leaderEpoch)
-    this.#inHand = work
+    this.#inFlight = work
     this.#session.begin(work)
     if (this.#settings.delivery !== 'at-most-once' || (await this.#session.commitAhead(work))) return work
     this.#session.abandon(work)
     return undefined
   }
 
-  /** What cannot be decoded is set aside as well, unless the application has its own way with it. */
+  /** Undecodable records are also dead-lettered, unless the application handles them with `onDecodeError`. */
   #deadLetters(): DeadLetters {
-    const letters = new DeadLetters(this.#client, this.group)
-    if (this.#settings.onDecodeError === 'fail') this.#settings.onDecodeError = (error, message) => letters.setAside(error, message)
-    return letters
+    const deadLetters = new DeadLetters(this.#client, this.group)
+    if (this.#settings.onDecodeError === 'fail') this.#settings.onDecodeError = (error, message) => deadLetters.write(error, message)
+    return deadLetters
   }
 
-  #start(usual: CommitSetting): Promise<void> {
+  #start(defaultStyle: CommitSetting): Promise<void> {
     const { delivery, commit } = this.#settings
     if (delivery === 'at-most-once') return this.#session.start('manual')
-    return this.#session.start(commit ?? (delivery === 'effectively-once' ? 'handled' : usual))
+    return this.#session.start(commit ?? (delivery === 'effectively-once' ? 'handled' : defaultStyle))
   }
 }
 
-/** How far behind the group is in these partitions, as its coordinator knows it. Throws the first error of a partition. */
+/** Requests the group's lag in these partitions from its coordinator. Throws the first partition error. */
 export async function lagOf(
   calls: GroupCalls,
   positions: readonly PartitionPosition[],
   signal: AbortSignal | undefined,
 ): Promise<GroupPartitionLag[]> {
-  const { groups } = await calls.call('describeGroups', { groups: [calls.group], withoutLag: false }, { signal }, (answer) => {
-    if (answer.groups[0]?.error !== undefined) throw fromErrorDetail(answer.groups[0].error)
+  const { groups } = await calls.call('describeGroups', { groups: [calls.group], withoutLag: false }, { signal }, (response) => {
+    if (response.groups[0]?.error !== undefined) throw fromErrorDetail(response.groups[0].error)
   })
   const found = groups[0]?.partitions ?? []
   return positions.flatMap(({ topic, partition, offset }) => {

@@ -1,7 +1,7 @@
 /**
- * Runs a limited number of handlers at once. Within a lane (the records of a partition, or of a key) they run one after the other.
+ * Runs tasks with limited concurrency. Tasks with the same ordering key (a partition, or a record key) run sequentially.
  *
- * The pool itself has no bound: whoever adds tasks checks the number of those that wait.
+ * The pool does not limit the number of waiting tasks. Callers apply backpressure by checking `waitingCount` or `keyCount`.
  */
 import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 
@@ -10,60 +10,58 @@ export type Task = () => Promise<void>
 
 export class HandlerPool {
   readonly #concurrency: number
-  /** The tasks that wait, by lane. A lane exists from its first task until the last one is done. */
-  readonly #lanes = new Map<string, Task[]>()
-  /** Lanes with tasks that wait, and none at work. */
+  /** Waiting tasks by ordering key. A key has an entry from when its first task is added until its last task finishes. */
+  readonly #tasksByKey = new Map<string, Task[]>()
+  /** Keys that have waiting tasks and no running task. */
   readonly #ready: string[] = []
-  readonly #freed: () => void
+  readonly #onTaskDone: () => void
   #waitingCount = 0
   #activeCount = 0
   #idle: Deferred<void> | undefined
-  #isHeld = false
+  #isPaused = false
 
-  /** `freed` is called after every task. */
-  constructor(concurrency: number, freed: () => void) {
+  constructor(concurrency: number, onTaskDone: () => void) {
     this.#concurrency = concurrency
-    this.#freed = freed
+    this.#onTaskDone = onTaskDone
   }
 
-  /** Tasks that wait for their turn. */
   get waitingCount(): number {
     return this.#waitingCount
   }
 
-  get laneCount(): number {
-    return this.#lanes.size
+  get keyCount(): number {
+    return this.#tasksByKey.size
   }
 
-  hasLane(lane: string): boolean {
-    return this.#lanes.has(lane)
+  hasKey(key: string): boolean {
+    return this.#tasksByKey.has(key)
   }
 
-  add(lane: string, task: Task): void {
-    const waiting = this.#lanes.get(lane)
+  add(key: string, task: Task): void {
+    const waiting = this.#tasksByKey.get(key)
     if (waiting !== undefined) waiting.push(task)
     else {
-      this.#lanes.set(lane, [task])
-      this.#ready.push(lane)
+      this.#tasksByKey.set(key, [task])
+      this.#ready.push(key)
     }
     this.#waitingCount++
-    this.#work()
+    this.#dispatch()
   }
 
-  /** While the pool is held, tasks that wait do not begin. */
-  hold(isHeld: boolean): void {
-    this.#isHeld = isHeld
-    this.#work()
+  /** While the pool is paused, no waiting task starts. */
+  setPaused(isPaused: boolean): void {
+    this.#isPaused = isPaused
+    this.#dispatch()
   }
 
-  /** Drops all tasks that wait. */
+  /** Drops all waiting tasks. */
   clear(): void {
-    for (const waiting of this.#lanes.values()) waiting.length = 0
-    for (const lane of this.#ready.splice(0)) this.#lanes.delete(lane)
+    for (const waiting of this.#tasksByKey.values()) waiting.length = 0
+    for (const key of this.#ready.splice(0)) this.#tasksByKey.delete(key)
     this.#waitingCount = 0
   }
 
-  /** Resolves when no task is at work, and none waits. */
+  /** Resolves when no task is running or waiting. */
   idle(): Promise<void> {
     if (this.#isIdle) return Promise.resolve()
     this.#idle ??= createDeferred<void>()
@@ -74,28 +72,28 @@ export class HandlerPool {
     return this.#activeCount === 0 && this.#waitingCount === 0
   }
 
-  #work(): void {
-    while (!this.#isHeld && this.#activeCount < this.#concurrency) {
-      const lane = this.#ready.shift()
-      if (lane === undefined) return
-      const task = this.#lanes.get(lane)?.shift()
+  #dispatch(): void {
+    while (!this.#isPaused && this.#activeCount < this.#concurrency) {
+      const key = this.#ready.shift()
+      if (key === undefined) return
+      const task = this.#tasksByKey.get(key)?.shift()
       if (task === undefined) continue
       this.#waitingCount--
       this.#activeCount++
-      void task().finally(() => this.#done(lane))
+      void task().finally(() => this.#done(key))
     }
   }
 
-  #done(lane: string): void {
+  #done(key: string): void {
     this.#activeCount--
-    const waiting = this.#lanes.get(lane)
-    if (waiting !== undefined && waiting.length > 0) this.#ready.push(lane)
-    else this.#lanes.delete(lane)
-    this.#work()
+    const waiting = this.#tasksByKey.get(key)
+    if (waiting !== undefined && waiting.length > 0) this.#ready.push(key)
+    else this.#tasksByKey.delete(key)
+    this.#dispatch()
     if (this.#isIdle) {
       this.#idle?.resolve()
       this.#idle = undefined
     }
-    this.#freed()
+    this.#onTaskDone()
   }
 }

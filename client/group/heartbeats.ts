@@ -1,211 +1,221 @@
 /**
- * The heartbeats of a group member: they keep it in the group and bring its assignment.
+ * The heartbeat loop, which keeps a member in its group and receives its assignment.
  *
- * Heartbeats do not depend on the application: a member that works on one record for an hour stays a member. Each heartbeat waits at the
- * coordinator until there is news, or until the next one is due. The coordinator removes a member that it has not heard for a session. The
- * member counts the session on its own clock as well: as soon as it may have ended, the member gives up its partitions, whether the
- * network, the coordinator or its own process stood still.
+ * The loop is independent of the application, so a member that spends an hour on one record stays in the group. Each heartbeat is a long
+ * poll: the coordinator responds when something changes or the interval has passed. The coordinator removes a member after a session
+ * timeout without heartbeats. The member tracks the same timeout on its own clock and drops its partitions as soon as the session may have
+ * expired, whether the cause is the network, the coordinator or a suspended process.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { HeartbeatIntent, type HeartbeatRequest, type HeartbeatResponse } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { GroupCalls } from '../group-calls.ts'
-import { backoffMs, pause, type RetryRuntime } from '../../protocol/retry.ts'
+import { backoffMs, sleep, type RetryRuntime } from '../../protocol/retry.ts'
 import type { MemberPartition, PartitionKey } from './assignment.ts'
 import type { GroupSettings } from './settings.ts'
-import type { Signs } from './watchdog.ts'
+import type { MemberHealth } from './watchdog.ts'
 
 /**
- * A heartbeat is lost this long after the coordinator was to answer it. It is at most a share of the session, because a lost heartbeat must
- * not use that up.
+ * How long after the end of its long poll a heartbeat times out. Capped at a fraction of the session timeout, so that one lost heartbeat
+ * does not expire the session.
  */
-const ANSWER_GRACE_MS = 5000
-const ANSWER_GRACE_SHARE = 1 / 3
-/** The pause after a heartbeat that was answered early without news, and before a member that has just joined joins again. */
-const PAUSE_MS = 100
-/** The shortest interval that a node can be configured with (`groups.heartbeat_interval`). */
+const RESPONSE_GRACE_MS = 5000
+const RESPONSE_GRACE_FRACTION = 1 / 3
+/** The delay after a heartbeat that returned early without changes, and the minimum time between two joins. */
+const MIN_DELAY_MS = 100
+/** The minimum of the node setting `groups.heartbeat_interval`. */
 const INTERVAL_MIN_MS = 10
-/** How long to try to leave the group. After that, the coordinator waits for the session to end. */
+/** The timeout for leaving the group. If leaving fails, the coordinator removes the member when its session expires. */
 const LEAVE_TIMEOUT_MS = 2000
 
 export interface HeartbeatEvents {
-  /** The member has these partitions until they are `lost`, or `revoked` and then released. */
+  /** The member owns these partitions until they are `lost`, or `revoked` and then released. */
   assigned(partitions: readonly MemberPartition[]): void
-  /** These partitions go to other members. Call `release` for each when its work is done. */
+  /** Call `release` for each partition when its work is done. */
   revoked(keys: readonly PartitionKey[]): void
-  /** The member does not have these partitions any more. If it gets some of them anew, `assigned` follows. */
+  /** The member no longer owns these partitions. If some were assigned again in a new epoch, `assigned` follows. */
   lost(keys: readonly PartitionKey[], error: TidemarkError): void
   idle(isIdle: boolean): void
-  /** An operator has paused the group, or resumed it. Comes before partitions that are new. */
+  /** The group was paused or resumed. Called before `assigned` for the same response. */
   paused(isPaused: boolean): void
-  /** Another process has the place of this one's `instanceId`. The member keeps asking. Called once for each wait. */
+  /** Another member has this `instanceId`, and the join is being retried. Called once per wait, not per retry. */
   waiting(error: TidemarkError): void
   failed(error: TidemarkError): void
 }
 
-interface Held {
+interface OwnedPartition {
   readonly assigned: MemberPartition
-  /** When the coordinator may remove the member if it has not released the partition, monotonic. Infinite: the partition is not revoked. */
+  /**
+   * The monotonic deadline for releasing a revoked partition, after which the coordinator may remove the member. Infinite if not revoked.
+   */
   releaseByMs: number
 }
 
-type Subscribed = Pick<HeartbeatRequest, 'topics' | 'topicPattern' | 'clientId'>
+type SubscriptionFields = Pick<HeartbeatRequest, 'topics' | 'topicPattern' | 'clientId'>
 
 export class Heartbeats {
   readonly memberId: string
   readonly #runtime: RetryRuntime
   readonly #calls: GroupCalls
   readonly #settings: GroupSettings
-  readonly #subscribed: Subscribed
+  readonly #subscription: SubscriptionFields
   readonly #events: HeartbeatEvents
-  readonly #held = new Map<PartitionKey, Held>()
+  readonly #owned = new Map<PartitionKey, OwnedPartition>()
   #epoch = 0
   #intervalMs = 0
-  #graceMs = ANSWER_GRACE_MS
-  /** When the session may end at the coordinator, monotonic. Infinite before the member has joined. */
-  #endsMs = Number.POSITIVE_INFINITY
+  #graceMs = RESPONSE_GRACE_MS
+  /** The earliest monotonic time at which the coordinator may expire the session. Infinite until the member has joined. */
+  #sessionExpiryMs = Number.POSITIVE_INFINITY
   /** The earliest `releaseByMs`. */
   #releaseByMs = Number.POSITIVE_INFINITY
-  #answeredMs: number
+  #lastResponseMs: number
   #isIdle = false
   #isPaused = false
-  /** When it last joined, monotonic. */
+  /** When the member last joined (monotonic). */
   #joinedMs = Number.NEGATIVE_INFINITY
-  /** Why the coordinator does not let it join for now. */
-  #refusal: TidemarkError | undefined
-  #isOver = false
+  /** The error with which the coordinator is currently rejecting the join. */
+  #joinError: TidemarkError | undefined
+  #isStopped = false
   #sessionTimer: Timer | undefined
-  /** Ends the current heartbeat or pause. */
-  #waiting: AbortController | undefined
-  #isKicked = false
-  /** The member itself ended the last heartbeat or pause. */
-  #isCut = false
-  /** The coordinator may have heard of this member. */
-  #hasAsked = false
+  /** Aborts the current heartbeat or delay. */
+  #currentWait: AbortController | undefined
+  #isSendScheduled = false
+  /** Whether the member itself aborted the last heartbeat or delay. */
+  #wasAborted = false
+  /** Whether a heartbeat was sent, so that the coordinator may have registered this member. */
+  #hasSent = false
 
-  constructor(runtime: RetryRuntime, calls: GroupCalls, settings: GroupSettings, subscribed: Subscribed, events: HeartbeatEvents) {
+  constructor(
+    runtime: RetryRuntime,
+    calls: GroupCalls,
+    settings: GroupSettings,
+    subscription: SubscriptionFields,
+    events: HeartbeatEvents,
+  ) {
     this.#runtime = runtime
     this.#calls = calls
     this.#settings = settings
-    this.#subscribed = subscribed
+    this.#subscription = subscription
     this.#events = events
-    this.#answeredMs = runtime.clock.monotonic()
+    this.#lastResponseMs = runtime.clock.monotonic()
     this.memberId = runtime.random.bytes(16).toString('base64url')
   }
 
-  /** For the watchdog: when the next answer of the coordinator was due, monotonic, and why the member cannot join. */
-  get signs(): Pick<Signs, 'answerDueMs' | 'refusal'> {
-    return { answerDueMs: this.#answeredMs + PAUSE_MS + this.#intervalMs, refusal: this.#refusal }
+  /** For the watchdog: when the next heartbeat response is due (monotonic), and why the member cannot join. */
+  get health(): Pick<MemberHealth, 'answerDueMs' | 'refusal'> {
+    return { responseDueMs: this.#lastResponseMs + MIN_DELAY_MS + this.#intervalMs, joinError: this.#joinError }
   }
 
   start(): void {
-    this.#answeredMs = this.#runtime.clock.monotonic()
+    this.#lastResponseMs = this.#runtime.clock.monotonic()
     void this.#loop()
   }
 
-  /** Gives up all partitions if the session may have ended at the coordinator. Called before any work begins. */
+  /** Drops all partitions if the coordinator may have removed the member. Called before any work starts. */
   checkSession(): void {
     const nowMs = this.#runtime.clock.monotonic()
-    if (nowMs >= this.#endsMs) this.#lose(new TidemarkError('UNKNOWN_MEMBER_ID', 'no heartbeat was answered for a session'))
-    else if (nowMs >= this.#releaseByMs) this.#lose(new TidemarkError('UNKNOWN_MEMBER_ID', 'a partition was not released in time'))
+    if (nowMs >= this.#sessionExpiryMs)
+      this.#dropAll(new TidemarkError('UNKNOWN_MEMBER_ID', 'the session expired: no heartbeat response within the session timeout'))
+    else if (nowMs >= this.#releaseByMs)
+      this.#dropAll(new TidemarkError('UNKNOWN_MEMBER_ID', 'a revoked partition was not released within the rebalance timeout'))
   }
 
-  /** No work on the partition is in hand any more, and its offset is committed. */
+  /** Releases a revoked partition. Its work must be finished and its offset committed. */
   release({ key, epoch }: MemberPartition): void {
     this.checkSession()
-    const held = this.#held.get(key)
-    if (held === undefined || held.releaseByMs === Number.POSITIVE_INFINITY || held.assigned.epoch !== epoch) return
-    this.#held.delete(key)
+    const owned = this.#owned.get(key)
+    if (owned === undefined || owned.releaseByMs === Number.POSITIVE_INFINITY || owned.assigned.epoch !== epoch) return
+    this.#owned.delete(key)
     this.#releaseByMs = this.#earliestReleaseMs()
-    this.kick()
+    this.sendNow()
   }
 
-  /** Sends the next heartbeat now: the coordinator refused something, so it has news. */
-  kick(): void {
-    if (this.#isKicked) return
-    this.#isKicked = true
-    this.#runtime.timers.nextTurn(() => this.#waiting?.abort())
+  /** Sends the next heartbeat immediately, to report a released partition or to fetch a changed assignment. */
+  sendNow(): void {
+    if (this.#isSendScheduled) return
+    this.#isSendScheduled = true
+    this.#runtime.timers.nextTurn(() => this.#currentWait?.abort())
   }
 
-  /** Leaves the group. Never rejects: if no coordinator hears it, the session ends by itself. */
+  /** Leaves the group. Never rejects: if the request fails, the session expires by itself. */
   async leave(): Promise<void> {
-    if (this.#isOver) return
+    if (this.#isStopped) return
     this.stop()
-    if (!this.#hasAsked) return
+    if (!this.#hasSent) return
     const intent = this.#settings.instanceId === '' ? HeartbeatIntent.LEAVE : HeartbeatIntent.LEAVE_FOR_A_WHILE
-    this.#held.clear()
+    this.#owned.clear()
     const control = { timeoutMs: LEAVE_TIMEOUT_MS, attemptTimeoutMs: LEAVE_TIMEOUT_MS / 2 }
     await this.#calls.call('heartbeat', { ...this.#request(0), intent }, control).catch(() => {})
   }
 
-  /** No more heartbeats. */
+  /** Stops sending heartbeats without leaving the group. */
   stop(): void {
-    this.#isOver = true
+    this.#isStopped = true
     this.#sessionTimer?.cancel()
-    this.#waiting?.abort()
+    this.#currentWait?.abort()
   }
 
   async #loop(): Promise<void> {
-    for (let failureCount = 0; !this.#isOver; ) {
-      // A coordinator may end a session as soon as it began: joining again and again must not spin.
-      const restMs = this.#epoch === 0 ? this.#joinedMs + PAUSE_MS - this.#runtime.clock.monotonic() : 0
-      if (restMs > 0) {
-        await this.#pause(restMs)
+    for (let failureCount = 0; !this.#isStopped; ) {
+      // Avoids a busy loop of joins if the coordinator ends each session immediately.
+      const delayMs = this.#epoch === 0 ? this.#joinedMs + MIN_DELAY_MS - this.#runtime.clock.monotonic() : 0
+      if (delayMs > 0) {
+        await this.#delay(delayMs)
         continue
       }
       const epoch = this.#epoch
       try {
-        const isQuiet = await this.#beat()
+        const wasUnchanged = await this.#sendHeartbeat()
         failureCount = 0
-        if (isQuiet) await this.#pause(PAUSE_MS)
+        if (wasUnchanged) await this.#delay(MIN_DELAY_MS)
       } catch (caught) {
-        if (this.#isOver) return
+        if (this.#isStopped) return
         const error = TidemarkError.from(caught)
-        // A kick or the end of the session cut the heartbeat short: the next one says something else.
-        if (this.#isCut || this.#epoch !== epoch) continue
-        if (error.code === 'UNKNOWN_MEMBER_ID' || error.code === 'FENCED_MEMBER_EPOCH') this.#lose(error)
-        else if (error.code === 'UNRELEASED_INSTANCE_ID') this.#refused(error)
+        // `sendNow` or session expiry aborted the heartbeat. Send the new state without backoff.
+        if (this.#wasAborted || this.#epoch !== epoch) continue
+        if (error.code === 'UNKNOWN_MEMBER_ID' || error.code === 'FENCED_MEMBER_EPOCH') this.#dropAll(error)
+        else if (error.code === 'UNRELEASED_INSTANCE_ID') this.#onJoinRejected(error)
         else if (!error.retriable) {
           this.stop()
           this.#events.failed(error)
           return
         }
-        await this.#pause(backoffMs(++failureCount, this.#runtime.random, error.retryAfterMs))
+        await this.#delay(backoffMs(++failureCount, this.#runtime.random, error.retryAfterMs))
       }
     }
   }
 
-  /** Returns true when the answer came early and brought no news. */
-  async #beat(): Promise<boolean> {
+  /** Returns true if the response came early and changed nothing. */
+  async #sendHeartbeat(): Promise<boolean> {
     const { clock } = this.#runtime
     const beforeEpoch = this.#epoch
     const maxWaitMs = beforeEpoch === 0 ? 0 : this.#intervalMs
     const sentMs = clock.monotonic()
-    this.#isKicked = false
-    this.#hasAsked = true
-    const answer = await this.#waitingFor((signal) =>
+    this.#isSendScheduled = false
+    this.#hasSent = true
+    const response = await this.#abortable((signal) =>
       this.#calls.once('heartbeat', this.#request(maxWaitMs), { signal, timeoutMs: maxWaitMs + this.#graceMs }),
     )
-    if (this.#isOver || this.#epoch !== beforeEpoch) return false
-    if (answer.memberEpoch < beforeEpoch) return true
-    this.#answeredMs = clock.monotonic()
-    if (beforeEpoch === 0) this.#joinedMs = this.#answeredMs
-    this.#refusal = undefined
-    this.#intervalMs = Math.max(INTERVAL_MIN_MS, answer.heartbeatIntervalMs)
-    this.#graceMs = Math.min(ANSWER_GRACE_MS, answer.sessionTimeoutMs * ANSWER_GRACE_SHARE)
-    this.#endsMs = sentMs + answer.sessionTimeoutMs
-    if (this.#endsMs <= this.#answeredMs) {
+    if (this.#isStopped || this.#epoch !== beforeEpoch) return false
+    if (response.memberEpoch < beforeEpoch) return true
+    this.#lastResponseMs = clock.monotonic()
+    if (beforeEpoch === 0) this.#joinedMs = this.#lastResponseMs
+    this.#joinError = undefined
+    this.#intervalMs = Math.max(INTERVAL_MIN_MS, response.heartbeatIntervalMs)
+    this.#graceMs = Math.min(RESPONSE_GRACE_MS, response.sessionTimeoutMs * RESPONSE_GRACE_FRACTION)
+    this.#sessionExpiryMs = sentMs + response.sessionTimeoutMs
+    if (this.#sessionExpiryMs <= this.#lastResponseMs) {
       this.checkSession()
       return false
     }
-    this.#epoch = answer.memberEpoch
-    const hasNews = answer.memberEpoch !== beforeEpoch || answer.paused !== this.#isPaused
-    this.#take(answer)
-    return !hasNews && this.#answeredMs - sentMs < maxWaitMs / 2
+    this.#epoch = response.memberEpoch
+    const hasChanged = response.memberEpoch !== beforeEpoch || response.paused !== this.#isPaused
+    this.#applyResponse(response)
+    return !hasChanged && this.#lastResponseMs - sentMs < maxWaitMs / 2
   }
 
   #request(maxWaitMs: number): HeartbeatRequest {
-    const byTopic = Map.groupBy(this.#held.values(), ({ assigned }) => assigned.topicId.toString('base64url'))
+    const byTopic = Map.groupBy(this.#owned.values(), ({ assigned }) => assigned.topicId.toString('base64url'))
     return {
       group: this.#settings.group,
       memberId: this.memberId,
@@ -215,26 +225,28 @@ export class Heartbeats {
       assignor: this.#settings.assignor,
       sessionTimeoutMs: this.#settings.sessionTimeoutMs,
       rebalanceTimeoutMs: this.#settings.rebalanceTimeoutMs,
-      ...this.#subscribed,
-      owned: [...byTopic].map(([topicId, held]) => ({
+      ...this.#subscription,
+      owned: [...byTopic].map(([topicId, owned]) => ({
         topicId: Buffer.from(topicId, 'base64url'),
-        partitions: held.map(({ assigned }) => assigned.partition),
+        partitions: owned.map(({ assigned }) => assigned.partition),
       })),
       maxWaitMs,
       paused: this.#isPaused,
     }
   }
 
-  #take({ assignment, idle, paused, rebalanceTimeoutMs }: HeartbeatResponse): void {
-    const wanted = new Map(assignment.flatMap(partitionsOf).map((assigned) => [assigned.key, assigned]))
-    const fenced = [...this.#held.values()].filter(({ assigned }) => (wanted.get(assigned.key)?.epoch ?? assigned.epoch) !== assigned.epoch)
-    const revoked = [...this.#held.values()].filter(
-      ({ assigned, releaseByMs }) => releaseByMs === Number.POSITIVE_INFINITY && !wanted.has(assigned.key),
+  #applyResponse({ assignment, idle, paused, rebalanceTimeoutMs }: HeartbeatResponse): void {
+    const target = new Map(assignment.flatMap(partitionsOf).map((assigned) => [assigned.key, assigned]))
+    const fenced = [...this.#owned.values()].filter(
+      ({ assigned }) => (target.get(assigned.key)?.epoch ?? assigned.epoch) !== assigned.epoch,
     )
-    for (const { assigned } of fenced) this.#held.delete(assigned.key)
-    for (const held of revoked) held.releaseByMs = this.#answeredMs + rebalanceTimeoutMs
-    const fresh = [...wanted.values()].filter(({ key }) => !this.#held.has(key))
-    for (const assigned of fresh) this.#held.set(assigned.key, { assigned, releaseByMs: Number.POSITIVE_INFINITY })
+    const revoked = [...this.#owned.values()].filter(
+      ({ assigned, releaseByMs }) => releaseByMs === Number.POSITIVE_INFINITY && !target.has(assigned.key),
+    )
+    for (const { assigned } of fenced) this.#owned.delete(assigned.key)
+    for (const owned of revoked) owned.releaseByMs = this.#lastResponseMs + rebalanceTimeoutMs
+    const fresh = [...target.values()].filter(({ key }) => !this.#owned.has(key))
+    for (const assigned of fresh) this.#owned.set(assigned.key, { assigned, releaseByMs: Number.POSITIVE_INFINITY })
     this.#releaseByMs = this.#earliestReleaseMs()
     this.#watchSession()
     if (paused !== this.#isPaused) {
@@ -242,7 +254,7 @@ export class Heartbeats {
       this.#events.paused(paused)
     }
     if (fenced.length > 0)
-      this.#events.lost(keysOf(fenced), new TidemarkError('STALE_MEMBER_EPOCH', 'the partition was assigned anew, or its offset was reset'))
+      this.#events.lost(keysOf(fenced), new TidemarkError('STALE_MEMBER_EPOCH', 'the partition was reassigned, or its offset was reset'))
     if (revoked.length > 0) this.#events.revoked(keysOf(revoked))
     if (fresh.length > 0) this.#events.assigned(fresh)
     if (idle === this.#isIdle) return
@@ -250,45 +262,45 @@ export class Heartbeats {
     this.#events.idle(idle)
   }
 
-  #refused(error: TidemarkError): void {
-    if (this.#refusal === undefined) this.#events.waiting(error)
-    this.#refusal = error
+  #onJoinRejected(error: TidemarkError): void {
+    if (this.#joinError === undefined) this.#events.waiting(error)
+    this.#joinError = error
   }
 
-  #lose(error: TidemarkError): void {
-    const keys = [...this.#held.keys()]
-    this.#held.clear()
+  #dropAll(error: TidemarkError): void {
+    const keys = [...this.#owned.keys()]
+    this.#owned.clear()
     this.#epoch = 0
-    this.#endsMs = Number.POSITIVE_INFINITY
+    this.#sessionExpiryMs = Number.POSITIVE_INFINITY
     this.#releaseByMs = Number.POSITIVE_INFINITY
     this.#sessionTimer?.cancel()
-    this.#waiting?.abort()
+    this.#currentWait?.abort()
     if (keys.length > 0) this.#events.lost(keys, error)
   }
 
   #earliestReleaseMs(): number {
-    return [...this.#held.values()].reduce((first, { releaseByMs }) => Math.min(first, releaseByMs), Number.POSITIVE_INFINITY)
+    return [...this.#owned.values()].reduce((first, { releaseByMs }) => Math.min(first, releaseByMs), Number.POSITIVE_INFINITY)
   }
 
   #watchSession(): void {
     const { clock, timers } = this.#runtime
-    const endsMs = Math.min(this.#endsMs, this.#releaseByMs)
+    const expiryMs = Math.min(this.#sessionExpiryMs, this.#releaseByMs)
     this.#sessionTimer?.cancel()
-    this.#sessionTimer = timers.after(Math.max(0, endsMs - clock.monotonic()), () => this.checkSession())
+    this.#sessionTimer = timers.after(Math.max(0, expiryMs - clock.monotonic()), () => this.checkSession())
   }
 
-  async #pause(ms: number): Promise<void> {
-    await this.#waitingFor((signal) => pause(ms, this.#runtime.timers, signal)).catch(() => {})
+  async #delay(ms: number): Promise<void> {
+    await this.#abortable((signal) => sleep(ms, this.#runtime.timers, signal)).catch(() => {})
   }
 
-  async #waitingFor<T>(wait: (signal: AbortSignal) => Promise<T>): Promise<T> {
+  async #abortable<T>(wait: (signal: AbortSignal) => Promise<T>): Promise<T> {
     const abort = new AbortController()
-    this.#waiting = abort
+    this.#currentWait = abort
     try {
       return await wait(abort.signal)
     } finally {
-      this.#waiting = undefined
-      this.#isCut = abort.signal.aborted
+      this.#currentWait = undefined
+      this.#wasAborted = abort.signal.aborted
     }
   }
 }
@@ -298,6 +310,6 @@ function partitionsOf({ topic, topicId, assignedEpoch, partitions }: HeartbeatRe
   return partitions.map((partition) => ({ key: `${id}/${partition}`, topic, topicId, partition, epoch: assignedEpoch }))
 }
 
-function keysOf(held: readonly Held[]): PartitionKey[] {
-  return held.map(({ assigned }) => assigned.key)
+function keysOf(owned: readonly OwnedPartition[]): PartitionKey[] {
+  return owned.map(({ assigned }) => assigned.key)
 }

@@ -1,22 +1,22 @@
 /**
- * A member of a group at work: joins heartbeats, reading, work in hand and commits, and ends them in order.
+ * A running group member. Connects heartbeats, fetching, in-flight work and commits, and shuts them down in order.
  *
- * Work is in hand from when the application gets a record or a batch until it says that it is done with it.
+ * Work is in flight from when the application receives a message or batch until it marks it as done.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
-import type { MessageBatch, PutAside } from '../consumer/messages.ts'
+import type { MessageBatch, UndecodableHandler } from '../consumer/messages.ts'
 import type { PartitionFetch } from '../consumer/partition-fetch.ts'
 import { toOffset } from '../consumer/positions.ts'
-import { Reader, type Taken } from '../consumer/reader.ts'
+import { Reader, type TakenBatch } from '../consumer/reader.ts'
 import { GroupCalls } from '../group-calls.ts'
-import { topicsNow } from '../topic-metadata.ts'
-import { atMost, untilAborted } from '../../protocol/retry.ts'
+import { metadataRequest } from '../topic-metadata.ts'
+import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
 import type { Message, PartitionPosition } from '../types.ts'
-import { type Assigned, Assignment, type Work } from './assignment.ts'
+import { type PartitionState, Assignment, type Work } from './assignment.ts'
 import { Commits, isFencing } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
 import { Heartbeats } from './heartbeats.ts'
@@ -25,7 +25,7 @@ import { isAclChange, type Subscription } from './subscription.ts'
 import type { GroupBatch, GroupMessage } from './types.ts'
 import { findStuck, findUncommitted } from './watchdog.ts'
 
-/** The last commits get at least this much of the closing time. */
+/** The minimum time that `close` allows for the final commits. */
 const LAST_COMMIT_MS = 2000
 
 export class GroupSession<K, V> {
@@ -39,13 +39,13 @@ export class GroupSession<K, V> {
   readonly #heartbeats: Heartbeats
   readonly #commits: Commits
   readonly #assignment: Assignment<K, V>
-  readonly #inHand = new Set<Work>()
+  readonly #inFlight = new Set<Work>()
   /**
-   * How many partitions each topic had when this member began, by topic id. Nobody can have read partitions that came later, so they are
-   * read from their start.
+   * The partition count of each topic when this member started, by topic id. No member can have read a partition that was added later, so
+   * it is read from its start.
    *
-   * The coordinator sees to that while the group has members. When the session of the last member ends, the coordinator forgets how many
-   * there were; that member, which may be about to join again, does not.
+   * The coordinator ensures this while the group has members, but loses the counts when the last session expires. This copy covers a sole
+   * member that rejoins after that.
    */
   readonly #partitionCounts = new Map<string, number>()
   readonly #leaving = new AbortController()
@@ -54,7 +54,7 @@ export class GroupSession<K, V> {
   #isPaused = false
   #started: Promise<void> | undefined
   #closing: Promise<void> | undefined
-  /** They run from when the member joins until it closes. */
+  /** Periodic timers that run from joining until closing. */
   readonly #timers: Timer[] = []
 
   constructor(client: ClusterClient, subscription: Subscription<K, V>, settings: GroupSettings, emitter: GroupEmitter) {
@@ -68,11 +68,11 @@ export class GroupSession<K, V> {
       settings,
       signal: undefined,
       isTransient: (error) => isAclChange(subscription, error),
-      failed: (partition, error) => this.#assignment.unreadable(partition, error),
-      jumping: (partition, offset) => this.#assignment.jump(partition, offset),
+      failed: (partition, error) => this.#assignment.onFetchError(partition, error),
+      beforeReset: (partition, offset) => this.#assignment.jump(partition, offset),
     })
-    const subscribed = { topics: [...subscription.topics], topicPattern: subscription.pattern, clientId: client.clientId }
-    this.#heartbeats = new Heartbeats(client.runtime, this.calls, settings, subscribed, {
+    const subscriptionFields = { topics: [...subscription.topics], topicPattern: subscription.pattern, clientId: client.clientId }
+    this.#heartbeats = new Heartbeats(client.runtime, this.calls, settings, subscriptionFields, {
       assigned: (partitions) => this.#assignment.add(partitions),
       revoked: (keys) => this.#assignment.revoke(keys),
       lost: (keys, error) => this.#assignment.lose(keys, error),
@@ -90,7 +90,7 @@ export class GroupSession<K, V> {
       runtime: client.runtime,
       memberId: this.memberId,
       instanceId: settings.instanceId,
-      fenced: () => this.#heartbeats.kick(),
+      fenced: () => this.#heartbeats.sendNow(),
       isRevocation: (error) => isAclChange(subscription, error),
     })
     this.#assignment = new Assignment({
@@ -112,12 +112,12 @@ export class GroupSession<K, V> {
     })
   }
 
-  /** Resolves when the session is closed, whoever closed it. */
+  /** Resolves when the session has closed, for any reason. */
   get ended(): Promise<void> {
     return this.#ended.promise
   }
 
-  get assigned(): Iterable<Assigned> {
+  get assigned(): Iterable<PartitionState> {
     return this.#assignment.all
   }
 
@@ -127,23 +127,25 @@ export class GroupSession<K, V> {
     return this.#started
   }
 
-  /** The next batch of a partition that is assigned to this member. Undefined once closed. Throws what ended reading. */
-  async next(isWanted?: (partition: PartitionFetch) => boolean): Promise<{ taken: Taken<K, V>; assigned: Assigned } | undefined> {
+  /** Returns the next batch of an assigned partition, or undefined after `close`. Throws the error that stopped the reader. */
+  async next(
+    isWanted?: (partition: PartitionFetch) => boolean,
+  ): Promise<{ taken: TakenBatch<K, V>; assigned: PartitionState } | undefined> {
     for (;;) {
       const taken = await this.reader.next(() => false, isWanted)
       if (taken === undefined) return undefined
       const assigned = this.#assignment.of(taken.partition)
       if (assigned === undefined || !this.isCurrent(taken)) continue
       if (taken.batch.messages.length > 0) return { taken, assigned }
-      // All records of the batch were compacted away: it is done at once.
+      // Compaction removed all records of the batch, so there is nothing to deliver.
       const work = assigned.plan(taken.nextOffset, taken.leaderEpoch)
       this.begin(work)
-      assigned.passOver(work)
+      assigned.skip(work)
       this.finish(work)
     }
   }
 
-  /** The message as a member gets it: with the epoch of its partition, and with its commit. */
+  /** Adds `epoch` and `commit` to a message. */
   messageOf(work: Work, message: Message<K, V>): GroupMessage<K, V> {
     return Object.assign(message, this.#commitOf(work))
   }
@@ -152,26 +154,26 @@ export class GroupSession<K, V> {
     return { ...batch, ...this.#commitOf(work) }
   }
 
-  /** Gives a record that cannot be decoded to `onDecodeError` instead of the application. */
-  async passOver(work: Work, putAside: PutAside): Promise<void> {
-    await putAside()
-    work.assigned.passOver(work)
+  /** Passes an undecodable record to `onDecodeError` instead of delivering it. */
+  async skipUndecodable(work: Work, handleUndecodable: UndecodableHandler): Promise<void> {
+    await handleUndecodable()
+    work.assigned.skip(work)
   }
 
-  /** Whether work on this batch may still begin. */
-  isCurrent(taken: Taken<K, V>): boolean {
+  /** Whether work on this batch may still start. */
+  isCurrent(taken: TakenBatch<K, V>): boolean {
     this.#heartbeats.checkSession()
     return this.reader.isCurrent(taken)
   }
 
   begin(work: Work): void {
-    work.beganMs = this.#client.runtime.clock.monotonic()
-    work.state = 'inHand'
-    this.#inHand.add(work)
-    work.assigned.took()
+    work.startedMs = this.#client.runtime.clock.monotonic()
+    work.state = 'inFlight'
+    this.#inFlight.add(work)
+    work.assigned.onWorkStart()
   }
 
-  /** The work is done. It does not count if its signal aborted before: whoever was told to stop may have done half of it. */
+  /** Marks the work as finished, unless its signal has aborted: an aborted handler may have stopped halfway. */
   finish(work: Work): void {
     if (work.state === 'over') return
     const { assigned } = work
@@ -179,86 +181,95 @@ export class GroupSession<K, V> {
     this.abandon(work)
     if (!work.isFinished) return
     if (assigned.fetch !== undefined) assigned.fetch.progressMs = this.#client.runtime.clock.monotonic()
-    if (this.#style === 'handled' || (this.#style === 'manual' && assigned.mark > assigned.requested)) void this.#commitFinished(assigned)
+    if (this.#style === 'handled' || (this.#style === 'manual' && assigned.manualOffset > assigned.requested))
+      void this.#commitFinished(assigned)
   }
 
-  /** The work is not in hand any more, or will never be. */
+  /** Ends the work without marking it as finished. */
   abandon(work: Work): void {
     if (work.state === 'over') return
     work.state = 'over'
-    if (this.#inHand.delete(work)) work.assigned.putDown()
+    if (this.#inFlight.delete(work)) work.assigned.onWorkEnd()
   }
 
-  /** The application says that this work is done, and all that it got before. */
+  /** Handles the application's commit of this work and all work delivered before it. */
   async commit(work: Work, metadata = ''): Promise<void> {
     const { assigned } = work
     const { watermark } = assigned
     if (assigned.isSuperseded(work)) {
-      const place = `${assigned.topic}-${assigned.partition}`
-      throw new TidemarkError('STALE_MEMBER_EPOCH', `${place} was set back to before offset ${work.nextOffset - 1}, which comes again`)
+      const name = `${assigned.topic}-${assigned.partition}`
+      throw new TidemarkError(
+        'STALE_MEMBER_EPOCH',
+        `cannot commit offset ${work.nextOffset - 1} of ${name}: a seek moved the position back, so the record will be redelivered`,
+      )
     }
-    assigned.mark = Math.max(assigned.mark, work.nextOffset)
+    assigned.manualOffset = Math.max(assigned.manualOffset, work.nextOffset)
     if (!work.isFinished) assigned.finish(work)
-    const offset = Math.min(assigned.mark, watermark.low)
+    const offset = Math.min(assigned.manualOffset, watermark.low)
     try {
       if (offset > assigned.committed || metadata !== '')
         await this.#commits.request(assigned, { offset, leaderEpoch: watermark.leaderEpoch, metadata, mayGoBack: false })
     } finally {
-      // The partition is not released while work on it is in hand. So the commit counted.
+      // End the work only after the commit, because in-flight work prevents the release of the partition.
       this.abandon(work)
     }
   }
 
   /**
-   * Commits work in hand before it is done. Returns false when the work must not be done: the partition went to another member, or the
-   * application chose another position. Otherwise it must be done even while the session closes, because nobody else will do it.
+   * Commits work before it is processed (at-most-once). Returns false if the work must be skipped, because the partition was lost or the
+   * application has seeked. Otherwise it must be processed even during `close`, because no other member will receive it.
    */
   async commitAhead(work: Work): Promise<boolean> {
     const { assigned, nextOffset, leaderEpoch } = work
-    const isCommitted = await this.#commits.insist(assigned, { offset: nextOffset, leaderEpoch, metadata: '', mayGoBack: false })
+    const isCommitted = await this.#commits.requestUntilCommitted(assigned, {
+      offset: nextOffset,
+      leaderEpoch,
+      metadata: '',
+      mayGoBack: false,
+    })
     this.#heartbeats.checkSession()
-    return isCommitted && !assigned.signal.aborted && !assigned.hasMovedSince(work)
+    return isCommitted && !assigned.signal.aborted && !assigned.hasSeekedSince(work)
   }
 
-  /** Commits an offset that the application chose. Throws `UNKNOWN_PARTITION`. */
-  async commitTo({ topic, partition, offset }: PartitionPosition, metadata: string): Promise<void> {
+  /** Commits an explicit offset, which may be lower than the committed one. Throws `UNKNOWN_PARTITION`. */
+  async commitExplicit({ topic, partition, offset }: PartitionPosition, metadata: string): Promise<void> {
     const assigned = this.#assignment.find({ topic, partition })
     await this.#commits.request(assigned, { offset: Number(offset), leaderEpoch: -1, metadata, mayGoBack: true })
   }
 
-  /** Commits everything that is finished. Rejects with the first refusal. */
+  /** Commits all finished work. Rejects with the first error. */
   async commitAll(): Promise<void> {
-    const moved = [...this.assigned].filter((assigned) => assigned.due(false) > assigned.committed)
+    const moved = [...this.assigned].filter((assigned) => assigned.offsetToCommit(false) > assigned.committed)
     await Promise.all(
       moved.map((assigned) => {
         const { low, leaderEpoch } = assigned.watermark
-        assigned.mark = Math.max(assigned.mark, low)
+        assigned.manualOffset = Math.max(assigned.manualOffset, low)
         return this.#commits.request(assigned, { offset: low, leaderEpoch, metadata: '', mayGoBack: false })
       }),
     )
   }
 
-  /** Continues from an offset. For a partition that is being revoked, that is where its next member begins. */
+  /** For a partition that is being released, the seek sets the offset at which the next owner starts. */
   seek(position: PartitionPosition): void {
     const offset = toOffset(position.offset)
-    const going = this.#assignment.releasing(position)
-    if (going === undefined) this.reader.seek(position)
-    const assigned = going ?? this.#assignment.of(this.reader.find(position))
+    const releasing = this.#assignment.releasing(position)
+    if (releasing === undefined) this.reader.seek(position)
+    const assigned = releasing ?? this.#assignment.of(this.reader.find(position))
     assigned?.seek(offset)
   }
 
   pause(partitions: readonly TopicPartition[] | undefined): void {
     if (partitions === undefined) this.#isPaused = true
-    this.reader.pause(this.#stillRead(partitions))
+    this.reader.pause(this.#withoutReleasing(partitions))
   }
 
   resume(partitions: readonly TopicPartition[] | undefined): void {
     if (partitions === undefined) this.#isPaused = false
-    this.reader.resume(this.#stillRead(partitions))
+    this.reader.resume(this.#withoutReleasing(partitions))
   }
 
-  /** Calls `listener` with whether the group is paused: now, and whenever that changes. Returns how to stop. */
-  followPause(listener: (isPaused: boolean) => void): () => void {
+  /** Calls `listener` with the group's pause state, immediately and on every change. Returns a function that removes the listener. */
+  onPauseChange(listener: (isPaused: boolean) => void): () => void {
     listener(this.reader.isHeld)
     return this.#emitter.on('paused', ({ isPaused }) => listener(isPaused))
   }
@@ -268,7 +279,7 @@ export class GroupSession<K, V> {
     void this.close()
   }
 
-  /** Gives work in hand some time to finish, commits, and leaves the group. */
+  /** Waits up to `closeTimeout` for in-flight work, commits, and leaves the group. */
   close(): Promise<void> {
     this.#closing ??= this.#end()
     return this.#closing
@@ -278,8 +289,8 @@ export class GroupSession<K, V> {
     return { epoch: work.assigned.epoch, commit: (options = {}) => this.commit(work, options.metadata) }
   }
 
-  /** Without partitions that are being revoked: a handler may still name them, but nothing more of them is read anyway. */
-  #stillRead(partitions: readonly TopicPartition[] | undefined): readonly TopicPartition[] | undefined {
+  /** Filters out partitions that are being released. A handler may still pause or resume them, but they are no longer fetched. */
+  #withoutReleasing(partitions: readonly TopicPartition[] | undefined): readonly TopicPartition[] | undefined {
     return partitions?.filter((one) => this.#assignment.releasing(one) === undefined)
   }
 
@@ -301,16 +312,16 @@ export class GroupSession<K, V> {
     const { topics, pattern } = this.#subscription
     const count = ({ topicId, partitions }: { readonly topicId: Buffer; readonly partitions: readonly unknown[] }): void =>
       void this.#partitionCounts.set(topicId.toString('base64url'), partitions.length)
-    // The client's metadata may be old: it is asked for again.
+    // Force a refresh, because the cached metadata may be stale.
     for (const info of await Promise.all(topics.map((topic) => untilAborted(this.#client.refresh(topic, true), signal)))) count(info)
     if (pattern === '') return
-    const all = await this.#client.call('describeTopics', topicsNow(), { signal })
+    const all = await this.#client.call('describeTopics', metadataRequest(), { signal })
     for (const topic of all.topics) count(topic)
   }
 
-  /** Never rejects: the coordinator also tells the heartbeats of a refusal, and a commit that did not get through is tried again. */
-  async #commitFinished(assigned: Assigned): Promise<void> {
-    const offset = assigned.due(this.#style === 'manual')
+  /** Never rejects. Heartbeats handle fencing errors, `#watch` retries after retriable errors, and other errors fail the session. */
+  async #commitFinished(assigned: PartitionState): Promise<void> {
+    const offset = assigned.offsetToCommit(this.#style === 'manual')
     if (offset <= assigned.requested || assigned.state === 'over') return
     try {
       await this.#commits.request(assigned, { offset, leaderEpoch: assigned.watermark.leaderEpoch, metadata: '', mayGoBack: false })
@@ -325,21 +336,21 @@ export class GroupSession<K, V> {
     this.#commits.allRequested()
   }
 
-  async #lastCommit(assigned: Assigned): Promise<void> {
+  async #lastCommit(assigned: PartitionState): Promise<void> {
     if (this.#settings.delivery !== 'at-most-once') await this.#commitFinished(assigned)
     await this.#commits.settled(assigned)
   }
 
-  /** Fails the session when something that has to move does not. */
+  /** The periodic watchdog check. Fails the session if it has stalled. */
   #watch(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
-    const signs = { nowMs, ...this.#heartbeats.signs, commitsFailSinceMs: this.#commits.failingSinceMs, inHand: this.#inHand }
-    const stalled = findStuck(signs, this.#settings) ?? this.#uncommitted(nowMs) ?? this.#assignment.stalled() ?? this.reader.stalled()
+    const health = { nowMs, ...this.#heartbeats.health, commitsFailSinceMs: this.#commits.failingSinceMs, inHand: this.#inFlight }
+    const stalled = findStuck(health, this.#settings) ?? this.#uncommitted(nowMs) ?? this.#assignment.stalled() ?? this.reader.stalled()
     if (stalled !== undefined) {
       this.#emitter.emit('stalled', { error: stalled }).catch(() => {})
       return this.fail(stalled)
     }
-    // Commits that did not get through are tried again.
+    // Retry failed commits.
     if (this.#style === 'handled' || this.#commits.failingSinceMs !== undefined) this.#commitAllFinished()
     void this.#refreshTopics()
   }
@@ -360,12 +371,12 @@ export class GroupSession<K, V> {
     const { timers } = this.#client.runtime
     for (const timer of this.#timers) timer.cancel()
     this.reader.close()
-    await atMost(timers, this.#settings.closeTimeoutMs, this.#assignment.handsEmpty())
+    await waitAtMost(timers, this.#settings.closeTimeoutMs, this.#assignment.drained())
     this.#assignment.abortAll(new TidemarkError('CLOSED', 'the consumer is closed'))
-    // Handlers that heed the signal end in this turn.
+    // Give handlers one event loop turn to react to the abort.
     await new Promise<void>((resolve) => timers.nextTurn(resolve))
     const last = Promise.all([...this.assigned].filter(({ state }) => state !== 'starting').map((assigned) => this.#lastCommit(assigned)))
-    await atMost(timers, Math.max(LAST_COMMIT_MS, this.#settings.closeTimeoutMs / 2), last)
+    await waitAtMost(timers, Math.max(LAST_COMMIT_MS, this.#settings.closeTimeoutMs / 2), last)
     this.#leaving.abort()
     this.#assignment.clear()
     await this.#heartbeats.leave()

@@ -1,4 +1,4 @@
-/** The options of a consumer in a group, parsed and checked once. */
+/** Parses and validates the options of a group consumer. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { validateGroupId } from '../../protocol/names.ts'
 import { parseDuration, UINT32_MAX } from '../../protocol/units.ts'
@@ -6,7 +6,7 @@ import { checkStart, type ConsumerSettings, KNOWN_READING, readingSettings } fro
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'
 import type { Delivery, GroupConsumerOptions, OffsetStore } from './types.ts'
 
-/** Longer than most handlers take, shorter than anyone wants to wait for an answer why nothing happens. */
+/** Longer than most handlers run, but short enough to report a stuck consumer in useful time. */
 const STALL_TIMEOUT_DEFAULT = '15m'
 
 export interface GroupSettings extends ConsumerSettings {
@@ -16,9 +16,9 @@ export interface GroupSettings extends ConsumerSettings {
   readonly assignor: string
   readonly delivery: Delivery
   readonly offsets: OffsetStore | undefined
-  /** Undefined: the default of `run` or of the iterator. */
+  /** Undefined selects the default of `run` or of the iterator. */
   readonly commit: CommitSetting | undefined
-  /** 0: the node's. */
+  /** 0 selects the node's default. */
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
   readonly closeTimeoutMs: number
@@ -29,7 +29,7 @@ export type CommitSetting = 'manual' | 'handled' | { readonly intervalMs: number
 const DELIVERIES: readonly Delivery[] = ['at-most-once', 'at-least-once', 'effectively-once']
 const COMMITS = ['manual', 'handled']
 
-const KNOWN: KnownOptions<GroupConsumerOptions> = {
+const KNOWN_OPTIONS: KnownOptions<GroupConsumerOptions> = {
   group: true,
   start: true,
   instanceId: true,
@@ -43,19 +43,19 @@ const KNOWN: KnownOptions<GroupConsumerOptions> = {
   ...KNOWN_READING,
 }
 
-/** Throws `USAGE`, `INVALID_GROUP_ID`. */
+/** Throws `USAGE` or `INVALID_GROUP_ID`. */
 export function groupSettings(options: GroupConsumerOptions): GroupSettings {
   validateGroupId(options.group)
-  checkKnown(options, KNOWN, 'a consumer in a group')
+  checkKnown(options, KNOWN_OPTIONS, 'a group consumer')
   if (options.start === undefined)
-    throw new TidemarkError('USAGE', 'a group needs `start`: where it begins when it has committed nothing is never guessed')
+    throw new TidemarkError('USAGE', 'a group consumer requires `start`: the position to use in partitions without a committed offset')
   checkStart(options.start, ['committed'])
   const delivery = options.delivery ?? 'at-least-once'
   checkChoice(delivery, DELIVERIES, 'delivery')
   if ((delivery === 'effectively-once') !== (options.offsets !== undefined))
-    throw new TidemarkError('USAGE', 'effectively-once needs `offsets`, where results and offsets are stored together; nothing else does')
+    throw new TidemarkError('USAGE', '`offsets` is required for effectively-once delivery, and not allowed with other delivery modes')
   if (delivery === 'at-most-once' && options.commit !== undefined)
-    throw new TidemarkError('USAGE', 'at-most-once commits before handling: it takes no `commit`')
+    throw new TidemarkError('USAGE', '`commit` is not allowed with at-most-once delivery, which always commits before handling')
   return {
     ...readingSettings(options, STALL_TIMEOUT_DEFAULT),
     group: options.group,
@@ -78,6 +78,6 @@ function commitSetting(style: GroupConsumerOptions['commit']): CommitSetting | u
     return style
   }
   const intervalMs = parseDuration(style.interval, 'commit.interval')
-  if (intervalMs < 1) throw new TidemarkError('USAGE', 'commit.interval is at least 1 ms')
+  if (intervalMs < 1) throw new TidemarkError('USAGE', 'commit.interval must be at least 1 ms')
   return { intervalMs }
 }

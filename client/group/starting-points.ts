@@ -1,6 +1,6 @@
 /**
- * The offsets at which a member begins its partitions: from the application's own store, else as the group committed, else where a new
- * group starts.
+ * Resolves the start offsets of newly assigned partitions. In order of precedence: the application's offset store, the group's committed
+ * offset, and the `start` option.
  */
 import { fromErrorDetail } from '../../protocol/error-wire.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -8,12 +8,12 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { startOffsets, toOffset } from '../consumer/positions.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { inRequests } from '../transport/transport.ts'
-import type { Assigned } from './assignment.ts'
+import type { PartitionState } from './assignment.ts'
 import type { GroupSettings } from './settings.ts'
 
 export interface StartingPoint {
   readonly offset: number
-  /** The committed offset of the group. Undefined: there is none. */
+  /** The group's committed offset, if any. */
   readonly committed: number | undefined
 }
 
@@ -23,21 +23,21 @@ export interface StartingPointParts {
   readonly settings: GroupSettings
   readonly memberId: string
   readonly signal: AbortSignal
-  /** Whether the partition was added to its topic while this member ran. Nobody can have read it. */
-  readonly isNew: (assigned: Assigned) => boolean
+  /** Whether the partition was added to its topic after this member started, so that no member can have read it. */
+  readonly isNew: (assigned: PartitionState) => boolean
   /** Whether the topic was created, or access to it was granted, while this member ran. Its log may start after offset 0. */
-  readonly isNewTopic: (assigned: Assigned) => boolean
+  readonly isNewTopic: (assigned: PartitionState) => boolean
 }
 
-/** In the order of `partitions`. */
-export async function startingPoints(partitions: readonly Assigned[], parts: StartingPointParts): Promise<StartingPoint[]> {
-  const stored = await Promise.all(partitions.map(async ({ place }) => parts.settings.offsets?.load(place)))
+/** Returns one result per partition, in the same order. */
+export async function startingPoints(partitions: readonly PartitionState[], parts: StartingPointParts): Promise<StartingPoint[]> {
+  const stored = await Promise.all(partitions.map(async ({ publicView: place }) => parts.settings.offsets?.load(place)))
   const committed = await committedOffsets(partitions, parts)
-  // If the store has no offset, its results begin anew: the group's committed offset belongs to results that the store lacks. At offset 0
-  // there are none yet.
+  // If an offset store has no offset, ignore the group's committed offset, because the store lacks the results up to it. A committed offset
+  // of 0 implies no results, so it is used.
   const known = partitions.map((_, index) => {
-    const own = stored[index]
-    if (own !== undefined) return toOffset(own)
+    const storedOffset = stored[index]
+    if (storedOffset !== undefined) return toOffset(storedOffset)
     return parts.settings.offsets === undefined || committed[index] === 0 ? committed[index] : undefined
   })
   const missing = partitions.filter((_, index) => known[index] === undefined)
@@ -48,25 +48,25 @@ export async function startingPoints(partitions: readonly Assigned[], parts: Sta
   }))
 }
 
-/** Throws `STALE_MEMBER_EPOCH` when the node did not assign these partitions: it may not know what was committed before. */
+/** Throws `STALE_MEMBER_EPOCH` if the node does not have this assignment. Such a node may also lack the latest commits. */
 async function committedOffsets(
-  partitions: readonly Assigned[],
+  partitions: readonly PartitionState[],
   { calls, memberId, signal }: StartingPointParts,
 ): Promise<(number | undefined)[]> {
-  const wanted = partitions.map(({ topic, topicId, partition, epoch }) => ({ topic, topicId, partition, assignedEpoch: epoch }))
-  const answers = await Promise.all(
-    inRequests(wanted).map(async (part) => {
-      const answer = await calls.call('fetchOffsets', { group: calls.group, memberId, partitions: part }, { signal })
-      return part.map((_, index) => answer.partitions[index])
+  const requested = partitions.map(({ topic, topicId, partition, epoch }) => ({ topic, topicId, partition, assignedEpoch: epoch }))
+  const responses = await Promise.all(
+    inRequests(requested).map(async (part) => {
+      const response = await calls.call('fetchOffsets', { group: calls.group, memberId, partitions: part }, { signal })
+      return part.map((_, index) => response.partitions[index])
     }),
   )
-  return answers.flat().map((found) => {
+  return responses.flat().map((found) => {
     if (found?.error !== undefined) throw fromErrorDetail(found.error)
     return found?.offset
   })
 }
 
-async function newOffsets(partitions: readonly Assigned[], parts: StartingPointParts): Promise<Map<Assigned, number>> {
+async function newOffsets(partitions: readonly PartitionState[], parts: StartingPointParts): Promise<Map<PartitionState, number>> {
   const { client, settings, signal, isNew, isNewTopic } = parts
   const offsets = new Map(partitions.filter(isNew).map((assigned) => [assigned, 0]))
   const ofNewTopics = partitions.filter(isNewTopic)
@@ -76,10 +76,7 @@ async function newOffsets(partitions: readonly Assigned[], parts: StartingPointP
   const [first] = others
   if (first === undefined) return offsets
   if (settings.start === 'committed')
-    throw new TidemarkError(
-      'OFFSET_NOT_COMMITTED',
-      `group ${settings.group} has not committed an offset of ${first.topic}-${first.partition}`,
-    )
+    throw new TidemarkError('OFFSET_NOT_COMMITTED', `group ${settings.group} has no committed offset for ${first.topic}-${first.partition}`)
   const starts = await startOffsets(client, others, settings.start, signal)
   for (const [index, assigned] of others.entries()) offsets.set(assigned, starts[index] as number)
   return offsets

@@ -1,11 +1,11 @@
-/** What a member subscribes to: topics by name, or all topics whose name matches a regular expression. */
+/** A member's subscription: topics by name, or all topics whose name matches a regular expression. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { refsOf } from '../consumer/consumer.ts'
 import { type ReadTopic, refOf, type TopicRef } from '../topic.ts'
 
 export interface Subscription<K, V> {
   readonly topics: readonly string[]
-  /** A regular expression in the syntax of the node. Empty: none. */
+  /** A regular expression in RE2 syntax. Empty for a subscription by name. */
   readonly pattern: string
   refOf(topic: string): TopicRef<K, V, never, never>
 }
@@ -13,7 +13,7 @@ export interface Subscription<K, V> {
 export function subscriptionTo<K, V>(topics: ReadTopic<K, V> | readonly ReadTopic<K, V>[] | RegExp): Subscription<K, V> {
   if (topics instanceof RegExp) return { topics: [], pattern: patternOf(topics), refOf }
   const refs = refsOf(topics)
-  if (refs.size === 0) throw new TidemarkError('USAGE', 'a consumer needs a topic')
+  if (refs.size === 0) throw new TidemarkError('USAGE', 'a consumer requires at least one topic')
   return { topics: [...refs.keys()], pattern: '', refOf: (topic) => refs.get(topic) as TopicRef<K, V, never, never> }
 }
 
@@ -26,8 +26,8 @@ export function isAclChange({ pattern }: Pick<Subscription<unknown, unknown>, 'p
 }
 
 /**
- * The node matches whole names, in RE2 syntax: without look-around and back references. A regular expression of JavaScript matches a part
- * of the name unless it has anchors.
+ * Converts a JavaScript regular expression, which matches substrings unless it is anchored, to a pattern that matches whole names. The node
+ * uses RE2, which has no lookaround or backreferences.
  */
 function patternOf({ source, flags }: RegExp): string {
   const whole = /^\^([^|]*)\$$/.exec(source)?.[1]

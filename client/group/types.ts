@@ -1,35 +1,35 @@
-/** What an application sees of a consumer group. */
+/** The public types of the group consumer. */
 import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Duration } from '../../protocol/units.ts'
 import type { MessageBatch } from '../consumer/messages.ts'
 import type { Message, ReadingOptions, StartPosition } from '../types.ts'
 
-/** A record that was read by a member of a group. */
+/** A record read by a group consumer. */
 export interface GroupMessage<K, V> extends Message<K, V> {
-  /** Grows each time the partition is assigned to a member. A store of results can refuse those of a smaller epoch. */
+  /** The assignment epoch. It increases each time the partition is assigned, so an external store can use it as a fencing token. */
   readonly epoch: number
   /**
-   * Commits this message and all before it. Resolves when that is durable. Rejects with `STALE_MEMBER_EPOCH` when the partition went to
-   * another member.
+   * Commits this message and all earlier messages of its partition. Resolves when the commit is durable. Rejects with `STALE_MEMBER_EPOCH`
+   * if the partition was reassigned.
    */
   commit(options?: { readonly metadata?: string }): Promise<void>
 }
 
 /** Messages of one partition, in order, which are committed together. */
 export interface GroupBatch<K, V> extends MessageBatch<K, V> {
-  /** As in `GroupMessage`. */
+  /** The assignment epoch, as in `GroupMessage`. */
   readonly epoch: number
-  /** Commits all messages of the batch, and those before it. Resolves and rejects as `commit` of a message does. */
+  /** Commits this batch and all earlier messages of its partition. Resolves and rejects like `GroupMessage.commit`. */
   commit(options?: { readonly metadata?: string }): Promise<void>
 }
 
 /**
- * What a crash may do. `at-most-once`: lose records in hand. `at-least-once`: repeat records that were not committed. `effectively-once`:
- * neither, if results and offsets are stored together.
+ * The delivery guarantee. `at-most-once`: a crash can lose in-flight records. `at-least-once`: a crash can redeliver uncommitted records.
+ * `effectively-once`: neither, provided that results and offsets are stored in one transaction.
  */
 export type Delivery = 'at-most-once' | 'at-least-once' | 'effectively-once'
 
-/** When offsets are committed: when the application says so, after each handled message, or at an interval. */
+/** When offsets are committed: on the application's `commit` calls (`manual`), after each message (`handled`), or at an interval. */
 export type CommitStyle = 'manual' | 'handled' | { readonly interval: Duration }
 
 /** A partition that is assigned to a member, and the epoch of the assignment. */
@@ -40,37 +40,43 @@ export interface AssignedPartition extends TopicPartition {
 /** Offsets that the application stores with its own results, in the same transaction. */
 export interface OffsetStore {
   /**
-   * Where to continue in a partition that was just assigned to this member: one past the last record whose result is stored, or undefined
-   * when there is none. From now on the store must refuse results of a smaller epoch.
+   * Returns the offset at which to resume a newly assigned partition: the offset after the last record whose result is stored, or undefined
+   * if there is none. After this call, the store must reject writes with a lower epoch.
    */
   load(partition: AssignedPartition): bigint | undefined | Promise<bigint | undefined>
 }
 
 interface GroupOptions extends ReadingOptions {
-  /** 1 to 249 characters. */
+  /** The group id: 1 to 249 characters. */
   readonly group: string
   /**
-   * Where the group begins in a partition for which it has committed no offset. `committed`: such a partition is an error,
-   * `OFFSET_NOT_COMMITTED`. Partitions that are added while the group has members are always read from their start.
+   * Where to start in a partition without a committed offset. With `committed`, such a partition fails with `OFFSET_NOT_COMMITTED`.
+   * Partitions that are added while the group has members are always read from their start.
    */
   readonly start: StartPosition | 'committed'
-  /** A name of this process that survives a restart. With it, the partitions wait for the process to return, for as long as a session. */
+  /**
+   * Enables static membership: an id of this process that stays the same across restarts. A restart within the session timeout keeps the
+   * assignment.
+   */
   readonly instanceId?: string
   /**
-   * How partitions are assigned. `uniform` (default): balanced, with as few moves as possible. `range`: partitions of the same number of
-   * all topics to one member.
+   * The assignment strategy. `uniform` (default) balances partitions and moves as few as possible. `range` assigns partitions with the same
+   * number in all topics to the same member.
    */
   readonly assignor?: 'uniform' | 'range'
-  /** Default: `handled` for `run`, `manual` elsewhere. With `at-most-once` offsets are committed before handling, always. */
+  /**
+   * When to commit. Default: `handled` for `run` and for `effectively-once`, otherwise `manual`. Not allowed with `at-most-once`, which
+   * commits before handling.
+   */
   readonly commit?: CommitStyle
   /**
-   * How long the coordinator waits for a heartbeat before other members get the partitions. Handlers may take longer. Default: the node's
-   * (30 s).
+   * How long the coordinator waits for a heartbeat before it reassigns this member's partitions. It does not limit how long a handler runs.
+   * Default: the node's setting (30 s).
    */
   readonly sessionTimeout?: Duration
   /**
-   * How long work in hand may take once its partition is revoked. After that its signal aborts, and its result does not count. Default 5
-   * min.
+   * How long in-flight work may continue after its partition is revoked. Shortly before the timeout, the handler's signal aborts and its
+   * record is no longer committed. Default 5 min.
    */
   readonly rebalanceTimeout?: Duration
   /** How long `close` waits for handlers, then for the last commit. Default 10 s. */
@@ -78,8 +84,8 @@ interface GroupOptions extends ReadingOptions {
 }
 
 /**
- * The options of a consumer in a group. `delivery` says what a crash may do, by default `at-least-once`. With `effectively-once`, `offsets`
- * reads the offsets that the application stores with its results.
+ * The options of a group consumer. `delivery` selects the delivery guarantee, by default `at-least-once`. `effectively-once` requires
+ * `offsets`, which loads the offsets that the application stores with its results.
  */
 export type GroupConsumerOptions = GroupOptions &
   (
@@ -87,18 +93,18 @@ export type GroupConsumerOptions = GroupOptions &
     | { readonly delivery: 'effectively-once'; readonly offsets: OffsetStore }
   )
 
-/** The options of `run` in a group. */
+/** The options of `GroupConsumer.run`. */
 export interface RunOptions {
-  /** How many handlers may work at once. Default 1. */
+  /** The maximum number of concurrent handler calls. Default 1. */
   readonly concurrency?: number
   /**
-   * `partition` (default): messages of a partition are handled one after the other. `key`: only messages with the same key are. Messages
-   * without a key are then handled in any order.
+   * `partition` (default): messages of the same partition are handled sequentially. `key`: only messages with the same key are handled
+   * sequentially, and messages without a key in any order.
    */
   readonly ordering?: 'partition' | 'key'
   /**
-   * What to do with a record whose handler throws, or that cannot be decoded. `stop` (default): `run` rejects. `dead-letter`: the record is
-   * set aside in the topic `<topic>.<group>.dead`, and `run` goes on.
+   * What to do if a handler throws or a record cannot be decoded. `stop` (default): `run` rejects. `dead-letter`: the record is copied to
+   * the topic `<topic>.<group>.dead`, and `run` continues.
    */
   readonly onFailure?: 'stop' | 'dead-letter'
   /** Ends `run`: handlers finish, offsets are committed, and the member leaves the group. */
@@ -106,20 +112,20 @@ export interface RunOptions {
 }
 
 /**
- * Handles one message of a group. `signal` aborts when the result does not count any more, because the partition went to another member or
- * closing took too long. The handler may then throw, and that counts as no failure.
+ * Handles one message. `signal` aborts when the message can no longer be committed, because the partition was reassigned or `close` timed
+ * out. An error thrown after the abort is ignored.
  */
 export type GroupHandler<K, V> = (message: GroupMessage<K, V>, context: { readonly signal: AbortSignal }) => void | Promise<void>
 
-/** How far behind a group is in a partition of this member, by the numbers of the node. */
+/** The lag of the group in one of this member's partitions, as reported by the coordinator. */
 export interface GroupPartitionLag extends TopicPartition {
-  /** The next offset the application gets. */
+  /** The next offset that the application will receive. */
   readonly position: bigint
-  /** Undefined: nothing was committed. */
+  /** The committed offset. Undefined if there is none. */
   readonly committed: bigint | undefined
   readonly highWatermark: bigint
-  /** Records from the committed offset to the high watermark. */
+  /** The number of records between the committed offset and the high watermark. */
   readonly lag: bigint
-  /** The age of the oldest of these records in milliseconds. 0: there is none. */
+  /** The age of the oldest of these records in milliseconds, or 0 if there is none. */
   readonly lagMs: number
 }

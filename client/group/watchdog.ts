@@ -1,55 +1,56 @@
-/** Finds what stands still although it should move, so that a consumer fails instead of waiting in silence. */
+/** Stall detection, so that a stuck consumer fails with `STALLED` instead of hanging. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatDuration } from '../../protocol/units.ts'
-import type { Assigned, Work } from './assignment.ts'
+import type { PartitionState, Work } from './assignment.ts'
 
-export interface Signs {
+export interface MemberHealth {
   /** All times are monotonic. */
   readonly nowMs: number
-  /** When the next answer of the coordinator was due. */
-  readonly answerDueMs: number
-  /** Why the coordinator does not let the member join. */
-  readonly refusal?: TidemarkError | undefined
-  /** Since when no commit gets through. */
+  /** When the next heartbeat response is due. */
+  readonly responseDueMs: number
+  /** The error with which the coordinator is rejecting the join. */
+  readonly joinError?: TidemarkError | undefined
+  /** When commit requests started failing. */
   readonly commitsFailSinceMs: number | undefined
-  readonly inHand: Iterable<Work>
+  readonly inFlight: Iterable<Work>
 }
 
-/** Work that is in hand for too long, a silent coordinator, or commits that do not get through, as an error. */
+/** Returns an error if in-flight work, a missing heartbeat response or failing commits have lasted longer than `stallTimeoutMs`. */
 export function findStuck(
-  { nowMs, answerDueMs, refusal, commitsFailSinceMs, inHand }: Signs,
+  { nowMs, responseDueMs, joinError, commitsFailSinceMs, inFlight }: MemberHealth,
   { group, stallTimeoutMs }: { readonly group: string; readonly stallTimeoutMs: number },
 ): TidemarkError | undefined {
   const isTooLong = (sinceMs: number): boolean => nowMs - sinceMs > stallTimeoutMs
   const limit = formatDuration(stallTimeoutMs)
-  for (const { assigned, nextOffset, beganMs } of inHand) {
-    if (beganMs === undefined || !isTooLong(beganMs)) continue
-    const place = `${assigned.topic}-${assigned.partition}`
-    return new TidemarkError('STALLED', `records of ${place} up to offset ${nextOffset - 1} have been in hand for more than ${limit}`)
+  for (const { assigned, nextOffset, startedMs } of inFlight) {
+    if (startedMs === undefined || !isTooLong(startedMs)) continue
+    const name = `${assigned.topic}-${assigned.partition}`
+    return new TidemarkError('STALLED', `records of ${name} up to offset ${nextOffset - 1} have been in flight for more than ${limit}`)
   }
-  if (isTooLong(answerDueMs)) {
-    const trouble = refusal === undefined ? 'has not answered' : 'has not let this member in'
-    const why = refusal === undefined ? '' : `: ${refusal.message}`
-    return new TidemarkError('STALLED', `the coordinator of group ${group} ${trouble} for more than ${limit}${why}`, { cause: refusal })
+  if (isTooLong(responseDueMs)) {
+    const problem = joinError === undefined ? 'has not responded' : 'has not admitted this member'
+    const why = joinError === undefined ? '' : `: ${joinError.message}`
+    return new TidemarkError('STALLED', `the coordinator of group ${group} ${problem} for more than ${limit}${why}`, { cause: joinError })
   }
   if (commitsFailSinceMs !== undefined && isTooLong(commitsFailSinceMs))
-    return new TidemarkError('STALLED', `no commit of group ${group} has got through for more than ${limit}`)
+    return new TidemarkError('STALLED', `commits of group ${group} have been failing for more than ${limit}`)
   return undefined
 }
 
 /**
- * A partition whose committed offset stands still although records behind it are done, as an error. Not for applications that commit
- * themselves.
+ * Returns an error if a partition's committed offset has not advanced for `limitMs` although later records are finished. Does not apply to
+ * manual commits.
  */
-export function findUncommitted(partitions: Iterable<Assigned>, nowMs: number, limitMs: number): TidemarkError | undefined {
+export function findUncommitted(partitions: Iterable<PartitionState>, nowMs: number, limitMs: number): TidemarkError | undefined {
   for (const assigned of partitions) {
-    const { topic, partition, state, committed, inOrder } = assigned
-    if (state !== 'reading' || !assigned.isOwed || committed !== inOrder.committed) assigned.inOrder = { committed, atMs: nowMs }
-    else if (nowMs - inOrder.atMs > limitMs) {
+    const { topic, partition, state, committed, lastHealthy } = assigned
+    if (state !== 'reading' || !assigned.isCommitDue || committed !== lastHealthy.committed)
+      assigned.lastHealthy = { committed, atMs: nowMs }
+    else if (nowMs - lastHealthy.atMs > limitMs) {
       const limit = formatDuration(limitMs)
       return new TidemarkError(
         'STALLED',
-        `the commit of ${topic}-${partition} has stood at offset ${committed} for more than ${limit}, although records behind it are done`,
+        `the committed offset of ${topic}-${partition} has stayed at ${committed} for more than ${limit}, although later records are finished`,
       )
     }
   }

@@ -1,24 +1,24 @@
 /**
- * How far the work on a partition is finished without a gap. Work begins in the order of offsets and may end in any order. Only offsets
- * before the first unfinished piece may be committed.
+ * Tracks the offset up to which a partition's work is finished without gaps. Work starts in offset order and may finish in any order. Only
+ * offsets below the first unfinished range may be committed.
  */
 
-/** A piece of work: the next records of a partition, up to but not including `nextOffset`. */
-export interface Piece {
+/** Consecutive records of a partition, up to but not including `nextOffset`. */
+export interface WorkRange {
   readonly nextOffset: number
-  /** Of its last record. */
+  /** The leader epoch of the last record. */
   readonly leaderEpoch: number
   isFinished: boolean
-  /** `over`: it is not in hand any more, or will never be. */
-  state: 'planned' | 'inHand' | 'over'
+  /** `over`: the work has ended, or was abandoned before it started. */
+  state: 'planned' | 'inFlight' | 'over'
 }
 
 export class Watermark {
-  /** Everything below is finished. */
+  /** All offsets below this one are finished. */
   #low: number
   #leaderEpoch = -1
-  /** In order, from `#head` on. The first of them is not finished. */
-  #pieces: Piece[] = []
+  /** In offset order. Entries before `#head` are finished, and the entry at `#head` is not. */
+  #ranges: WorkRange[] = []
   #head = 0
 
   constructor(offset: number) {
@@ -29,49 +29,49 @@ export class Watermark {
     return this.#low
   }
 
-  /** Of the last record below `low`; -1: not known. */
+  /** The leader epoch of the last record below `low`, or -1 if unknown. */
   get leaderEpoch(): number {
     return this.#leaderEpoch
   }
 
-  add(piece: Piece): void {
-    this.#pieces.push(piece)
-    if (piece.isFinished) this.#advance()
+  add(range: WorkRange): void {
+    this.#ranges.push(range)
+    if (range.isFinished) this.#advance()
   }
 
-  finish(piece: Piece): void {
-    piece.isFinished = true
+  finish(range: WorkRange): void {
+    range.isFinished = true
     this.#advance()
   }
 
-  /** The first piece that is not finished. */
-  get first(): Piece | undefined {
-    return this.#pieces[this.#head]
+  /** The first unfinished range. */
+  get first(): WorkRange | undefined {
+    return this.#ranges[this.#head]
   }
 
   /**
-   * Reading continues at `offset`. Pieces behind it come again, and pieces that have not begun never will: neither holds up the watermark.
-   * Pieces before it that are in hand do, because after a crash nobody would repeat them.
+   * Handles a seek to `offset`. Ranges that end after it will be redelivered, and planned ranges will never start, so both are dropped.
+   * In-flight ranges before it still hold the watermark back, because committing past them would lose them in a crash.
    */
   seek(offset: number): void {
-    const inHand = this.#pieces
+    const inFlight = this.#ranges
       .slice(this.#head)
-      .filter(({ state, isFinished, nextOffset }) => state === 'inHand' && !isFinished && nextOffset <= offset)
-    const passedOver: Piece = { nextOffset: offset, leaderEpoch: -1, isFinished: true, state: 'over' }
-    this.#pieces = [...inHand, passedOver]
+      .filter(({ state, isFinished, nextOffset }) => state === 'inFlight' && !isFinished && nextOffset <= offset)
+    const skipped: WorkRange = { nextOffset: offset, leaderEpoch: -1, isFinished: true, state: 'over' }
+    this.#ranges = [...inFlight, skipped]
     this.#head = 0
     this.#low = Math.min(this.#low, offset)
     this.#advance()
   }
 
   #advance(): void {
-    for (let first = this.#pieces[this.#head]; first?.isFinished === true; first = this.#pieces[++this.#head]) {
+    for (let first = this.#ranges[this.#head]; first?.isFinished === true; first = this.#ranges[++this.#head]) {
       this.#low = first.nextOffset
       this.#leaderEpoch = first.leaderEpoch
     }
-    // Drops finished pieces only when they are the larger half, so that each piece is copied once on average.
-    if (this.#head * 2 > this.#pieces.length) {
-      this.#pieces = this.#pieces.slice(this.#head)
+    // Drop finished ranges only when they are more than half of the array, so that the amortized cost per range is constant.
+    if (this.#head * 2 > this.#ranges.length) {
+      this.#ranges = this.#ranges.slice(this.#head)
       this.#head = 0
     }
   }

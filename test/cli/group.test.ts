@@ -34,7 +34,7 @@ describe('consume -g', () => {
     await expect.poll(() => json('group', 'list')).toContainEqual(expect.objectContaining({ group: 'crowd', members: 4, idle: 3 }))
     for (const one of [...reserves, reading]) one.kill('SIGINT')
     const [loud, quiet, program] = await Promise.all(ended)
-    const sentence = 'group crowd has more members than partitions: this one has none, and waits until it is needed\n'
+    const sentence = 'group crowd has more members than partitions; this member is idle until it is assigned one\n'
     expect([loud?.stderr, quiet?.stderr, program?.stderr]).toEqual([sentence, '', ''])
   })
 
@@ -66,7 +66,7 @@ describe('consume -g', () => {
     const topic = await filled('resumed')
     expect(await cli(['consume', topic, '-g', 'printers', '-n', '1'])).toMatchObject({
       code: 2,
-      stderr: expect.stringMatching(/has not committed an offset of resumed-0 \[OFFSET_NOT_COMMITTED\].*--offset/) as unknown,
+      stderr: expect.stringMatching(/has no committed offset for resumed-0 \[OFFSET_NOT_COMMITTED\].*--offset/) as unknown,
     })
     expect((await cli(['consume', topic, '-g', 'printers', '-n', '4', '--offset', 'start'])).stdout).toBe('0\n1\n2\n3\n')
     expect((await cli(['consume', topic, '-g', 'printers', '-n', '2'])).stdout).toBe('4\n5\n')
@@ -130,22 +130,25 @@ describe('group', () => {
     const early = await cli(['group', 'pause', 'holders'])
     expect(early).toMatchObject({ code: 0, stdout: '' })
     expect(early.stderr).toBe(
-      'holders is paused, until: tidemark group resume holders\nnobody has used a group of this name yet: its first members will wait\n',
+      'holders is paused; to resume it, run: tidemark group resume holders\nthis group does not exist yet; it will start paused\n',
     )
     const reading = startCli(['consume', topic, '-g', 'holders', '--offset', 'start'], { env: env() })
     const said = Promise.withResolvers<void>()
-    reading.stderr?.on('data', (text: Buffer) => String(text).includes('group holders is paused: this member waits') && said.resolve())
+    reading.stderr?.on(
+      'data',
+      (text: Buffer) => String(text).includes('group holders is paused; waiting for it to resume') && said.resolve(),
+    )
     await said.promise
     expect(await json('group', 'list')).toContainEqual(expect.objectContaining({ group: 'holders', state: 'stable', paused: true }))
     expect((await cli(['group', 'list'])).stdout).toMatch(/^holders +paused +1 /m)
     expect((await cli(['group', 'describe', 'holders'])).stdout).toMatch(/^holders +paused +uniform [^]* paused +\d+/m)
-    expect((await cli(['group', 'pause', 'holders'])).stderr).toBe('holders is paused, until: tidemark group resume holders\n')
+    expect((await cli(['group', 'pause', 'holders'])).stderr).toBe('holders is paused; to resume it, run: tidemark group resume holders\n')
     const all = untilPrinted(reading, /^9$/m)
-    expect(await cli(['group', 'resume', 'holders'])).toMatchObject({ code: 0, stderr: 'holders is not paused any more\n' })
+    expect(await cli(['group', 'resume', 'holders'])).toMatchObject({ code: 0, stderr: 'holders resumed\n' })
     await all
     reading.kill('SIGINT')
     await finished(reading)
-    expect((await cli(['group', 'resume', 'holder'])).stderr).toContain('nobody has used a group of this name yet\n')
+    expect((await cli(['group', 'resume', 'holder'])).stderr).toContain('this group does not exist yet\n')
     expect(await cli(['group', 'pause', ''])).toMatchObject({ code: 2, stderr: expect.stringContaining('INVALID_GROUP_ID') as unknown })
   })
 
@@ -260,7 +263,7 @@ describe('a target', () => {
   })
 
   it.each(['', 'x', '@', '+99999999999999999999', '1:2', 'a:0', 'a:x=1', '@1:2'])('is not %j', (text) => {
-    expect(() => parseTarget(text, 0)).toThrow('no place to go to')
+    expect(() => parseTarget(text, 0)).toThrow('invalid reset target')
   })
 
   it('that changes nothing needs no undo, and groups are words of a shell', () => {

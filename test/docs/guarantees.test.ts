@@ -21,7 +21,7 @@ function namedTests(page: string): { readonly file: string; readonly title: stri
   })
 }
 
-it('every row of the guarantees names a test that there is', () => {
+it('every row of the guarantees names an existing test', () => {
   const rows = namedTests(read('docs/guarantees.md'))
   expect(rows.length).toBeGreaterThan(20)
   const missing = rows.filter(({ file, title }) => {

@@ -37,12 +37,12 @@ describe('the figures of .ci/run', () => {
     expect(missedOf('simulation', { seeds: 50 })).toEqual([])
     const { code, lines } = check()
     expect(code).toBe(1)
-    expect(lines).toContain('TOO LITTLE states-of-raft: it has noted nothing')
+    expect(lines).toContain('TOO LITTLE states-of-raft: no results recorded')
   })
 
   it('are noted nowhere when nobody asks for them', () => {
     vi.stubEnv('TIDEMARK_FIGURES', '')
     noteFigures('simulation', { seeds: 50 })
-    expect(check().lines).toContain('TOO LITTLE simulation: it has noted nothing')
+    expect(check().lines).toContain('TOO LITTLE simulation: no results recorded')
   })
 })

@@ -1,20 +1,20 @@
 /**
- * Figures of the suites that prove something: how much a run has checked. Each suite notes its own, as one small file in the directory that
- * `TIDEMARK_FIGURES` names, or nowhere when it names none.
+ * Records how much a test suite covered in one run. Each suite writes one small file to the directory in `TIDEMARK_FIGURES`. Nothing is
+ * written if the variable is not set.
  */
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** Numbers by the name of what was counted, such as `states` or `seconds`. */
+/** Counters by name, such as `states` or `seconds`. */
 export type Figures = Readonly<Record<string, number>>
 
-/** Separates the suite from its part in the name of a file. */
+/** Separates the suite name from the part name in a file name. */
 const PART = '+'
 
 /**
- * Notes the figures of a suite, and replaces those that it noted before. `part` is for a suite that runs in many processes: its parts are
- * added up.
+ * Records the results of a suite, replacing its previous ones. A suite that runs in several processes passes a distinct `part` from each;
+ * the parts are summed.
  */
 export function noteFigures(suite: string, figures: Figures, part = ''): void {
   const directory = process.env['TIDEMARK_FIGURES'] ?? ''
@@ -23,7 +23,7 @@ export function noteFigures(suite: string, figures: Figures, part = ''): void {
   writeFileSync(join(directory, `${suite}${part === '' ? '' : PART}${part}.json`), `${JSON.stringify(figures)}\n`)
 }
 
-/** The figures in a directory, by suite. */
+/** Reads the results in a directory, by suite. */
 export function readFigures(directory: string): ReadonlyMap<string, Figures> {
   if (!existsSync(directory)) return new Map()
   const files = readdirSync(directory).filter((name) => name.endsWith('.json'))
@@ -35,7 +35,7 @@ export function readFigures(directory: string): ReadonlyMap<string, Figures> {
   )
 }
 
-/** Adds up the figures of several parts. */
+/** Sums the results of several parts. */
 export function sumOfFigures(parts: Iterable<ReadonlyMap<string, Figures>>): ReadonlyMap<string, Figures> {
   const sums = new Map<string, Record<string, number>>()
   for (const part of parts) {
@@ -48,7 +48,7 @@ export function sumOfFigures(parts: Iterable<ReadonlyMap<string, Figures>>): Rea
   return sums
 }
 
-/** Figures of a long run, and the code that ran. */
+/** The results of a long run, and the commit that it tested. */
 export interface PublishedFigures {
   readonly commit: string
   /** For example 2026-11-25. */
@@ -56,9 +56,10 @@ export interface PublishedFigures {
   readonly figures: Figures
 }
 
-/** The commit `named`, or by default the one that is checked out. Throws when files other than the pages have changes. */
+/** Resolves `named`, by default the checked-out commit, to a short hash. Without `named`, throws if files outside docs/ have changes. */
 export function commitThatRuns(named?: string): string {
-  if (named === undefined && isChanged()) throw new Error('the tree has changes: which code is it that runs?')
+  if (named === undefined && isChanged())
+    throw new Error('the working tree has uncommitted changes, so the results cannot be attributed to a commit')
   return git('rev-parse', '--short', named ?? 'HEAD')
 }
 
@@ -91,12 +92,24 @@ export function writePublishedFigures(all: Readonly<Record<string, readonly Publ
   writeFileSync(PUBLISHED, `${JSON.stringify(sorted, undefined, 2)}\n`)
 }
 
+/** Display names for counters whose stored names are not self-explanatory. */
+const LABELS: Readonly<Record<string, string>> = {
+  acknowledged: 'records acknowledged',
+  checked: 'records verified',
+  'cluster seconds': 'simulated seconds',
+  found: 'bugs found',
+  images: 'disk images',
+  moments: 'crash points',
+  'of recoveries': 'of them from a crash during recovery',
+  played: 'cases',
+}
+
 /** For example "300 seeds (at least 100), 4,123 faults". */
 export function textOfFigures(figures: Figures, atLeast: Figures = {}): string {
   return Object.entries(figures)
     .map(([what, value]) => {
       const least = atLeast[what]
-      return `${value.toLocaleString('en')} ${what}${least === undefined ? '' : ` (at least ${least.toLocaleString('en')})`}`
+      return `${value.toLocaleString('en')} ${LABELS[what] ?? what}${least === undefined ? '' : ` (at least ${least.toLocaleString('en')})`}`
     })
     .join(', ')
 }

@@ -1,28 +1,28 @@
-/** Members that speak Kafka's classic protocol: they join, wait for the others, get what their leader has given them, stay and leave. */
+/** The operations of Kafka's classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
-import type { Broker } from '../../broker.ts'
-import type { Later } from '../classic-group.ts'
-import type { ClassicCaller, JoinAnswer, SyncAnswer } from '../classic-membership.ts'
+import type { PendingResponse } from '../classic-group.ts'
+import type { ClassicCaller, JoinResponse, SyncResponse } from '../classic-membership.ts'
 import type { ClassicProtocol } from '../classic-state.ts'
 import type { GroupShard } from '../coordinator.ts'
-import { checkRoom } from './heartbeat.ts'
+import { checkGroupLimit } from './group-limit.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { HeartbeatDeps } from './heartbeat.ts'
 
-/** Of the client's name in the ids of its members. */
+/** The maximum length of the client id prefix in generated member ids. */
 const NAME_LENGTH_MAX = 200
 
 const ID_BYTES = 16
 
-/** Of all that a member says of itself: what all say of themselves has to fit into one record. */
-const SAID_BYTES_MAX = 256 * 1024
+/** The maximum size of one member's protocol metadata. The metadata of all members must fit into one record. */
+const METADATA_BYTES_MAX = 256 * 1024
 
 export interface JoinGroupRequest extends ClassicCaller {
   readonly group: string
-  /** Empty: it has none yet. */
+  /** Empty on the first join. */
   readonly memberId: string
-  /** A member without an id is given one and comes back with it. */
-  readonly comesBack: boolean
+  /** A new member must join again with the id that it is given (MEMBER_ID_REQUIRED). */
+  readonly requiresKnownMemberId: boolean
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
   readonly protocolType: string
@@ -31,10 +31,10 @@ export interface JoinGroupRequest extends ClassicCaller {
 
 export interface JoinGroupResult {
   readonly memberId: string
-  /** The member whose place it has taken. */
+  /** The previous member id, if this join replaces a static member. */
   readonly replacedId: string | undefined
-  /** Undefined: the member comes back with its id. */
-  readonly joined: JoinAnswer | undefined
+  /** Undefined if the member was only given an id, and must join again with it. */
+  readonly joined: JoinResponse | undefined
 }
 
 export interface SyncGroupRequest extends ClassicCaller {
@@ -45,80 +45,86 @@ export interface SyncGroupRequest extends ClassicCaller {
   readonly assignments: ReadonlyMap<string, Buffer>
 }
 
-/** Answers when the members have gathered. */
-export async function joinGroup(context: RequestContext, broker: Broker, request: JoinGroupRequest): Promise<JoinGroupResult> {
+/** Resolves when the next generation starts. */
+export async function joinGroup(context: RequestContext, broker: HeartbeatDeps, request: JoinGroupRequest): Promise<JoinGroupResult> {
   const { group, sessionTimeoutMs } = request
   const shard = await shardOf(context, broker, group)
-  checkSession(broker, sessionTimeoutMs)
-  checkSaid(request)
+  checkSessionTimeout(broker, sessionTimeoutMs)
+  checkMetadataSize(request)
   const { clientId = '', peer, signal } = context
   const name = clientId.slice(0, NAME_LENGTH_MAX) || 'member'
   const newMemberId = `${name}-${Buffer.from(broker.runtime.random.bytes(ID_BYTES)).toString('hex')}`
-  const { memberId, replacedId, answer } = await shard.change(group, (live) => {
-    if (live.isGone) checkRoom(broker)
-    return live.classic.join({ ...request, newMemberId, clientId, peer }, broker.groups.classicNow(), signal)
+  const {
+    memberId,
+    replacedId,
+    answer: response,
+  } = await shard.change(group, (live) => {
+    if (live.isGone) checkGroupLimit(broker)
+    return live.classic.join({ ...request, newMemberId, clientId, peer }, broker.groups.classicEnvironment(), signal)
   })
-  return { memberId, replacedId, joined: answer && (await told(shard, group, answer)) }
+  return { memberId, replacedId, joined: response && (await whenCommitted(shard, group, response)) }
 }
 
-/** Answers when the assignment of the generation is committed. */
-export async function syncGroup(context: RequestContext, broker: Broker, request: SyncGroupRequest): Promise<SyncAnswer> {
+/** Resolves when the generation's assignment is committed. */
+export async function syncGroup(context: RequestContext, broker: HeartbeatDeps, request: SyncGroupRequest): Promise<SyncResponse> {
   const { group } = request
   const shard = await shardOf(context, broker, group)
-  const { answer } = await shard.change(group, ({ classic }) => classic.sync(request, broker.groups.classicNow(), context.signal))
-  return told(shard, group, answer)
+  const { answer: response } = await shard.change(group, ({ classic }) =>
+    classic.sync(request, broker.groups.classicEnvironment(), context.signal),
+  )
+  return whenCommitted(shard, group, response)
 }
 
-/** Throws what the member has to do instead of going on. */
+/** Throws if the member must rejoin or is fenced. */
 export async function heartbeatGroup(
   context: RequestContext,
-  broker: Broker,
+  broker: HeartbeatDeps,
   { group, ...caller }: ClassicCaller & { readonly group: string; readonly generation: number },
 ): Promise<void> {
   const shard = await shardOf(context, broker, group)
   await shard.change(group, ({ classic }) => {
-    classic.beat(caller, broker.runtime.clock.monotonic())
-    return { records: [], answer: () => undefined }
+    classic.heartbeat(caller, broker.runtime.clock.monotonic())
+    return { records: [], respond: () => undefined }
   })
 }
 
-/** One result per member, in order: undefined, or why it could not leave. */
+/** Returns one result per member, in order: undefined on success, or the error. */
 export async function leaveGroup(
   context: RequestContext,
-  broker: Broker,
+  broker: HeartbeatDeps,
   { group, members }: { readonly group: string; readonly members: readonly ClassicCaller[] },
 ): Promise<(TidemarkError | undefined)[]> {
   const shard = await shardOf(context, broker, group)
   shard.checkActive()
-  const left = members.map((member) => shard.change(group, ({ classic }) => classic.leave(member, broker.groups.classicNow())))
+  const left = members.map((member) => shard.change(group, ({ classic }) => classic.leave(member, broker.groups.classicEnvironment())))
   return (await Promise.allSettled(left)).map((one) => (one.status === 'rejected' ? TidemarkError.from(one.reason) : undefined))
 }
 
-async function shardOf({ access }: RequestContext, broker: Broker, group: string): Promise<GroupShard> {
+async function shardOf({ access }: RequestContext, broker: HeartbeatDeps, group: string): Promise<GroupShard> {
   broker.checkServing()
   access.check('read', 'group', group)
   validateGroupId(group)
   return broker.groups.shardOf(group)
 }
 
-/** What a member waited for, once everything is committed that it tells of. */
-async function told<Answer>(shard: GroupShard, group: string, later: Later<Answer>): Promise<Answer> {
-  const answer = await later
-  await shard.change(group, () => ({ records: [], answer: () => undefined }))
-  if (TidemarkError.is(answer)) throw answer
-  return answer
+/** Waits for the response to a parked request, and then until the state that it reports is committed. */
+async function whenCommitted<Result>(shard: GroupShard, group: string, pending: PendingResponse<Result>): Promise<Result> {
+  const response = await pending
+  await shard.change(group, () => ({ records: [], respond: () => undefined }))
+  if (TidemarkError.is(response)) throw response
+  return response
 }
 
-function checkSaid({ group, instanceId, protocolType, protocols }: JoinGroupRequest): void {
+function checkMetadataSize({ group, instanceId, protocolType, protocols }: JoinGroupRequest): void {
   const bytes = protocols.reduce((sum, { name, metadata }) => sum + name.length + metadata.length, instanceId.length + protocolType.length)
-  if (bytes > SAID_BYTES_MAX)
+  if (bytes > METADATA_BYTES_MAX)
     throw new TidemarkError(
       'LIMIT_EXCEEDED',
-      `a member of group ${group} says ${bytes} bytes of itself, at most ${SAID_BYTES_MAX} are allowed`,
+      `a member of group ${group} sent ${bytes} bytes of protocol metadata, at most ${METADATA_BYTES_MAX} are allowed`,
     )
 }
 
-function checkSession({ config }: Broker, sessionTimeoutMs: number): void {
+function checkSessionTimeout({ config }: HeartbeatDeps, sessionTimeoutMs: number): void {
   const { sessionTimeoutMinMs: min, sessionTimeoutMaxMs: max } = config.groups
   if (sessionTimeoutMs < min || sessionTimeoutMs > max)
     throw new TidemarkError('INVALID_SESSION_TIMEOUT', `the session timeout is ${sessionTimeoutMs} ms, this node allows ${min} to ${max}`)

@@ -1,8 +1,7 @@
-/** Groups with everything there is to know of them. */
+/** DescribeGroups: the members, assignments, committed offsets and lag of groups. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
-import type { Broker } from '../../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type Member, nameOf, pendingOf, type StoredOffset } from '../group-state.ts'
 import { type JoinedMember, metadataOf } from '../classic-state.ts'
@@ -15,54 +14,55 @@ import { groupAssignor } from '../reconcile.ts'
 import { subscribedTopics, type TopicView } from '../topic-view.ts'
 import { partitionsOf, recentLags } from './group-lag.ts'
 import { checkKnown, GROUPS_PER_REQUEST_MAX, type GroupStateName, stateNameOf } from './groups.ts'
-import { type AssignedPartitions, assignmentOf, bundlesOf } from './heartbeat.ts'
-import { checkCount } from '../../records/operations/logs.ts'
+import { type AssignedPartitions, assignmentOf, bundlesOf } from '../assigned-partitions.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { GroupLagDeps } from './group-lag.ts'
 
 export interface MemberDescription {
   readonly memberId: string
-  /** Undefined: not a static member. */
+  /** Undefined unless the member is static. */
   readonly instanceId: string | undefined
   readonly clientId: string
-  /** The other end of its connection. Undefined: this node has not heard of it since it coordinates the group. */
+  /** The remote address of the member's connection. Undefined if this coordinator has not received a heartbeat from it yet. */
   readonly peer: string | undefined
   readonly memberEpoch: number
   readonly topics: readonly string[]
   readonly topicPattern: string | undefined
   readonly assignor: string
   readonly assignment: readonly AssignedPartitions[]
-  /** Partitions that are meant for it, whoever has them now. */
+  /** The target assignment. Other members may still own some of it. */
   readonly target: readonly AssignedPartitions[]
-  /** What it was told to let go of and has not yet. */
+  /** Revoked partitions that the member has not released yet. */
   readonly revoking: readonly AssignedPartitions[]
-  /** Partitions meant for it that others have not let go of yet. */
+  /** The number of target partitions that other members have not released yet. */
   readonly pendingCount: number
-  /** No partition is meant for it. */
+  /** The target assignment is empty. */
   readonly isIdle: boolean
-  /** A static member that has left for a while. */
+  /** A static member that has left temporarily. */
   readonly isAway: boolean
-  /** Where it runs, as a Kafka consumer says. */
+  /** The rack that a Kafka consumer reported. */
   readonly rackId: string | undefined
-  /** Since its last heartbeat. */
+  /** The time since the member's last heartbeat. */
   readonly silentMs: number
   readonly sessionTimeoutMs: number
   readonly rebalanceTimeoutMs: number
-  /** It cannot be told that the group is paused. */
+  /** The member is a Kafka consumer, and ignores a pause. */
   readonly isKafka: boolean
-  /** What a member that speaks Kafka's classic protocol says of itself, and what it was given, as only members understand it. */
+  /** The opaque protocol metadata and assignment of a classic member. */
   readonly classic?: { readonly metadata: Buffer; readonly assignment: Buffer }
 }
 
-/** How a group is doing in one partition. */
+/** The committed offset and lag of a group in one partition. */
 export interface GroupPartition {
-  /** Undefined: the topic is gone, and nobody committed anything of it. */
+  /** Undefined if the topic was deleted and the partition has no committed offset. */
   readonly topic: string | undefined
   readonly topicId: string
   readonly partition: number
-  /** The member that holds it. */
+  /** The partition's owner. */
   readonly memberId: string | undefined
   readonly committed: StoredOffset | undefined
-  /** An error where the leader could not be asked. Undefined: nobody was asked. */
+  /** An error if the request to the partition leader failed. Undefined if lag was not requested. */
   readonly lag: PartitionLag | TidemarkError | undefined
 }
 
@@ -71,30 +71,30 @@ export interface GroupDescription {
   readonly error: TidemarkError | undefined
   readonly state: GroupStateName
   readonly type: GroupType
-  /** What its members use it for, where they speak Kafka's classic protocol. Undefined: it has no such members. */
+  /** The protocol type of a classic group. Undefined if the group has no classic members. */
   readonly protocolType: string | undefined
-  /** Undefined without members. Of members that speak Kafka's classic protocol it is the one they have chosen. */
+  /** Undefined for an empty group. For a classic group, the protocol that its members selected. */
   readonly assignor: string | undefined
   readonly groupEpoch: number
-  /** By instance and member id. */
+  /** Sorted by instance id, or by member id for dynamic members. */
   readonly members: readonly MemberDescription[]
-  /** Partitions that are assigned or have an offset, by topic and number. */
+  /** Partitions that are assigned or have a committed offset, sorted by topic and partition. */
   readonly partitions: readonly GroupPartition[]
-  /** Milliseconds since 1970. Undefined: it has members, or never had any. */
+  /** Milliseconds since the Unix epoch. Undefined if the group has members or never had any. */
   readonly emptySinceMs: number | undefined
-  /** The node that answers. */
+  /** The id of this node. */
   readonly coordinatorId: number
-  /** It stands still on purpose, but for its Kafka consumers. */
+  /** Kafka consumers ignore a pause. */
   readonly isPaused: boolean
 }
 
 /**
- * One description per group, in order, without the topics that the caller may not describe. `withoutLag`: other nodes are not asked how far
- * the group is behind.
+ * Returns one description per group, in order, omitting topics that the caller may not describe. `withoutLag` skips the requests to
+ * partition leaders.
  */
 export async function describeGroups(
   context: RequestContext,
-  broker: Broker,
+  broker: GroupLagDeps,
   { groups, withoutLag }: { readonly groups: readonly string[]; readonly withoutLag: boolean },
 ): Promise<GroupDescription[]> {
   broker.checkServing()
@@ -109,19 +109,19 @@ export async function describeGroups(
 }
 
 interface Described {
-  /** Undefined with an error. */
+  /** Undefined if `description` has an error. */
   readonly live: LiveGroup | undefined
   readonly description: GroupDescription
 }
 
-async function describeGroup({ access }: RequestContext, broker: Broker, group: string): Promise<Described> {
+async function describeGroup({ access }: RequestContext, broker: GroupLagDeps, group: string): Promise<Described> {
   try {
     access.check('describe', 'group', group)
     validateGroupId(group)
-    const shard = broker.groups.presentShardOf(group)
+    const shard = broker.groups.existingShardOf(group)
     return await shard.change(group, (live) => {
       checkKnown(live, group)
-      return { records: [], answer: () => ({ live, description: redacted(descriptionOf(broker, live), live, broker, visibleTo(access)) }) }
+      return { records: [], respond: () => ({ live, description: redacted(descriptionOf(broker, live), live, broker, visibleTo(access)) }) }
     })
   } catch (error) {
     return { live: undefined, description: failedDescription(group, TidemarkError.from(error), broker.config.nodeId) }
@@ -145,7 +145,7 @@ function failedDescription(group: string, error: TidemarkError, coordinatorId: n
   }
 }
 
-function descriptionOf(broker: Broker, live: LiveGroup): GroupDescription {
+function descriptionOf(broker: GroupLagDeps, live: LiveGroup): GroupDescription {
   const { state, classic } = live
   const isClassic = classic.members.size > 0
   const members = [...state.members.values()].sort(byName)
@@ -167,7 +167,7 @@ function descriptionOf(broker: Broker, live: LiveGroup): GroupDescription {
   }
 }
 
-function redacted(description: GroupDescription, { state }: LiveGroup, { groups }: Broker, isVisible: TopicFilter): GroupDescription {
+function redacted(description: GroupDescription, { state }: LiveGroup, { groups }: GroupLagDeps, isVisible: TopicFilter): GroupDescription {
   const { topics } = groups
   const isShown = ({ topic }: { readonly topic: string | undefined }): boolean => topic === undefined || isVisible(topic)
   const isAllVisible = description.partitions.every(isShown) && description.members.every((member) => member.topics.every(isVisible))
@@ -177,7 +177,7 @@ function redacted(description: GroupDescription, { state }: LiveGroup, { groups 
     return {
       ...member,
       topics: member.topics.filter(isVisible),
-      // A pattern can spell out the name of a topic that it matches.
+      // A pattern can reveal the name of a topic that it matches.
       topicPattern: isPatternShown ? member.topicPattern : undefined,
       assignment: member.assignment.filter(isShown),
       target: member.target.filter(isShown),
@@ -195,7 +195,7 @@ function byName(a: Named, b: Named): number {
 
 type Named = Parameters<typeof nameOf>[0]
 
-function classicDescription(member: JoinedMember, { classic }: LiveGroup, { groups, runtime }: Broker): MemberDescription {
+function classicDescription(member: JoinedMember, { classic }: LiveGroup, { groups, runtime }: GroupLagDeps): MemberDescription {
   const { memberId, instanceId, clientId, peer, sessionTimeoutMs, rebalanceTimeoutMs, assignment } = member
   const { generation, protocolType, protocol } = classic.state
   const metadata = metadataOf(member, protocol)
@@ -228,7 +228,7 @@ function classicDescription(member: JoinedMember, { classic }: LiveGroup, { grou
   }
 }
 
-function memberDescription(member: Member, { sessions }: LiveGroup, { groups, runtime }: Broker): MemberDescription {
+function memberDescription(member: Member, { sessions }: LiveGroup, { groups, runtime }: GroupLagDeps): MemberDescription {
   const { memberId, instanceId, clientId, epoch, topics, topicPattern, assignor, away, rackId, target } = member
   const { sessionTimeoutMs, rebalanceTimeoutMs } = member
   return {

@@ -1,6 +1,5 @@
-/** How far groups are behind. The leaders of their partitions are asked when somebody wants to know. */
+/** Computes the lag of groups on demand, by requesting log offsets from the partition leaders. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Broker } from '../../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import type { LiveGroup } from '../live-group.ts'
 import type { GroupState, StoredOffset } from '../group-state.ts'
@@ -8,11 +7,16 @@ import { type GroupLag, lagOf, type PartitionLag } from '../lag.ts'
 import { type PartitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { holdersOf } from '../readers.ts'
 import type { TopicView } from '../topic-view.ts'
-import { askPositions, type Question } from '../../records/log-positions.ts'
+import { lookUpPositions, type PositionQuery } from '../../records/log-positions.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { GroupCoordinator } from '../coordinator.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import type { NodeServices } from '../../membership/services.ts'
 
-/** By group. An answer from within the last second is given again, unless the group has changed since. */
-export function recentLags(broker: Broker, groups: readonly LiveGroup[]): Promise<ReadonlyMap<string, GroupLag>> {
+export type GroupLagDeps = Pick<NodeServices, 'time' | 'view'> & LogPositionsDeps & { readonly groups: GroupCoordinator }
+
+/** Returns lag by group id. Results are cached for one second, or until one of the groups changes. */
+export function recentLags(broker: GroupLagDeps, groups: readonly LiveGroup[]): Promise<ReadonlyMap<string, GroupLag>> {
   const name = groups.map(({ state, writtenOffset }) => `${writtenOffset} ${state.group}`).join('\n')
   return broker.groups.lags.get(name, () =>
     groupLags(
@@ -29,23 +33,22 @@ export interface GroupMetric {
   readonly lagRecords: number
   readonly lagMs: number
   readonly noProgressMs: number
-  /** The group stands still on purpose. */
   readonly isPaused: boolean
 }
 
 export interface GroupMetrics {
-  /** Partitions whose leader did not answer are left out. */
+  /** Omits partitions whose leader did not respond. */
   readonly metrics: readonly GroupMetric[]
   readonly groupCount: number
   readonly memberCount: number
-  /** Partitions of groups that are left out, because there are more than `limits.group_metrics`. */
+  /** The number of partitions omitted because of `limits.group_metrics`. */
   readonly unnamedCount: number
 }
 
-/** The groups that this node coordinates, partition by partition, for `/metrics`: the same numbers as in their descriptions. */
-export async function groupMetrics(_context: RequestContext, broker: Broker): Promise<GroupMetrics> {
+/** Per-partition lag of the groups that this node coordinates, for `/metrics`. The values match those of DescribeGroups. */
+export async function groupMetrics(_context: RequestContext, broker: GroupLagDeps): Promise<GroupMetrics> {
   const states = broker.groups.shards().flatMap((shard) => [...shard.entities.values()].map(({ state }) => state))
-  const { named, unnamedCount } = choose(states, broker.groups.topics, broker.config.limits.groupMetricsMax)
+  const { named, unnamedCount } = selectWithinLimit(states, broker.groups.topics, broker.config.limits.groupMetricsMax)
   const lags = await broker.groups.lags.get(' ', () => groupLags(broker, named))
   const { topics } = broker.groups
   const metrics = named.flatMap(({ group }) => {
@@ -59,8 +62,8 @@ export async function groupMetrics(_context: RequestContext, broker: Broker): Pr
   return { metrics, groupCount: states.length, memberCount, unnamedCount }
 }
 
-/** The first groups by id whose partitions fit together. A group is named with all its partitions or not at all. */
-function choose(
+/** Selects groups in id order, up to `max` partitions in total. A group is included with all its partitions or not at all. */
+function selectWithinLimit(
   states: readonly GroupState[],
   topics: TopicView,
   max: number,
@@ -79,11 +82,11 @@ function choose(
   return { named, unnamedCount }
 }
 
-/** By group. Each leader is asked about all of them at once. */
-async function groupLags(broker: Broker, states: readonly GroupState[]): Promise<ReadonlyMap<string, GroupLag>> {
+/** Returns lag by group id. Sends one request per leader for all groups. */
+async function groupLags(broker: GroupLagDeps, states: readonly GroupState[]): Promise<ReadonlyMap<string, GroupLag>> {
   const lags = new Map<string, Map<PartitionKey, PartitionLag | TidemarkError>>()
-  const asked: { readonly state: GroupState; readonly key: PartitionKey; readonly stored: StoredOffset | undefined }[] = []
-  const questions: Question[] = []
+  const requested: { readonly state: GroupState; readonly key: PartitionKey; readonly stored: StoredOffset | undefined }[] = []
+  const queries: PositionQuery[] = []
   for (const state of states) {
     const lag = new Map<PartitionKey, PartitionLag | TidemarkError>()
     lags.set(state.group, lag)
@@ -92,21 +95,21 @@ async function groupLags(broker: Broker, states: readonly GroupState[]): Promise
       const stored = state.offsets.get(key)
       if (topic === undefined) lag.set(key, new TidemarkError('UNKNOWN_TOPIC_ID', 'the topic was deleted'))
       else {
-        asked.push({ state, key, stored })
-        questions.push({ topic, partition: partitionOf(key), target: { kind: 'offset', offset: stored?.offset ?? 0 } })
+        requested.push({ state, key, stored })
+        queries.push({ topic, partition: partitionOf(key), target: { kind: 'offset', offset: stored?.offset ?? 0 } })
       }
     }
   }
-  const positions = await askPositions(broker, questions)
+  const positions = await lookUpPositions(broker, queries)
   const nowMs = broker.time.atMost()
-  asked.forEach(({ state, key, stored }, index) => {
+  requested.forEach(({ state, key, stored }, index) => {
     const position = positions[index]
     if (position !== undefined) lags.get(state.group)?.set(key, TidemarkError.is(position) ? position : lagOf(stored, position, nowMs))
   })
   return lags
 }
 
-/** Every partition the group has an offset of, or that a member of it holds. */
+/** The partitions that have a committed offset or an owner. */
 export function partitionsOf(state: GroupState, topics: TopicView): PartitionKey[] {
   return [...new Set([...state.offsets.keys(), ...holdersOf(state, topics).keys()])]
 }

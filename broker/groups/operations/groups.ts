@@ -1,4 +1,4 @@
-/** What is asked of groups beside heartbeats: their coordinators, offsets, lists, deletion. */
+/** Group operations other than heartbeats: finding coordinators, committing and fetching offsets, listing, and deletion. */
 import type { MetadataImage } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
@@ -7,11 +7,8 @@ import type { Access, AclOperation } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
 import { indirectRefusal, type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
 import { audited } from '../../access/audit/audited.ts'
-import { GROUP_DELETION, OFFSET_DELETION } from '../../queues/audit-changes.ts'
-import type { Broker } from '../../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { type GroupState, type Member, pendingOf, type StoredOffset } from '../group-state.ts'
-import type { LogPosition } from '../lag.ts'
 import type { GroupType, LiveGroup } from '../live-group.ts'
 import { unknownMember } from '../member-changes.ts'
 import {
@@ -23,16 +20,28 @@ import {
   fetchOffset,
   knownTopic,
   type NamedPartition,
-  type WantedCommit,
+  type PartitionCommit,
 } from '../offsets.ts'
 import { type PartitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { readersOf } from '../readers.ts'
 import type { TopicView } from '../topic-view.ts'
-import { checkRoom } from './heartbeat.ts'
-import { askPositions } from '../../records/log-positions.ts'
-import { checkCount } from '../../records/operations/logs.ts'
+import { checkGroupLimit } from './group-limit.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { addressedFor } from '../../topics/operations/topics.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { LogPosition } from '../../records/log-position.ts'
+import { OFFSET_DELETION } from '../audit-changes.ts'
+import { GROUP_DELETION } from '../audit-changes.ts'
+import type { HeartbeatDeps } from './heartbeat.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+
+export type GroupsDeps = HeartbeatDeps & LogPositionsDeps
+
+/** The group operations of another node. */
+export interface RemoteGroups {
+  fetchOffsets(request: FetchOffsetsRequest): Promise<CommittedOffsets>
+}
 
 export const GROUPS_PER_REQUEST_MAX = 1000
 export const PARTITIONS_PER_REQUEST_MAX = 10_000
@@ -40,60 +49,60 @@ export const PARTITIONS_PER_REQUEST_MAX = 10_000
 export interface GroupCoordinator {
   readonly group: string
   readonly error: TidemarkError | undefined
-  /** Undefined with an error. `partition` is that of `__consumer_offsets` which the group belongs to. */
+  /** Undefined on error. `partition` is the group's partition of `__consumer_offsets`. */
   readonly node: { readonly partition: number; readonly nodeId: number; readonly host: string; readonly port: number } | undefined
 }
 
-/** A commit that may name an end of the log instead of an offset: that of this moment is meant. */
-export interface PlacedCommit extends Omit<WantedCommit, 'offset'> {
+/** A commit whose offset may be the current start or end of the log. */
+export interface UnresolvedCommit extends Omit<PartitionCommit, 'offset'> {
   readonly offset: number | 'earliest' | 'latest'
 }
 
 export interface CommitOffsetsRequest {
   readonly group: string
-  /** Undefined: no member commits. */
+  /** Undefined for a commit by a non-member. */
   readonly memberId: string | undefined
   readonly instanceId: string | undefined
   /** A Kafka consumer's generation or member epoch. Negative if it has not joined. */
   readonly generation?: number | undefined
-  readonly partitions: readonly PlacedCommit[]
+  readonly partitions: readonly UnresolvedCommit[]
   readonly mayGoBack: boolean
 }
 
-/** `assignedEpoch`: that with which the member was given the partition. */
-export type WantedOffset = NamedPartition & { readonly assignedEpoch: number }
+/** `assignedEpoch` is the epoch in which the partition was assigned to the member. */
+export type OffsetQuery = NamedPartition & { readonly assignedEpoch: number }
 
 export interface FetchOffsetsRequest {
   readonly group: string
-  /** A member that asks where to begin. Undefined: somebody else wants to know. */
+  /** Set by a member that is looking up its start offsets. Undefined for other callers. */
   readonly memberId: string | undefined
-  /** The epoch that a Kafka consumer knows. */
+  /** The member epoch of a Kafka consumer. */
   readonly memberEpoch?: number | undefined
-  /** Empty: every partition that the group has an offset of. */
-  readonly partitions: readonly WantedOffset[]
+  /** Empty selects every partition with a committed offset. */
+  readonly partitions: readonly OffsetQuery[]
 }
 
 export type CommittedOffset = Pick<StoredOffset, 'offset' | 'leaderEpoch' | 'metadata' | 'commitTimeMs'>
 
 export interface FetchOffsetsResult {
   readonly topic: string
-  /** Undefined with an error, when the request named none. */
+  /** Undefined if the partition has an error and the request had no topic id. */
   readonly topicId: string | undefined
   readonly partition: number
   readonly error: TidemarkError | undefined
-  /** Undefined: nothing was committed. */
+  /** Undefined if no offset is committed. */
   readonly committed: CommittedOffset | undefined
 }
 
 export interface CommittedOffsets {
   readonly partitions: readonly FetchOffsetsResult[]
-  /** Of the group, for requests that change it only as it is known. */
+  /** The group version, for the `asOfVersion` of later requests. */
   readonly version: number | undefined
 }
 
 /**
- * `stable`: every member holds what it is meant to. `reconciling`: partitions are on their way from one member to another. `joining`,
- * `syncing`: Kafka consumers gather, and divide the work.
+ * `stable`: every member owns its target assignment. `reconciling`: a rebalance is in progress. `joining` and `syncing` are the rebalance
+ * phases of the classic protocol.
  */
 export type GroupStateName = 'empty' | 'stable' | 'reconciling' | 'joining' | 'syncing'
 
@@ -101,20 +110,19 @@ export interface GroupSummary {
   readonly group: string
   readonly state: GroupStateName
   readonly type: GroupType
-  /** What its members use it for, where they speak Kafka's classic protocol. Undefined: it has no such members. */
+  /** The protocol type of a classic group. Undefined if the group has no classic members. */
   readonly protocolType: string | undefined
   readonly memberCount: number
   readonly offsetCount: number
   readonly idleMemberCount: number
-  /** Topics that it reads or has offsets of, by name. */
+  /** The names of the topics that the group subscribes to or has offsets for. */
   readonly topics: readonly string[]
-  /** It stands still on purpose. */
   readonly isPaused: boolean
 }
 
 export interface GroupList {
   readonly groups: readonly GroupSummary[]
-  /** Partitions of `__consumer_offsets` that this node is still reading: their groups are missing. */
+  /** Partitions of `__consumer_offsets` that this node is still loading. Their groups are missing from `groups`. */
   readonly loadingPartitions: readonly number[]
 }
 
@@ -125,28 +133,32 @@ export interface GroupResult {
 
 export interface TopicSelection {
   readonly topic: string
-  /** Empty: all of them. */
+  /** Empty selects all partitions. */
   readonly partitions: readonly number[]
 }
 
 export interface DeleteOffsetsRequest {
   readonly group: string
   readonly topics: readonly TopicSelection[]
-  /** Refused when the group was changed since. Undefined: the group as it is. */
+  /** If set, the request fails when the group has changed since this version. */
   readonly asOfVersion?: number | undefined
 }
 
 export interface DeletedOffset {
   readonly topic: string
-  /** Undefined: the whole topic. */
+  /** Undefined if the result applies to the whole topic. */
   readonly partition: number | undefined
   readonly error: TidemarkError | undefined
-  /** What was committed; undefined: nothing. */
+  /** The offset that was committed, if any. */
   readonly offset: number | undefined
 }
 
 /** One result per group, in order. */
-export async function findCoordinators(context: RequestContext, broker: Broker, groups: readonly string[]): Promise<GroupCoordinator[]> {
+export async function findCoordinators(
+  context: RequestContext,
+  broker: GroupsDeps,
+  groups: readonly string[],
+): Promise<GroupCoordinator[]> {
   broker.checkServing()
   checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
   await broker.groups.topic.ensure()
@@ -172,7 +184,7 @@ export async function findCoordinators(context: RequestContext, broker: Broker, 
 /** One result per partition, in order. */
 export async function commitOffsets(
   { access }: RequestContext,
-  broker: Broker,
+  broker: GroupsDeps,
   request: CommitOffsetsRequest,
 ): Promise<readonly CommitResult[]> {
   const { group, partitions } = request
@@ -180,10 +192,10 @@ export async function commitOffsets(
   access.check('read', 'group', group)
   validateGroupId(group)
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
-  await catchUpOn(broker, access, 'read', partitions)
+  await refreshMetadataFor(broker, access, 'read', partitions)
   return onlyAllowed(
     partitions,
-    (commit) => topicRefusal(access, 'read', commit, broker.groups.topics),
+    (commit) => topicAuthorizationError(access, 'read', commit, broker.groups.topics),
     (allowed) => commitAllowed(broker, { ...request, partitions: allowed }),
     ({ topic, partition }, error) => ({ topic, partition, error, offset: 0 }),
   )
@@ -193,12 +205,17 @@ export async function commitOffsets(
  * Updates stale metadata before a partition is reported as unknown. This precedes `topicRefusal`, which has to resolve topic ids. Names that
  * the caller may not use are skipped, so that a failure does not reveal whether they exist.
  */
-function catchUpOn({ catchUp }: Broker, access: Access, operation: AclOperation, partitions: readonly NamedPartition[]): Promise<void> {
-  return catchUp.knowingAll(partitions.filter(({ topic, topicId }) => topicId !== undefined || access.allows(operation, 'topic', topic)))
+function refreshMetadataFor(
+  { catchUp }: GroupsDeps,
+  access: Access,
+  operation: AclOperation,
+  partitions: readonly NamedPartition[],
+): Promise<void> {
+  return catchUp.ensureAll(partitions.filter(({ topic, topicId }) => topicId !== undefined || access.allows(operation, 'topic', topic)))
 }
 
 /** Authorizes the topic of a partition. Its id takes precedence over the name in the request. */
-function topicRefusal(
+function topicAuthorizationError(
   access: Access,
   operation: AclOperation,
   { topic, topicId }: NamedPartition,
@@ -211,10 +228,10 @@ function topicRefusal(
 }
 
 async function commitAllowed(
-  broker: Broker,
-  { group, partitions: placed, mayGoBack, ...sender }: CommitOffsetsRequest,
+  broker: GroupsDeps,
+  { group, partitions: requested, mayGoBack, ...sender }: CommitOffsetsRequest,
 ): Promise<readonly CommitResult[]> {
-  const partitions = await withOffsets(broker, placed)
+  const partitions = await resolveOffsets(broker, requested)
   const shard = await broker.groups.shardOf(group)
   return shard.change(group, ({ state, classic }) => {
     // As in Kafka, a consumer that assigns its own partitions may commit to an empty group under any member id. librdkafka invents one.
@@ -226,32 +243,32 @@ async function commitAllowed(
     const commit: Commit = isClassic
       ? { memberId: '', instanceId: '', partitions, mayGoBack }
       : { memberId, instanceId, memberEpoch: generation, partitions, mayGoBack }
-    if (state.epoch === 0) checkRoom(broker)
-    let room: number | undefined
+    if (state.epoch === 0) checkGroupLimit(broker)
+    let capacity: number | undefined
     const committed = decideCommit(state, commit, {
       nowMs: broker.time.atMost(),
       topics: broker.groups.topics,
-      offsetsMax: () => state.offsets.size + (room ??= roomForOffsets(broker)),
+      offsetsMax: () => state.offsets.size + (capacity ??= remainingOffsetCapacity(broker)),
       retentionMs: broker.config.groups.offsetsRetentionMs,
     })
     return {
       records: committed.records,
-      answer: () => committed.results,
+      respond: () => committed.results,
       isProgress: memberId !== '' && (generation !== undefined || !mayGoBack),
     }
   })
 }
 
-async function withOffsets(broker: Broker, commits: readonly PlacedCommit[]): Promise<WantedCommit[]> {
-  const asked = commits.flatMap(({ topic, partition, offset }) =>
+async function resolveOffsets(broker: GroupsDeps, commits: readonly UnresolvedCommit[]): Promise<PartitionCommit[]> {
+  const queries = commits.flatMap(({ topic, partition, offset }) =>
     typeof offset === 'number' ? [] : [{ topic, partition, target: { kind: offset } }],
   )
-  const positions = (asked.length === 0 ? [] : await askPositions(broker, asked)).values()
+  const positions = (queries.length === 0 ? [] : await lookUpPositions(broker, queries)).values()
   return commits.map(({ offset, ...commit }) => {
     if (typeof offset === 'number') return { ...commit, offset }
     const position = positions.next().value as LogPosition | TidemarkError
     if (TidemarkError.is(position)) {
-      // No leader is known of what does not exist.
+      // If the partition does not exist, report that instead of the missing leader.
       knownTopic(commit, broker.groups.topics)
       throw position
     }
@@ -259,17 +276,17 @@ async function withOffsets(broker: Broker, commits: readonly PlacedCommit[]): Pr
   })
 }
 
-/** In the order of the request, or by topic and partition. */
+/** Returns offsets in request order, or sorted by topic and partition if the request lists none. */
 export async function fetchOffsets(
   { access }: RequestContext,
-  broker: Broker,
+  broker: GroupsDeps,
   { group, memberId, memberEpoch, partitions }: FetchOffsetsRequest,
 ): Promise<CommittedOffsets> {
   broker.checkServing()
   access.check('describe', 'group', group)
   validateGroupId(group)
   checkCount('partitions', partitions.length, PARTITIONS_PER_REQUEST_MAX)
-  await catchUpOn(broker, access, 'describe', partitions)
+  await refreshMetadataFor(broker, access, 'describe', partitions)
   const shard = await broker.groups.shardOf(group)
   return shard.change(group, ({ state, type, changedOffset }) => {
     const { topics } = broker.groups
@@ -279,13 +296,13 @@ export async function fetchOffsets(
     const offsets = (): FetchOffsetsResult[] =>
       partitions.length === 0
         ? allOffsets(state, topics).filter(({ topic }) => access.allows('describe', 'topic', topic))
-        : partitions.map((wanted) => wantedOffset(state, wanted, member, topics, access))
-    return { records: [], answer: () => ({ partitions: offsets(), version: changedOffset }) }
+        : partitions.map((selected) => fetchOneOffset(state, selected, member, topics, access))
+    return { records: [], respond: () => ({ partitions: offsets(), version: changedOffset }) }
   })
 }
 
-/** The groups that this node coordinates, by id. A state that is not known is that of no group; no state at all is that of any. */
-export async function listGroups({ access }: RequestContext, broker: Broker, states: readonly string[]): Promise<GroupList> {
+/** Lists the groups that this node coordinates, sorted by id. An empty `states` matches all groups, and an unknown state matches none. */
+export async function listGroups({ access }: RequestContext, broker: GroupsDeps, states: readonly string[]): Promise<GroupList> {
   broker.checkServing()
   const { topics } = broker.groups
   const isVisible = visibleTo(access)
@@ -303,49 +320,52 @@ interface GroupDeletion {
 }
 
 /** One result per group, in order. A group that was changed after its `asOfVersion` is not deleted. */
-export async function deleteGroups(context: RequestContext, broker: Broker, groups: readonly GroupDeletion[]): Promise<GroupResult[]> {
+export async function deleteGroups(context: RequestContext, broker: GroupsDeps, groups: readonly GroupDeletion[]): Promise<GroupResult[]> {
   broker.checkServing()
   checkCount('groups', groups.length, GROUPS_PER_REQUEST_MAX)
   return Promise.all(
-    groups.map((wanted) =>
-      deleteOneGroup(context, broker, wanted).then(
-        () => ({ group: wanted.group, error: undefined }),
-        (error: unknown) => ({ group: wanted.group, error: TidemarkError.from(error) }),
+    groups.map((selected) =>
+      deleteOneGroup(context, broker, selected).then(
+        () => ({ group: selected.group, error: undefined }),
+        (error: unknown) => ({ group: selected.group, error: TidemarkError.from(error) }),
       ),
     ),
   )
 }
 
-const deleteOneGroup = audited(async (context: RequestContext, broker: Broker, { group, asOfVersion }: GroupDeletion): Promise<void> => {
-  context.access.check('delete', 'group', group)
-  validateGroupId(group)
-  const shard = broker.groups.presentShardOf(group)
-  shard.checkActive()
-  checkKnown(shard.entities.get(group), group)
-  let knownVersion = asOfVersion
-  await shard.changeInPieces(group, (live) => {
-    live.checkUnchanged(knownVersion)
-    // The pieces after the first find the group as this deletion has changed it.
-    knownVersion = undefined
-    live.classic.checkNobody()
-    return deleteGroup(live.state)
-  })
-}, GROUP_DELETION)
+const deleteOneGroup = audited(
+  async (context: RequestContext, broker: GroupsDeps, { group, asOfVersion }: GroupDeletion): Promise<void> => {
+    context.access.check('delete', 'group', group)
+    validateGroupId(group)
+    const shard = broker.groups.existingShardOf(group)
+    shard.checkActive()
+    checkKnown(shard.entities.get(group), group)
+    let knownVersion = asOfVersion
+    await shard.changeInPieces(group, (live) => {
+      live.checkUnchanged(knownVersion)
+      // Check the version only for the first batch, because that batch changes it.
+      knownVersion = undefined
+      live.classic.checkEmpty()
+      return deleteGroup(live.state)
+    })
+  },
+  GROUP_DELETION,
+)
 
-/** One result per offset that was there, and per topic that could not be worked on. */
+/** Returns one result per committed offset that was selected, and one per topic that failed as a whole. */
 export const deleteOffsets = audited(deleteSelectedOffsets, OFFSET_DELETION)
 
 async function deleteSelectedOffsets(
   context: RequestContext,
-  broker: Broker,
+  broker: GroupsDeps,
   { group, topics: selection, asOfVersion }: DeleteOffsetsRequest,
 ): Promise<DeletedOffset[]> {
   const { access } = context
   broker.checkServing()
   access.check('delete', 'group', group)
   validateGroupId(group)
-  await broker.catchUp.requirePresent()
-  const shard = broker.groups.presentShardOf(group)
+  await broker.catchUp.requireSync()
+  const shard = broker.groups.existingShardOf(group)
   return shard.change(group, (live) => {
     live.checkUnchanged(asOfVersion)
     checkKnown(live, group)
@@ -354,9 +374,9 @@ async function deleteSelectedOffsets(
     const results: DeletedOffset[] = []
     const records = selection.flatMap((selected) => {
       const { topic } = selected
-      const refusal = access.refusal('read', 'topic', topic)
-      if (refusal !== undefined) {
-        results.push({ topic, partition: undefined, error: refusal, offset: undefined })
+      const denial = access.refusal('read', 'topic', topic)
+      if (denial !== undefined) {
+        results.push({ topic, partition: undefined, error: denial, offset: undefined })
         return []
       }
       const offsets = selectedOffsets(state, selected, topics)
@@ -376,7 +396,7 @@ async function deleteSelectedOffsets(
         }
       })
     })
-    return { records, answer: () => results }
+    return { records, respond: () => results }
   })
 }
 
@@ -391,8 +411,8 @@ export function stateNameOf({ state: { members }, classic }: LiveGroup): GroupSt
   return isSettled ? 'stable' : 'reconciling'
 }
 
-/** Offsets that this node may still take. */
-function roomForOffsets({ groups, config }: Broker): number {
+/** The number of additional offsets that this node may store. */
+function remainingOffsetCapacity({ groups, config }: GroupsDeps): number {
   let count = 0
   for (const shard of groups.shards()) for (const { state } of shard.entities.values()) count += state.offsets.size
   return Math.max(0, config.limits.groupOffsetsMax - count)
@@ -404,20 +424,20 @@ function allOffsets(state: GroupState, topics: TopicView): FetchOffsetsResult[] 
     .sort((a, b) => (a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1))
 }
 
-function wantedOffset(
+function fetchOneOffset(
   state: GroupState,
-  wanted: WantedOffset,
+  selected: OffsetQuery,
   member: Member | undefined,
   topics: TopicView,
   access: Access,
 ): FetchOffsetsResult {
   try {
-    const refusal = topicRefusal(access, 'describe', wanted, topics)
-    if (refusal !== undefined) throw refusal
-    const { topic, key, stored } = fetchOffset(state, wanted, member, topics)
+    const denial = topicAuthorizationError(access, 'describe', selected, topics)
+    if (denial !== undefined) throw denial
+    const { topic, key, stored } = fetchOffset(state, selected, member, topics)
     return offsetResult(topic, key, stored)
   } catch (error) {
-    const { topic, topicId, partition } = wanted
+    const { topic, topicId, partition } = selected
     return { topic, topicId, partition, error: TidemarkError.from(error), committed: undefined }
   }
 }
@@ -426,7 +446,7 @@ function offsetResult(topic: string, key: PartitionKey, committed: StoredOffset 
   return { topic, topicId: topicIdOf(key), partition: partitionOf(key), error: undefined, committed }
 }
 
-/** Throws `UNKNOWN_MEMBER_ID`. */
+/** Throws `UNKNOWN_MEMBER_ID` if `memberId` is set and not in the group. */
 function memberOf({ group, members }: GroupState, memberId: string | undefined): Member | undefined {
   if (memberId === undefined) return undefined
   const member = members.get(memberId)
@@ -434,7 +454,7 @@ function memberOf({ group, members }: GroupState, memberId: string | undefined):
   return member
 }
 
-/** Whoever knows another epoch than the coordinator is behind, or asks one that was deposed and does not know the latest commits. */
+/** If the epochs differ, either the member is out of date or this coordinator is deposed and may lack the latest commits. */
 function checkEpoch(member: Member | undefined, memberEpoch: number): void {
   if (member === undefined || member.epoch === memberEpoch) return
   throw new TidemarkError('STALE_MEMBER_EPOCH', `member ${member.memberId} is at epoch ${member.epoch}, not ${memberEpoch}`)
@@ -461,7 +481,7 @@ function summaryOf(live: LiveGroup, topics: TopicView, image: MetadataImage, isV
   }
 }
 
-/** The offsets of a topic, which may have been deleted. */
+/** Returns the selected offsets of a topic, even if the topic was deleted. */
 function selectedOffsets(
   state: GroupState,
   { topic, partitions }: TopicSelection,

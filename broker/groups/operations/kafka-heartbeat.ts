@@ -1,35 +1,29 @@
-/** Heartbeats of Kafka consumers in groups that they may share with tidemark's own. They say, and are told, only what has changed. */
+/**
+ * Kafka's ConsumerGroupHeartbeat (KIP-848). Requests and responses carry only the fields that changed. These members can share a group with
+ * native members.
+ */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
-import type { Broker } from '../../broker.ts'
 import { groupConfigOf } from '../group-config.ts'
-import { completed, type KafkaHeartbeat } from '../kafka-heartbeat.ts'
+import { completeHeartbeat, type KafkaHeartbeat } from '../kafka-heartbeat.ts'
 import type { LiveGroup } from '../live-group.ts'
-import {
-  type AssignedPartitions,
-  assignorOf,
-  checkLength,
-  checkMember,
-  CLIENT_ID_LENGTH_MAX,
-  decide,
-  type HeartbeatRequest,
-  ownedOf,
-  shardFor,
-  topicsOf,
-} from './heartbeat.ts'
+import type { AssignedPartitions } from '../assigned-partitions.ts'
+import { applyHeartbeat, authorizeMember, type HeartbeatDeps, prepareHeartbeat } from './heartbeat.ts'
+import { assignorOf, CLIENT_ID_LENGTH_MAX, type HeartbeatRequest, ownedOf, topicsOf } from './heartbeat-request.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkLength } from '../../limits/request-checks.ts'
 
-/** Of the ids that Kafka's clients give themselves, and of what they say of the place where they run. */
+/** The maximum length of the group, member, instance and rack ids. */
 const ID_LENGTH_MAX = 255
 
 const ID_BYTES = 16
 
-/** A member that waits for partitions of others asks again so soon, because nothing can be told it unasked. */
+/** The heartbeat interval of a member that is waiting for partitions. It is short because Kafka heartbeats are not long polls. */
 const AWAITING_INTERVAL_MS = 500
 
 export interface KafkaHeartbeatRequest extends Omit<KafkaHeartbeat, 'memberId' | 'clientId' | 'assignor' | 'owned'> {
   readonly group: string
-  /** Undefined: it has none yet, and is given one. */
+  /** If undefined, the coordinator generates an id. */
   readonly memberId: string | undefined
   readonly assignor: string | undefined
   readonly owned: HeartbeatRequest['owned'] | undefined
@@ -39,45 +33,45 @@ export interface KafkaHeartbeatResult {
   readonly memberId: string
   readonly memberEpoch: number
   readonly heartbeatIntervalMs: number
-  /** All partitions that the member is to have. Undefined: the same as before. */
+  /** The member's complete assignment. Undefined if it is unchanged. */
   readonly assignment: readonly AssignedPartitions[] | undefined
 }
 
 export async function kafkaHeartbeat(
   context: RequestContext,
-  broker: Broker,
+  broker: HeartbeatDeps,
   request: KafkaHeartbeatRequest,
 ): Promise<KafkaHeartbeatResult> {
   broker.checkServing()
   const { group, memberEpoch, intent } = request
-  checkMember(context, request)
+  authorizeMember(context, request)
   if (group !== '') validateGroupId(group)
   const memberId = request.memberId ?? Buffer.from(broker.runtime.random.bytes(ID_BYTES)).toString('base64url')
-  const said = saidIn(request, memberId, context.clientId)
-  const shard = await shardFor(broker, group, said)
+  const partial = parseRequest(request, memberId, context.clientId)
+  const shard = await prepareHeartbeat(broker, group, partial)
   return shard.change(group, (live) => {
-    checkKind(live, said)
+    checkGroupType(live, partial)
     const { consumerSessionTimeoutMs } = groupConfigOf(broker.view.image, group)
     const sessionTimeoutMs = consumerSessionTimeoutMs || broker.config.groups.sessionTimeoutMs
-    const beat = completed(live.state, said, sessionTimeoutMs, live.sessions.possiblyOwned(memberId))
+    const beat = completeHeartbeat(live.state, partial, sessionTimeoutMs, live.sessions.possiblyOwned(memberId))
     // Most heartbeats omit the subscription. A member that has lost access to one of its topics must not keep its partitions.
-    if (intent === 'stay') checkMember(context, { group, topics: beat.topics })
-    const { records, answer } = decide(context, broker, live, beat)
+    if (intent === 'stay') authorizeMember(context, { group, topics: beat.topics })
+    const { records, respond } = applyHeartbeat(context, broker, live, beat)
     return {
       records,
-      answer: () => {
-        const { assignment, pendingCount, ...told } = answer()
+      respond: () => {
+        const { assignment, pendingCount, ...response } = respond()
         const member = live.state.members.get(memberId)
-        if (member !== undefined) live.sessions.responded(member, said.owned)
+        if (member !== undefined) live.sessions.recordResponse(member, partial.owned)
         const hasNamesAndPattern = beat.topics.length > 0 && beat.topicPattern !== ''
         const sent = hasNamesAndPattern && memberEpoch === 0 ? namedTopicsFirst(assignment, beat.topics) : assignment
         const isAwaiting = pendingCount > 0 || sent.length < assignment.length
         // The epoch does not show whether a member has received the second part of its assignment, so such members always get all of it.
-        const mayBeNew = told.memberEpoch !== memberEpoch || isWhole(said) || hasNamesAndPattern
+        const mayBeNew = response.memberEpoch !== memberEpoch || isFullRequest(partial) || hasNamesAndPattern
         return {
           memberId,
-          memberEpoch: told.memberEpoch,
-          heartbeatIntervalMs: Math.min(told.heartbeatIntervalMs, isAwaiting ? AWAITING_INTERVAL_MS : Number.POSITIVE_INFINITY),
+          memberEpoch: response.memberEpoch,
+          heartbeatIntervalMs: Math.min(response.heartbeatIntervalMs, isAwaiting ? AWAITING_INTERVAL_MS : Number.POSITIVE_INFINITY),
           assignment: intent === 'stay' && mayBeNew ? sent : undefined,
         }
       },
@@ -94,19 +88,20 @@ function namedTopicsFirst(assignment: readonly AssignedPartitions[], names: read
   return named.length > 0 ? named : assignment
 }
 
-/** Throws an error that says what is wrong with the request. */
-function saidIn(request: KafkaHeartbeatRequest, memberId: string, clientId = ''): KafkaHeartbeat {
+/** Validates the request. Throws an error that names the invalid field. */
+function parseRequest(request: KafkaHeartbeatRequest, memberId: string, clientId = ''): KafkaHeartbeat {
   const { memberEpoch, intent, instanceId, rackId, topics, topicPattern, assignor, rebalanceTimeoutMs, owned } = request
-  const wrong = (problem: string): TidemarkError => new TidemarkError('INVALID_REQUEST', problem)
+  const invalid = (problem: string): TidemarkError => new TidemarkError('INVALID_REQUEST', problem)
   for (const [field, id] of Object.entries({ GroupId: request.group, MemberId: memberId, InstanceId: instanceId, RackId: rackId })) {
-    if (id === '') throw wrong(`${field} is empty`)
+    if (id === '') throw invalid(`${field} is empty`)
     checkLength(field, id ?? '', ID_LENGTH_MAX)
   }
-  if (intent === 'leave-for-a-while' && instanceId === undefined) throw wrong('only a member with an InstanceId can leave for a while')
+  if (intent === 'leave-for-a-while' && instanceId === undefined) throw invalid('leaving temporarily requires an InstanceId')
   if (memberEpoch === 0 && intent === 'stay') {
-    if (rebalanceTimeoutMs === undefined) throw wrong('a member that joins says its RebalanceTimeoutMs')
-    if (topics === undefined && topicPattern === undefined) throw wrong('a member that joins says what it subscribes to')
-    if (owned?.length !== 0) throw wrong('a member that joins says that it has no TopicPartitions')
+    if (rebalanceTimeoutMs === undefined) throw invalid('a joining member must set RebalanceTimeoutMs')
+    if (topics === undefined && topicPattern === undefined)
+      throw invalid('a joining member must set SubscribedTopicNames or SubscribedTopicRegex')
+    if (owned?.length !== 0) throw invalid('a joining member must send an empty TopicPartitions')
   }
   return {
     memberId,
@@ -123,15 +118,15 @@ function saidIn(request: KafkaHeartbeatRequest, memberId: string, clientId = '')
   }
 }
 
-/** Throws `GROUP_ID_NOT_FOUND` when there is no group that the member can belong to, as Kafka does. */
-function checkKind({ state, classic, isGone }: LiveGroup, { memberEpoch, intent }: KafkaHeartbeat): void {
+/** As in Kafka, throws `GROUP_ID_NOT_FOUND` for a classic group, and for a missing group unless the member is joining. */
+function checkGroupType({ state, classic, isGone }: LiveGroup, { memberEpoch, intent }: KafkaHeartbeat): void {
   const { group } = state
   if (classic.members.size > 0)
-    throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} has members that speak Kafka's classic protocol`)
+    throw new TidemarkError('GROUP_ID_NOT_FOUND', `group ${group} has members that use Kafka's classic protocol`)
   if (isGone && (memberEpoch !== 0 || intent !== 'stay')) throw new TidemarkError('GROUP_ID_NOT_FOUND', `no group named ${group}`)
 }
 
-/** It says everything: it may not have heard the last answer. */
-function isWhole({ rebalanceTimeoutMs, topics, topicPattern, owned }: KafkaHeartbeat): boolean {
+/** A client sends all fields when it may have missed the last response. */
+function isFullRequest({ rebalanceTimeoutMs, topics, topicPattern, owned }: KafkaHeartbeat): boolean {
   return rebalanceTimeoutMs !== undefined && (topics ?? topicPattern) !== undefined && owned !== undefined
 }

@@ -1,34 +1,38 @@
 /**
- * Sets a group to other places. The logs are asked first. Then everything is decided at once, against the group as it is at that moment, so
- * that the previous offset in a result is the one that was replaced.
+ * Resets the committed offsets of a group. Log offsets are requested from the partition leaders first. The reset is then computed and
+ * written in one step against the current group state, so each result's previous offset is the one that was replaced.
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
-import type { Broker } from '../../broker.ts'
 import type { GroupState } from '../group-state.ts'
-import type { LogPosition } from '../lag.ts'
 import { resetOffsets as decideReset } from '../offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { holdersOf } from '../readers.ts'
 import { filteredTopics, type TopicView } from '../topic-view.ts'
 import { partitionsOf } from './group-lag.ts'
 import { checkKnown, fetchOffsets, PARTITIONS_PER_REQUEST_MAX, type TopicSelection } from './groups.ts'
-import { checkRoom } from './heartbeat.ts'
-import { askPositions } from '../../records/log-positions.ts'
-import { checkCount, type OffsetTarget } from '../../records/operations/logs.ts'
+import { checkGroupLimit } from './group-limit.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
+import type { OffsetTarget } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { LogPosition } from '../../records/log-position.ts'
+import type { Router } from '../../records/router.ts'
+import type { RemoteGroups } from './groups.ts'
+import type { GroupsDeps } from './groups.ts'
 
-const ASK_TIMEOUT_MS = 5000
+export type ResetOffsetsDeps = { readonly router: Router<RemoteGroups> } & GroupsDeps
 
-/** Where a group shall go on. */
+const FETCH_OFFSETS_TIMEOUT_MS = 5000
+
 export type ResetTarget =
   | { readonly kind: 'earliest' | 'latest' }
-  /** The first record whose timestamp is this or later; the end where there is none. */
+  /** The first record with this timestamp or a later one, or the end of the partition if there is none. */
   | { readonly kind: 'timestamp'; readonly timestampMs: number }
-  /** So many records forward from what is committed, or back when negative; from the log start where nothing is. */
+  /** Relative to the committed offset, or to the log start offset if there is none. Negative values move backwards. */
   | { readonly kind: 'shift'; readonly by: number }
   | { readonly kind: 'offsets'; readonly partitions: readonly ExplicitOffset[] }
-  /** What another group has committed. */
+  /** The committed offsets of another group. */
   | { readonly kind: 'group'; readonly group: string }
 
 export interface ExplicitOffset {
@@ -39,86 +43,88 @@ export interface ExplicitOffset {
 
 export interface ResetOffsetsRequest {
   readonly group: string
-  /** Empty: all partitions that the group has offsets of or is assigned. Not looked at when the target names offsets. */
+  /** Empty selects all partitions that are assigned or have a committed offset. Ignored if the target has explicit offsets. */
   readonly topics: readonly TopicSelection[]
   readonly target: ResetTarget
-  /** Everything is worked out, and nothing changed. */
+  /** Computes the new offsets without applying them. */
   readonly isDryRun: boolean
-  /** Refused when the group was changed since. Undefined: the group as it is. */
+  /** If set, the request fails when the group has changed since this version. */
   readonly asOfVersion: number | undefined
 }
 
 export interface ResetOffsetsResult {
   readonly topic: string
-  /** Undefined: the partition does not exist. */
+  /** Undefined if the partition was rejected before the lookup, for example because it does not exist. */
   readonly topicId: string | undefined
   readonly partition: number
   readonly error: TidemarkError | undefined
-  /** What was committed before. */
   readonly previousOffset: number | undefined
-  /** Where the group goes on. Undefined with an error. */
+  /** The new committed offset. Undefined on error. */
   readonly offset: number | undefined
-  /** The target lay outside the log, and the offset is the log's start or end instead. */
+  /** The target was outside the log, so `offset` is the start or the end of the log. */
   readonly isClamped: boolean
-  /** The member that held the partition, and is fenced. */
+  /** The partition's owner, which the reset fences. */
   readonly memberId: string | undefined
 }
 
-/** A partition to reset. */
-interface Place {
+interface PartitionToReset {
   readonly topic: string
   readonly key: PartitionKey
-  /** Named by the request, or committed by another group. Undefined: it follows from the log. */
+  /** An offset from the request or from another group. Undefined if it is derived from the log. */
   readonly explicit: number | undefined
 }
 
-/** A partition that can be reset, or the result that says why it cannot. */
-type Selected = Place | ResetOffsetsResult
+/** A partition to reset, or the error result for one that cannot be reset. */
+type Selected = PartitionToReset | ResetOffsetsResult
 
-/** One result per partition, by topic and partition. */
-export async function resetOffsets(context: RequestContext, broker: Broker, request: ResetOffsetsRequest): Promise<ResetOffsetsResult[]> {
+/** Returns one result per partition, sorted by topic and partition. */
+export async function resetOffsets(
+  context: RequestContext,
+  broker: ResetOffsetsDeps,
+  request: ResetOffsetsRequest,
+): Promise<ResetOffsetsResult[]> {
   broker.checkServing()
   const { group, target } = request
   context.access.check('read', 'group', group)
   validateGroupId(group)
   // With stale metadata, a reset of whole topics would skip their newest partitions.
-  await broker.catchUp.requirePresent()
+  await broker.catchUp.requireSync()
   const shard = await broker.groups.shardOf(group)
   shard.checkActive()
   const selected = (await select(context, broker, request, shard.entities.get(group)?.state)).map((one) => {
-    const refusal = context.access.refusal('read', 'topic', one.topic)
-    return refusal === undefined ? one : refuse(one.topic, 'key' in one ? partitionOf(one.key) : one.partition, refusal)
+    const denial = context.access.refusal('read', 'topic', one.topic)
+    return denial === undefined ? one : errorResult(one.topic, 'key' in one ? partitionOf(one.key) : one.partition, denial)
   })
-  const places = selected.filter((one): one is Place => 'key' in one)
-  const positions = await askPositions(
+  const toReset = selected.filter((one): one is PartitionToReset => 'key' in one)
+  const positions = await lookUpPositions(
     broker,
-    places.map(({ topic, key }) => ({ topic, partition: partitionOf(key), target: lookupFor(target) })),
+    toReset.map(({ topic, key }) => ({ topic, partition: partitionOf(key), target: lookupFor(target) })),
   )
   return shard.change(group, (live) => {
     live.checkUnchanged(request.asOfVersion)
     const { state } = live
-    if (state.epoch === 0) checkRoom(broker)
+    if (state.epoch === 0) checkGroupLimit(broker)
     live.checkMayReset()
     const owners = holdersOf(state, broker.groups.topics)
-    const results = places.map((place, index) => resultOf(place, positions[index], target, state, owners))
+    const results = toReset.map((partitionInfo, index) => resultOf(partitionInfo, positions[index], target, state, owners))
     const offsets = new Map(
-      places.flatMap(({ topic, key }, index) => {
+      toReset.flatMap(({ topic, key }, index) => {
         const offset = results[index]?.offset
         return offset === undefined ? [] : [[key, { topic, offset }] as const]
       }),
     )
     const now = { nowMs: broker.time.atMost(), topics: broker.groups.topics }
-    const refused = selected.filter((one): one is ResetOffsetsResult => !('key' in one))
+    const failed = selected.filter((one): one is ResetOffsetsResult => !('key' in one))
     return {
       records: request.isDryRun ? [] : decideReset(state, offsets, now),
-      answer: () => [...results, ...refused].sort(byPlace),
+      respond: () => [...results, ...failed].sort(byPartition),
     }
   })
 }
 
 async function select(
   context: RequestContext,
-  broker: Broker,
+  broker: ResetOffsetsDeps,
   { group, topics: selection, target }: ResetOffsetsRequest,
   state: GroupState | undefined,
 ): Promise<Selected[]> {
@@ -130,21 +136,21 @@ async function select(
   )
   if (target.kind === 'offsets') {
     checkCount('partitions', target.partitions.length, PARTITIONS_PER_REQUEST_MAX)
-    const selected = target.partitions.map(({ topic, partition, offset }) => placeOf(topics, topic, partition, offset))
-    checkOnce(selected)
+    const selected = target.partitions.map(({ topic, partition, offset }) => selectPartition(topics, topic, partition, offset))
+    checkNoDuplicates(selected)
     return selected
   }
   const selected = selection.length > 0 ? selectNamed(topics, selection) : selectKnown(topics, state, group)
-  checkOnce(selected)
+  checkNoDuplicates(selected)
   if (target.kind !== 'group') return selected
-  const offsets = await offsetsOfOther(context, broker, target.group)
+  const offsets = await fetchGroupOffsets(context, broker, target.group)
   return selected.map((one) => {
     if (!('key' in one)) return one
     const explicit = offsets.get(one.key)
     if (explicit !== undefined) return { ...one, explicit }
     const partition = partitionOf(one.key)
-    const detail = `group ${target.group} has committed no offset of ${one.topic}-${partition}`
-    return refuse(one.topic, partition, new TidemarkError('OFFSET_OUT_OF_RANGE', detail))
+    const detail = `group ${target.group} has no committed offset for ${one.topic}-${partition}`
+    return errorResult(one.topic, partition, new TidemarkError('OFFSET_OUT_OF_RANGE', detail))
   })
 }
 
@@ -152,11 +158,11 @@ function selectNamed(topics: TopicView, selection: readonly TopicSelection[]): S
   return selection.flatMap(({ topic, partitions }) => {
     const count = topics.byName(topic)?.partitionCount ?? 1
     const numbers = partitions.length > 0 ? partitions : Array.from({ length: count }, (_, number) => number)
-    return numbers.map((partition) => placeOf(topics, topic, partition, undefined))
+    return numbers.map((partition) => selectPartition(topics, topic, partition, undefined))
   })
 }
 
-/** Partitions of topics that still exist. Throws `GROUP_ID_NOT_FOUND`. */
+/** Selects the group's partitions, omitting deleted topics. Throws `GROUP_ID_NOT_FOUND`. */
 function selectKnown(topics: TopicView, state: GroupState | undefined, group: string): Selected[] {
   checkKnown(state, group)
   return partitionsOf(state, topics).flatMap((key) => {
@@ -165,32 +171,37 @@ function selectKnown(topics: TopicView, state: GroupState | undefined, group: st
   })
 }
 
-function placeOf(topics: TopicView, topic: string, partition: number, explicit: number | undefined): Selected {
+function selectPartition(topics: TopicView, topic: string, partition: number, explicit: number | undefined): Selected {
   const known = topics.byName(topic)
-  if (known === undefined) return refuse(topic, partition, new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`))
+  if (known === undefined)
+    return errorResult(topic, partition, new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`))
   if (partition < 0 || partition >= known.partitionCount)
-    return refuse(
+    return errorResult(
       topic,
       partition,
-      new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has ${known.partitionCount} partitions, there is no ${partition}`),
+      new TidemarkError('UNKNOWN_PARTITION', `topic ${topic} has no partition ${partition}: it has ${known.partitionCount} partitions`),
     )
   return { topic, key: partitionKey(known.topicId, partition), explicit }
 }
 
-function checkOnce(selected: readonly Selected[]): void {
+function checkNoDuplicates(selected: readonly Selected[]): void {
   const keys = selected.flatMap((one) => ('key' in one ? [one.key] : []))
-  if (new Set(keys).size < keys.length) throw new TidemarkError('INVALID_REQUEST', 'a partition is named twice in one request')
+  if (new Set(keys).size < keys.length) throw new TidemarkError('INVALID_REQUEST', 'a partition appears twice in the request')
 }
 
-/** What another group has committed, whichever node coordinates it. */
-async function offsetsOfOther(context: RequestContext, broker: Broker, group: string): Promise<ReadonlyMap<PartitionKey, number>> {
+/** Fetches the committed offsets of another group from its coordinator. */
+async function fetchGroupOffsets(
+  context: RequestContext,
+  broker: ResetOffsetsDeps,
+  group: string,
+): Promise<ReadonlyMap<PartitionKey, number>> {
   const { topic } = broker.groups
   const coordinator = { topic: topic.name, partition: topic.partitionOf(group)?.number ?? 0 }
   const request = { group, partitions: [], memberId: undefined }
   const { partitions } = await broker.router.toLeader(context, coordinator, {
     kind: 'read',
     permissions: [['describe', 'group', group]],
-    timeoutMs: ASK_TIMEOUT_MS,
+    timeoutMs: FETCH_OFFSETS_TIMEOUT_MS,
     local: () => fetchOffsets(context, broker, request),
     remote: (node) => node.fetchOffsets(request),
   })
@@ -206,22 +217,27 @@ function lookupFor(target: ResetTarget): OffsetTarget {
 }
 
 function resultOf(
-  { topic, key, explicit }: Place,
+  { topic, key, explicit }: PartitionToReset,
   position: LogPosition | TidemarkError | undefined,
   target: ResetTarget,
   state: GroupState,
   owners: ReadonlyMap<PartitionKey, string>,
 ): ResetOffsetsResult {
   const previousOffset = state.offsets.get(key)?.offset
-  const place = { topic, topicId: topicIdOf(key), partition: partitionOf(key), previousOffset, memberId: owners.get(key) }
+  const partitionInfo = { topic, topicId: topicIdOf(key), partition: partitionOf(key), previousOffset, memberId: owners.get(key) }
   if (position === undefined || TidemarkError.is(position))
-    return { ...place, error: position ?? new TidemarkError('INTERNAL', 'nobody was asked'), offset: undefined, isClamped: false }
-  const wanted = explicit ?? offsetWanted(target, position, previousOffset)
-  const offset = Math.min(Math.max(wanted, position.logStartOffset), position.highWatermark)
-  return { ...place, error: undefined, offset, isClamped: offset !== wanted }
+    return {
+      ...partitionInfo,
+      error: position ?? new TidemarkError('INTERNAL', 'the log offsets were not requested'),
+      offset: undefined,
+      isClamped: false,
+    }
+  const unclamped = explicit ?? resolveTarget(target, position, previousOffset)
+  const offset = Math.min(Math.max(unclamped, position.logStartOffset), position.highWatermark)
+  return { ...partitionInfo, error: undefined, offset, isClamped: offset !== unclamped }
 }
 
-function offsetWanted(target: ResetTarget, { logStartOffset, highWatermark, found }: LogPosition, previous: number | undefined): number {
+function resolveTarget(target: ResetTarget, { logStartOffset, highWatermark, found }: LogPosition, previous: number | undefined): number {
   switch (target.kind) {
     case 'earliest':
       return logStartOffset
@@ -233,11 +249,11 @@ function offsetWanted(target: ResetTarget, { logStartOffset, highWatermark, foun
       return (previous ?? logStartOffset) + target.by
     case 'offsets':
     case 'group':
-      throw new TidemarkError('INTERNAL', 'the offset was named')
+      throw new TidemarkError('INTERNAL', 'an explicit reset target has no offset')
   }
 }
 
-function refuse(topic: string, partition: number, error: TidemarkError): ResetOffsetsResult {
+function errorResult(topic: string, partition: number, error: TidemarkError): ResetOffsetsResult {
   return {
     topic,
     topicId: undefined,
@@ -250,6 +266,6 @@ function refuse(topic: string, partition: number, error: TidemarkError): ResetOf
   }
 }
 
-function byPlace(a: ResetOffsetsResult, b: ResetOffsetsResult): number {
+function byPartition(a: ResetOffsetsResult, b: ResetOffsetsResult): number {
   return a.topic === b.topic ? a.partition - b.partition : a.topic < b.topic ? -1 : 1
 }

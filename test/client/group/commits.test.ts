@@ -1,14 +1,14 @@
 /** How commits of several partitions go together, without a coordinator. */
 import { expect, it } from 'vitest'
 import type { GroupCalls } from '../../../client/group-calls.ts'
-import { Assigned } from '../../../client/group/assignment.ts'
-import { Commits, type CommitWish } from '../../../client/group/commits.ts'
+import { PartitionState } from '../../../client/group/assignment.ts'
+import { Commits, type OffsetCommit } from '../../../client/group/commits.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import { codeOf, fastRuntime } from '../support.ts'
 
-function reading(partition: number): Assigned {
-  const assigned = new Assigned({ key: `t/${partition}`, topic: 't', topicId: Buffer.alloc(16), partition, epoch: 1 })
+function reading(partition: number): PartitionState {
+  const assigned = new PartitionState({ key: `t/${partition}`, topic: 't', topicId: Buffer.alloc(16), partition, epoch: 1 })
   assigned.state = 'reading'
   return assigned
 }
@@ -59,7 +59,7 @@ it('an offset that the application goes back to while an earlier commit fails st
   const assigned = reading(0)
   assigned.startAt(0)
   assigned.watermark.finish(assigned.plan(11, 1))
-  const wish: CommitWish = { offset: 11, leaderEpoch: -1, metadata: '', mayGoBack: false }
+  const wish: OffsetCommit = { offset: 11, leaderEpoch: -1, metadata: '', mayGoBack: false }
   const failed = codeOf(commits.request(assigned, wish))
   await sent.promise
   const wentBack = commits.request(assigned, { ...wish, offset: 5, mayGoBack: true })
@@ -67,5 +67,5 @@ it('an offset that the application goes back to while an earlier commit fails st
   expect(await failed).toBe('REQUEST_TIMED_OUT')
   answers[1]?.resolve({ partitions: [{}] })
   await wentBack
-  expect([assigned.committed, assigned.due(false)]).toEqual([5, -1])
+  expect([assigned.committed, assigned.offsetToCommit(false)]).toEqual([5, -1])
 })

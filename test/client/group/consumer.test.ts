@@ -36,7 +36,7 @@ describe('a group', () => {
     expect(await take(tm.consumer('orders', { group: 'two', start: 'earliest' }), 20)).toEqual(numbers(20))
   })
 
-  it('divides partitions, hands them over when a member comes and goes, and repeats nothing', async () => {
+  it('rebalances when a member joins or leaves, and repeats nothing', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders', { partitions: 4 })
     const seen: string[] = []
@@ -121,7 +121,7 @@ describe('a group', () => {
     const b = tm.consumer('orders', { ...options, stallTimeout: '5s', closeTimeout: '10ms' })
     await expect(b.run(() => {})).rejects.toMatchObject({
       code: 'STALLED',
-      message: expect.stringMatching(/has not let this member in for more than 5s: one of group billing is member/),
+      message: expect.stringMatching(/has not admitted this member for more than 5s: instance id one of group billing is in use by member/),
     })
     await a.close()
     await runA
@@ -169,7 +169,7 @@ describe('where a new group begins', () => {
     await fill(tm, 'orders', 0, 10)
     expect(await failureOf(tm.consumer('orders', { group: 'new', start: 'committed' }).run(() => {}))).toMatchObject({
       code: 'OFFSET_NOT_COMMITTED',
-      message: 'group new has not committed an offset of orders-0',
+      message: 'group new has no committed offset for orders-0',
     })
     const latest = tm.consumer('orders', { group: 'new', start: 'latest' })
     const first = once(latest, 'assigned')
@@ -282,7 +282,7 @@ describe('a commit', () => {
 })
 
 describe('closing', () => {
-  it('lets handlers finish, begins nothing new, commits and leaves at once', async () => {
+  it('lets handlers finish, starts no new ones, commits and leaves immediately', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -307,7 +307,7 @@ describe('closing', () => {
     expect(await tm.admin.groups.describe('billing')).toMatchObject({ state: 'empty', members: [] })
   })
 
-  it('waits no longer than it may: the signal of the handler aborts, and its message is repeated', async () => {
+  it('aborts the handler after closeTimeout, and its message is redelivered', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 3)
@@ -323,7 +323,7 @@ describe('closing', () => {
     await run
   })
 
-  it('follows a handler that fails: what it had is not committed, and run rejects with what it threw', async () => {
+  it('follows a handler that fails: its record is not committed, and run rejects with its error', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 5)
@@ -372,7 +372,7 @@ describe('at work', () => {
     await messages.return()
   })
 
-  it('a member whose offsets are reset begins again there, and what it commits of before is refused', async () => {
+  it('a member restarts at the new offset after a reset, and its earlier commits are rejected', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -462,5 +462,5 @@ it('a group needs to be told where it begins, and settings that fit together', a
   expect(() => tm.consumer('orders', { group: 'g', start: 'earliest', delivery: 'at-most-once', commit: 'handled' })).toThrow(
     'at-most-once',
   )
-  expect(() => tm.consumer(/x/, { start: 'earliest' } as never)).toThrow('need a group')
+  expect(() => tm.consumer(/x/, { start: 'earliest' } as never)).toThrow('requires a consumer group')
 })

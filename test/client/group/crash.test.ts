@@ -1,6 +1,6 @@
 /**
- * What a crash of a member repeats or loses, by preset and by the point at which it comes: the table of docs/guarantees.md. On virtual time; a crash is a process
- * to which nothing happens any more.
+ * Tests the tables of docs/guarantees.md: which records a member's crash repeats or loses, by delivery mode and by the time of the crash.
+ * Runs on virtual time, where a crashed process is one that receives no more events.
  */
 import { describe, expect, it } from 'vitest'
 import type { AssignedPartition, GroupConsumerOptions } from '../../../client/index.ts'
@@ -47,7 +47,7 @@ const afterOneSecond = (w: World, then: () => void): Promise<void> =>
 describe('at-most-once', () => {
   const preset = { delivery: 'at-most-once' } as const
 
-  it('loses the record in hand when the process dies before its effect', async () => {
+  it('loses the in-flight record after a crash before its side effect', async () => {
     const w = await world()
     const effects = await crashAt(w, preset, (message, client, effect) => {
       return isThird(message) ? die(client) : effect()
@@ -55,7 +55,7 @@ describe('at-most-once', () => {
     expect(effects).toEqual(['0', '1', 'crash', '3', '4', '5'])
   })
 
-  it('repeats nothing when the process dies after its effect', async () => {
+  it('repeats nothing after a crash that follows the side effect', async () => {
     const w = await world()
     const effects = await crashAt(w, preset, (message, client, effect) => {
       effect()
@@ -76,7 +76,7 @@ describe('at-most-once', () => {
 })
 
 describe('at-least-once', () => {
-  it('repeats the record in hand when the process dies before its effect, and so loses nothing', async () => {
+  it('redelivers the in-flight record after a crash before its side effect', async () => {
     const w = await world()
     const effects = await crashAt(w, {}, async (message, client, effect) => {
       if (isThird(message)) {
@@ -88,7 +88,7 @@ describe('at-least-once', () => {
     expect(effects).toEqual(['0', '1', 'crash', '2', '3', '4', '5'])
   })
 
-  it('repeats the effect when the process dies between effect and commit', async () => {
+  it('repeats the side effect after a crash before the commit', async () => {
     const w = await world()
     const effects = await crashAt(w, {}, async (message, client, effect) => {
       effect()
@@ -99,7 +99,7 @@ describe('at-least-once', () => {
     expect(effects).toEqual(['0', '1', '2', 'crash', '2', '3', '4', '5'])
   })
 
-  it('repeats nothing when the process dies after the commit', async () => {
+  it('repeats nothing after a crash that follows the commit', async () => {
     const w = await world()
     const effects = await crashAt(w, { commit: 'manual' }, async (message, client, effect) => {
       effect()
@@ -109,7 +109,7 @@ describe('at-least-once', () => {
     expect(effects).toEqual(['0', '1', '2', 'crash', '3', '4', '5'])
   })
 
-  it('with handlers side by side repeats what overtook a record that was in hand', async () => {
+  it('repeats records that finished ahead of an in-flight record', async () => {
     const w = await world()
     await send(w, COUNT)
     const effects: string[] = []
@@ -129,7 +129,7 @@ describe('at-least-once', () => {
     expect(effects).toEqual(['0', '2', '3', '4', '5', 'crash', '1', '2', '3', '4', '5'])
   })
 
-  it('with commits every so often repeats what was done since the last one', async () => {
+  it('repeats records processed since the last interval commit', async () => {
     const w = await world()
     const effects = await crashAt(w, { commit: { interval: '1h' } }, (message, client, effect) => {
       effect()
@@ -160,7 +160,7 @@ class Store {
 }
 
 describe('effectively-once', () => {
-  it.each(['before', 'after'] as const)('neither repeats nor loses when the process dies %s the transaction', async (when) => {
+  it.each(['before', 'after'] as const)('neither repeats nor loses records after a crash %s the transaction', async (when) => {
     const w = await world()
     const store = new Store()
     const preset: Partial<GroupConsumerOptions> = { delivery: 'effectively-once', offsets: store }
@@ -177,7 +177,7 @@ describe('effectively-once', () => {
     expect(await committedOf(w)).toBe(6)
   })
 
-  it('refuses the late transaction of a process that was stopped while another took over', async () => {
+  it('rejects the stale transaction of a suspended process', async () => {
     const w = await world()
     const store = new Store()
     const preset: Partial<GroupConsumerOptions> = { delivery: 'effectively-once', offsets: store }

@@ -32,7 +32,7 @@ it('handlers of one lane follow each other in order, those of others run beside 
         for (const [lane, indices] of begun) expect(indices).toEqual([...lanes.keys()].filter((index) => lanes[index] === lane))
         expect([...begun.values()].flat()).toHaveLength(lanes.length)
         expect(most).toBeLessThanOrEqual(concurrency)
-        expect([freedCount, pool.waitingCount, pool.laneCount]).toEqual([lanes.length, 0, 0])
+        expect([freedCount, pool.waitingCount, pool.keyCount]).toEqual([lanes.length, 0, 0])
       },
     ),
   )
@@ -51,7 +51,7 @@ it('what waits can be forgotten; what is at work ends', async () => {
   pool.clear()
   gate.resolve()
   await pool.idle()
-  expect([ran, pool.laneCount, pool.waitingCount]).toEqual([['first'], 0, 0])
+  expect([ran, pool.keyCount, pool.waitingCount]).toEqual([['first'], 0, 0])
   pool.add('a', async () => void ran.push('fourth'))
   await pool.idle()
   expect(ran).toEqual(['first', 'fourth'])

@@ -10,7 +10,7 @@ const sleep = ({ cluster }: Awaited<ReturnType<typeof world>>, ms: number): Prom
   new Promise((resolve) => void cluster.time.after(ms, resolve))
 
 describe('a handler that sleeps for ten minutes', () => {
-  it('keeps its membership, and its commit counts', async () => {
+  it('keeps its membership, and its commit succeeds', async () => {
     const w = await world()
     await send(w, 2)
     const { member } = join(w, 'slow')
@@ -30,7 +30,7 @@ describe('a handler that sleeps for ten minutes', () => {
     expect([await committedOf(w), told, run.isOver]).toEqual([1, ['assigned orders-0'], false])
   })
 
-  it('keeps what it has while another joins: the partition goes when the handler is done, to nobody before', async () => {
+  it('keeps its partition during a rebalance until the handler is done', async () => {
     const w = await world(2)
     await send(w, 1, 0)
     await send(w, 1, 1)
@@ -57,7 +57,7 @@ describe('a handler that sleeps for ten minutes', () => {
     expect([await committedOf(w, 0), await committedOf(w, 1)]).toEqual([1, 2])
   })
 
-  it('that outlasts the rebalance timeout loses that partition only; its signal aborts before, and its commit is refused', async () => {
+  it('loses only that partition after the rebalance timeout; its signal aborts first, and its commit is rejected', async () => {
     const w = await world(2)
     await send(w, 1, 0)
     await send(w, 1, 1)
@@ -90,7 +90,7 @@ describe('a handler that sleeps for ten minutes', () => {
 })
 
 describe('a process that is stopped for longer than its session', () => {
-  it('loses its partitions, begins nothing with them when it goes on, and its late commit is refused', async () => {
+  it('loses its partitions, starts no work on them when it resumes, and its late commit is rejected', async () => {
     const w = await world()
     await send(w, 10)
     const { client, member } = join(w, 'stopped')
@@ -186,7 +186,7 @@ describe('a member that is cut off from its coordinator', () => {
     expect(steps).toEqual(['begins 0 (0)', 'ends 0 (0)', 'begins 0 (1)', 'ends 0 (1)', 'begins 1 (2)', 'ends 1 (2)'])
   })
 
-  it('stops before another begins, and comes back when it can', async () => {
+  it('stops before another member starts, and rejoins when it can', async () => {
     const w = await world()
     const { client, member } = join(w, 'cut')
     const told = notes(member)
@@ -248,7 +248,7 @@ describe('a member that is cut off from its coordinator', () => {
 })
 
 describe('a handler that never returns', () => {
-  it('is reported and ends the member, and others go on from what was committed', async () => {
+  it('is reported and ends the member, and others resume from the committed offset', async () => {
     const w = await world()
     await send(w, 5)
     const { member } = join(w, 'stuck', { stallTimeout: '2m' })
@@ -257,7 +257,7 @@ describe('a handler that never returns', () => {
     await w.cluster.advance(3 * MINUTE)
     expect(run.error).toMatchObject({
       code: 'STALLED',
-      message: 'records of orders-0 up to offset 3 have been in hand for more than 2m',
+      message: 'records of orders-0 up to offset 3 have been in flight for more than 2m',
     })
     expect(told[1]).toBe(`stalled: ${(run.error as Error).message}`)
     const others: string[] = []
@@ -288,7 +288,7 @@ describe('a coordinator', () => {
     expect(run.error).toMatchObject({ code: 'STALLED', message: expect.stringContaining('the coordinator of group billing') as unknown })
   })
 
-  it('that is killed is followed by another, and nothing is lost or repeated', async () => {
+  it('fails over when it is killed, and nothing is lost or repeated', async () => {
     const w = await world(2, 7, 3)
     const seen: string[] = []
     const names = ['a', 'b']

@@ -1,4 +1,4 @@
-/** Applications that move their own reading, at any moment and in any way: what is committed stays true, and gets to the end. On virtual time, from seeds. */
+/** Applications that move their own reading, at any moment and in any way: commits only finished records, and reaches the end. On virtual time, from seeds. */
 import { expect, it } from 'vitest'
 import { type GroupConsumerOptions, TidemarkError } from '../../../client/index.ts'
 import { between, type Chance, chanceOf, pick } from '../../support/random.ts'
@@ -157,7 +157,7 @@ class Run {
   }
 }
 
-it.each(Array.from({ length: 16 }, (_, n) => n + 1))('what is committed stays true, and gets to the end (seed %d)', async (seed) => {
+it.each(Array.from({ length: 16 }, (_, n) => n + 1))('commits only finished records, and reaches the end (seed %d)', async (seed) => {
   const chance = chanceOf(seed)
   const w = await world(PARTITIONS, seed)
   for (let partition = 0; partition < PARTITIONS; partition++)

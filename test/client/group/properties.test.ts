@@ -117,9 +117,9 @@ class Run {
 
   /** Dead, stopped, without its partition, or told long ago that its time is over: it does not count as a hand. */
   #take(partition: number, held: Held): void {
-    const isGivenUp = ({ signal, beganMs }: Held): boolean => signal.aborted && held.beganMs - beganMs >= PATIENCE_MS
+    const isAbandoned = ({ signal, beganMs }: Held): boolean => signal.aborted && held.beganMs - beganMs >= PATIENCE_MS
     const others = (this.#held.get(partition) ?? []).filter(
-      (one) => one.life.client.process.isAlive && !one.life.client.process.isPaused && !one.isLost && !isGivenUp(one),
+      (one) => one.life.client.process.isAlive && !one.life.client.process.isPaused && !one.isLost && !isAbandoned(one),
     )
     if (others.length > 0)
       this.problems.push(

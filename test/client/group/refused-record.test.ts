@@ -64,7 +64,7 @@ const READING: Readonly<Record<string, (member: Member, take: Take) => Promise<v
 }
 
 describe.each(Object.entries(READING))('with %s', (_, read) => {
-  it('a function gets what is refused when its turn comes, and it is committed with the rest', async () => {
+  it('a callback receives undecodable records in order, and they are committed with the rest', async () => {
     const w = await worldWith(VALUES)
     const seen: unknown[] = []
     const take = async (value: unknown): Promise<void> => {

@@ -109,7 +109,7 @@ it('an offset of the application counts also while its partition is being let go
   void join(w, 'other').member.run(({ offset }) => void seen.push(offset))
   await w.cluster.advance(20_000)
   expect([gone, seen, reading]).toEqual([[1], [2n], { isOver: false }])
-  await expect(w.cluster.run(member.commit([{ topic: 'orders', partition: 1, offset: 1n }]))).rejects.toThrow("not this member's")
+  await expect(w.cluster.run(member.commit([{ topic: 'orders', partition: 1, offset: 1n }]))).rejects.toThrow('not assigned to this member')
 })
 
 it.each([
@@ -184,7 +184,7 @@ it('a message may be committed after a seek ahead of it, not after one back befo
   })()
   await expect(w.cluster.run(reading)).rejects.toMatchObject({
     code: 'STALE_MEMBER_EPOCH',
-    message: 'orders-0 was set back to before offset 10, which comes again',
+    message: 'cannot commit offset 10 of orders-0: a seek moved the position back, so the record will be redelivered',
   })
   expect([seen, await committedOf(w)]).toEqual([[0n, 10n], 1])
 })

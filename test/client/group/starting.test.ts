@@ -58,6 +58,6 @@ it('a store of offsets that never answers is reported', async () => {
   await w.cluster.advance(180_000)
   expect(run.error).toMatchObject({
     code: 'STALLED',
-    message: 'orders-0 could not be begun for more than 2m: no answer from `offsets.load` or the nodes',
+    message: 'could not start reading orders-0 for more than 2m: no response from `offsets.load` or the cluster',
   })
 })

@@ -1,6 +1,6 @@
 /** What the watchdog of a member takes for a standstill, and what not. On virtual time. */
 import { expect, it } from 'vitest'
-import { Assigned } from '../../../client/group/assignment.ts'
+import { PartitionState } from '../../../client/group/assignment.ts'
 import { findUncommitted } from '../../../client/group/watchdog.ts'
 import { join, outcomeOf, send, world } from './sim-support.ts'
 
@@ -30,8 +30,8 @@ it('a partition that waits for its turn is not stalled', async () => {
   expect([run, seen.at(-1)]).toEqual([{ isOver: false }, 1])
 })
 
-function assigned(): Assigned {
-  const partition = new Assigned({ key: 'k', topic: 'orders', topicId: Buffer.alloc(16), partition: 0, epoch: 1 })
+function assigned(): PartitionState {
+  const partition = new PartitionState({ key: 'k', topic: 'orders', topicId: Buffer.alloc(16), partition: 0, epoch: 1 })
   partition.startAt(0)
   partition.state = 'reading'
   return partition
@@ -40,24 +40,24 @@ function assigned(): Assigned {
 it('records that are done and not committed are a standstill, unless work that goes on explains it', () => {
   const partition = assigned()
   const [first, second] = [partition.plan(1, 0), partition.plan(2, 0)]
-  first.state = 'inHand'
+  first.state = 'inFlight'
   partition.finish(second)
   const look = (nowMs: number): string | undefined => findUncommitted([partition], nowMs, 1000)?.message
   expect([look(0), look(5000)]).toEqual([undefined, undefined])
   // Nobody will finish it any more.
   first.state = 'over'
   expect([look(5500), look(6000)]).toEqual([undefined, undefined])
-  expect(look(6001)).toBe('the commit of orders-0 has stood at offset -1 for more than 1s, although records behind it are done')
+  expect(look(6001)).toBe('the committed offset of orders-0 has stayed at -1 for more than 1s, although later records are finished')
 })
 
 it('a commit that gets on, and one that the application set back, are no standstill', () => {
   const partition = assigned()
   for (const offset of [1, 2, 3]) {
     partition.finish(partition.plan(offset, 0))
-    partition.accepted(offset - 1, false, -1)
+    partition.onCommitSuccess(offset - 1, false, -1)
     expect(findUncommitted([partition], offset * 5000, 1000)).toBeUndefined()
   }
-  partition.overrule(1)
-  partition.accepted(1, true, partition.overruled)
+  partition.requestExplicit(1)
+  partition.onCommitSuccess(1, true, partition.rewoundFrom)
   for (const nowMs of [20_000, 30_000]) expect(findUncommitted([partition], nowMs, 1000)).toBeUndefined()
 })

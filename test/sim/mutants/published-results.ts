@@ -1,4 +1,4 @@
-/** Reads docs/mutants.json: what noticed each planted mistake, as `npm run sim:mutants -- --publish` found out. */
+/** Reads and writes docs/mutants.json, which records how each mutant was detected. `npm run sim:mutants -- --publish` updates it. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
@@ -7,14 +7,14 @@ export interface PlantedMistakes {
     readonly id: string
     readonly what: string
     readonly file: string
-    /** A test file, or a seed of the simulation. */
+    /** The test file or simulation seed that detected the mutant. */
     readonly noticedBy: string
-    /** The test that failed, or the promise that was broken. */
+    /** The failed test or violated invariant. */
     readonly how: string
     readonly seconds: number
     readonly commit: string
   }[]
-  /** Known mistakes for which this code has no place. */
+  /** Known bugs that have no equivalent in this code base, and so no mutant. */
   readonly unplanted: readonly { readonly id: string; readonly what: string; readonly why: string }[]
 }
 

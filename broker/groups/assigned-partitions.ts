@@ -1,0 +1,36 @@
+/** Groups partitions by topic and assignment epoch, which is the form that responses use. Pure. */
+import type { Member } from './group-state.ts'
+import { type PartitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
+import type { TopicView } from './topic-view.ts'
+
+/** Partitions of one topic that were assigned to a member in the same epoch. */
+export interface AssignedPartitions {
+  readonly topic: string
+  readonly topicId: string
+  readonly assignedEpoch: number
+  readonly partitions: readonly number[]
+}
+
+/** The member's assignment or, with `isRevoking`, the revoked partitions that it has not released yet. */
+export function assignmentOf({ held }: Member, topics: TopicView, isRevoking = false): AssignedPartitions[] {
+  return bundlesOf(
+    [...held].flatMap(([key, { assigned, revoked }]) => ((revoked !== 0) === isRevoking ? [[key, assigned] as const] : [])),
+    topics,
+  )
+}
+
+/** `partitions` pairs each partition with its assignment epoch. Partitions of deleted topics are omitted. */
+export function bundlesOf(partitions: Iterable<readonly [PartitionKey, number]>, topics: TopicView): AssignedPartitions[] {
+  const bundles = new Map<string, AssignedPartitions & { readonly partitions: number[] }>()
+  for (const [key, assigned] of partitions) {
+    const topic = topics.byId(topicIdOf(key))
+    if (topic === undefined) continue
+    const { name, topicId } = topic
+    const bundle = bundles.get(`${topicId} ${assigned}`) ?? { topic: name, topicId, assignedEpoch: assigned, partitions: [] }
+    bundle.partitions.push(partitionOf(key))
+    bundles.set(`${topicId} ${assigned}`, bundle)
+  }
+  const all = [...bundles.values()]
+  for (const { partitions } of all) partitions.sort((a, b) => a - b)
+  return all
+}

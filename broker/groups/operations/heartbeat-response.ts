@@ -1,0 +1,75 @@
+/** Builds the response to a heartbeat from the group's current state. */
+import type { MetadataView } from '../../../controller/metadata-view.ts'
+import type { GroupSettings, NodeConfig } from '../../config/node-config.ts'
+import { type AssignedPartitions, assignmentOf } from '../assigned-partitions.ts'
+import type { GroupCoordinator } from '../coordinator.ts'
+import { groupConfigOf } from '../group-config.ts'
+import { type Member, pendingOf } from '../group-state.ts'
+import type { LiveGroup } from '../live-group.ts'
+import { type Heartbeat, unknownMember } from '../member-changes.ts'
+
+interface ResponseDeps {
+  readonly config: NodeConfig
+  readonly groups: GroupCoordinator
+  readonly view: MetadataView
+}
+
+/** The heartbeat interval is capped so that at least this many heartbeats fit into a session timeout. */
+const HEARTBEATS_PER_SESSION_MIN = 4
+
+export interface HeartbeatResult {
+  readonly memberEpoch: number
+  /** The member must send its next heartbeat within this time of receiving the response. */
+  readonly heartbeatIntervalMs: number
+  readonly sessionTimeoutMs: number
+  readonly rebalanceTimeoutMs: number
+  /** The member's complete assignment. */
+  readonly assignment: readonly AssignedPartitions[]
+  /** The member's target assignment is empty. */
+  readonly isIdle: boolean
+  /** The number of target partitions that other members have not released yet. */
+  readonly pendingCount: number
+  readonly unknownTopics: readonly string[]
+  /** The group is paused, so the member must not start new records. */
+  readonly isPaused: boolean
+}
+
+/** Throws `UNKNOWN_MEMBER_ID` if a member that wants to stay is no longer in the group. */
+export function heartbeatResponse(
+  { state }: LiveGroup,
+  beat: Heartbeat,
+  member: Member | undefined,
+  { config, groups, view }: ResponseDeps,
+): HeartbeatResult {
+  if (beat.intent !== 'stay') return emptyResponse(state.epoch, beat, config.groups)
+  if (member === undefined) throw unknownMember(state.group, beat.memberId)
+  const { topics } = groups
+  const { paused, consumerHeartbeatIntervalMs } = groupConfigOf(view.image, state.group)
+  const heartbeatIntervalMs = (member.kafka && consumerHeartbeatIntervalMs) || config.groups.heartbeatIntervalMs
+  return {
+    ...emptyResponse(member.epoch, member, { heartbeatIntervalMs }),
+    assignment: assignmentOf(member, topics),
+    isIdle: member.target.size === 0,
+    pendingCount: pendingOf(member).length,
+    unknownTopics: member.topics.filter((name) => topics.byName(name) === undefined),
+    isPaused: paused,
+  }
+}
+
+function emptyResponse(
+  memberEpoch: number,
+  { sessionTimeoutMs, rebalanceTimeoutMs }: Pick<Member, 'sessionTimeoutMs' | 'rebalanceTimeoutMs'>,
+  { heartbeatIntervalMs }: Pick<GroupSettings, 'heartbeatIntervalMs'>,
+): HeartbeatResult {
+  return {
+    memberEpoch,
+    heartbeatIntervalMs: Math.max(1, Math.min(heartbeatIntervalMs, Math.floor(sessionTimeoutMs / HEARTBEATS_PER_SESSION_MIN))),
+    sessionTimeoutMs,
+    assignment: [],
+    isIdle: false,
+    pendingCount: 0,
+    unknownTopics: [],
+    isPaused: false,
+    rebalanceTimeoutMs,
+  }
+}
