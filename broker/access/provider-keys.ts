@@ -6,6 +6,7 @@ import { createLocalJWKSet, type JSONWebKeySet, type JWTVerifyGetKey } from 'jos
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { isSafeUrl } from '../config/setting-values.ts'
+import { sleep } from '../../protocol/retry.ts'
 
 const RESPONSE_TIMEOUT_MS = 5000
 
@@ -56,7 +57,7 @@ export class ProviderKeys {
   async #fetch(): Promise<JWTVerifyGetKey> {
     const { clock, timers, log } = this.#runtime
     const waitMs = this.#attemptedMs + FETCH_INTERVAL_MS - clock.monotonic()
-    if (waitMs > 0) await new Promise<void>((resolve) => void timers.after(waitMs, resolve))
+    if (waitMs > 0) await sleep(waitMs, timers)
     this.#attemptedMs = clock.monotonic()
     try {
       const keys = createLocalJWKSet((await fetchJson(await discoverKeysUrl(this.#issuer))) as JSONWebKeySet)

@@ -1,0 +1,24 @@
+/** Reads batches from a local log for the node's own use: coordinator replay, queues, dead letters, schedules and offset lookups. */
+import type { PartitionLog } from '../../log/partition-log.ts'
+import { splitBatches } from '../../protocol/batch-reader.ts'
+
+/** The default size of one read. */
+export const READ_STEP_BYTES: number = 256 * 1024
+
+type ReadableLog = Pick<PartitionLog, 'read'>
+
+/**
+ * Returns about `maxBytes` of whole batches before `endOffset`, starting with the one that contains `from`. With a `maxBytes` of 1, returns
+ * one batch. The result is empty if compaction has removed every record in the range.
+ */
+export async function readLog(log: ReadableLog, from: number, endOffset: number, maxBytes: number = READ_STEP_BYTES): Promise<Buffer[]> {
+  return (await log.read(from, maxBytes, endOffset)).flatMap(splitBatches)
+}
+
+/**
+ * Call this when a batch from `readLog` cannot be decoded. It repeats the read with checksum verification. If the log finds corruption, it
+ * takes the replica offline so that a healthy one becomes leader, and this function rejects.
+ */
+export async function verifyRead(log: ReadableLog, from: number, endOffset: number, maxBytes: number): Promise<void> {
+  await log.read(from, maxBytes, endOffset, true)
+}
