@@ -1,6 +1,6 @@
 /**
  * Everything about the text of the project that a tool can judge without running it. `--fix` formats first.
- * What the tools cannot express, such as the full table of imports, is a test: test/house/tidy.test.ts.
+ * What the tools cannot express, such as the full table of imports, is a test: test/architecture/repository.test.ts.
  */
 import { runTool } from './tools.ts'
 

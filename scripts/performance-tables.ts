@@ -1,4 +1,4 @@
-/** Makes the tables of docs/performance.md and README.md from the complete runs in docs/benchmarks/, which `--publish` keeps there. */
+/** Generates the tables of docs/performance.md and README.md from the runs that `--publish` stores in docs/benchmarks/. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { median, type Result } from './bench/harness.ts'
@@ -6,176 +6,212 @@ import { type Machine, markdown, type Report, readReport, show, textOfRange } fr
 
 const BENCHMARKS = join(import.meta.dirname, '../docs/benchmarks')
 
-interface Row {
+interface NodeRow {
   /** The name of the result in nodes.json. */
   readonly name: string
-  readonly what: string
-  readonly beside: string
+  readonly label: string
+  /** Describes the baseline. Omitted if the result has a budget instead of a measured baseline. */
+  readonly baseline?: string
 }
 
-/** What readers look for first. nodes.json has all results. */
-const ROWS = {
-  start: {
-    name: 'process start → first acknowledged record, package',
-    what: 'from the start of a node to its first acknowledged record',
-    beside: 'an empty Node process',
-  },
-  memory: { name: 'resident memory, idle, package', what: 'memory of an idle node', beside: 'a Node process that has loaded gRPC' },
-  send: { name: 'durable send of 1 KiB, p50', what: 'one durable send, median', beside: 'one disk sync and one round trip' },
-  endToEnd: {
-    name: 'end to end at 1,000 records/s of 1 KiB, p50',
-    what: 'from a send to its consumer at 1,000 records/s, median',
-    beside: 'syncs and round trips at that rate',
-  },
-  slowest: {
-    name: 'end to end at 1,000 records/s of 1 KiB, p99',
-    what: 'the same, slowest percent',
-    beside: 'slowest percent of syncs and round trips at that rate',
-  },
-  smallBatches: {
+/** The results of nodes.json that docs/performance.md shows. */
+const NODE_ROWS: readonly NodeRow[] = [
+  {
     name: 'produce fsync, 1 KiB records, 64 KiB batches',
-    what: 'durable produce, batches of 64 KiB',
-    beside: 'the disk alone',
+    label: 'Produce throughput, 64 KiB batches',
+    baseline: 'file writes with fsync',
   },
-  largeBatches: {
+  {
     name: 'produce fsync, 1 KiB records, 1022 KiB batches',
-    what: 'durable produce, batches of 1 MiB',
-    beside: 'the disk alone',
+    label: 'Produce throughput, 1 MiB batches',
+    baseline: 'file writes with fsync',
   },
-  newest: { name: 'consume from the tail cache, 1 KiB records', what: 'consume the newest records', beside: 'gRPC alone' },
-  old: { name: 'consume, files on the disk, 1 KiB records', what: 'consume old records', beside: 'the disk alone' },
-  threeNodes: {
+  {
     name: '3 nodes, acks=all, fsync, 1 KiB records, 64 KiB batches',
-    what: 'durable produce to three replicas on the same two cores',
-    beside: 'a third of one node',
+    label: 'Produce throughput, 3 replicas on one machine, 64 KiB batches',
+    baseline: 'single-node throughput ÷ 3',
   },
-  afterKill: {
+  { name: 'consume from the tail cache, 1 KiB records', label: 'Consume throughput, from memory', baseline: 'bare gRPC stream' },
+  { name: 'consume, files on the disk, 1 KiB records', label: 'Consume throughput, from disk', baseline: 'file reads' },
+  { name: 'durable send of 1 KiB, p50', label: 'Produce latency, one record at a time, p50', baseline: 'fsync + gRPC round trip' },
+  {
+    name: 'end to end at 1,000 records/s of 1 KiB, p50',
+    label: 'End-to-end latency at 1,000 records/s, p50',
+    baseline: 'fsync + gRPC round trip at the same rate',
+  },
+  {
+    name: 'end to end at 1,000 records/s of 1 KiB, p99',
+    label: 'End-to-end latency at 1,000 records/s, p99',
+    baseline: 'fsync + gRPC round trip at the same rate',
+  },
+  {
+    name: 'process start → first acknowledged record, package',
+    label: 'Start-up to first acknowledged record',
+    baseline: 'empty Node.js process',
+  },
+  {
     name: 'ready after kill -9, 1024 MiB',
-    what: 'ready after `kill -9`, with 1 GiB of data',
-    beside: 'ready after a clean stop',
+    label: 'Restart after `kill -9`, 1 GiB of data',
+    baseline: 'restart after a clean shutdown',
   },
-  manyPartitions: { name: 'clean restart with 10,000 partitions', what: 'restart with 10,000 partitions', beside: 'the goal' },
-} satisfies Readonly<Record<string, Row>>
+  { name: 'clean restart with 10,000 partitions', label: 'Restart with 10,000 partitions' },
+  { name: 'resident memory, idle, package', label: 'Idle resident memory', baseline: 'Node.js process with grpc-js loaded' },
+]
 
 export function nodeTable(): string {
   const report = readReport(join(BENCHMARKS, 'nodes.json'))
-  const rows = Object.values(ROWS).map((row) => {
-    const result = resultOf(report, row)
-    const { baseline, unit, code } = result
-    return [
-      `${row.what}${code === undefined ? '' : ` (\`${code}\`)`}`,
-      figureOf(report, row),
-      `${row.beside}: ${show(baseline)} ${unit}`,
-      verdictOf(result),
-    ]
+  const rows = NODE_ROWS.map((row) => {
+    const { ours, baseline, unit, code } = resultOf(report, row)
+    const comparison =
+      row.baseline === undefined ? ['–', '–'] : [`${show(baseline)} ${unit} (${row.baseline})`, (ours / baseline).toFixed(2)]
+    return [`${row.label}${code === undefined ? '' : ` (commit \`${code}\`)`}`, `${show(ours)} ${unit}`, ...comparison]
   })
-  return `${runOf(report)}\n\n${markdown(['what', 'tidemark', 'beside it', 'verdict'], rows)}`
+  return `${runOf(report)}\n\n${markdown(['Benchmark', 'tidemark', 'Baseline', 'tidemark ÷ baseline'], rows)}`
 }
 
-/** The verdict in words. A goal is older than the first measurement, and stays when it is missed. */
-function verdictOf({ ours, baseline, unit, compare, budget, isMet }: Result): string {
-  const ratio = ours / baseline
-  const beside =
-    compare === 'difference'
-      ? `${show(ours - baseline)} ${unit} more`
-      : ratio < 1
-        ? `${ratio.toFixed(2)} of it`
-        : `${ratio.toFixed(1)} times it`
-  if (budget === undefined) return beside
-  return isMet === true ? `good: ${beside}` : `**misses its goal**: ${beside}, and the goal is ${budget}`
-}
-
-/** What one column reached in one row, round by round. */
+/** The measurements of one benchmark (`row`) for one server and client (`column`). */
 export interface PeerFigure {
   readonly row: string
   readonly column: string
   readonly rounds: number[]
-  /** Processor time of the server. Empty where no bytes are counted. */
+  /** The server's CPU seconds per GB in each round. Empty unless the row measures throughput. */
   readonly cpuPerGb: number[]
 }
 
-/** What `bench/peers/` found. */
+/** The results of `bench/peers/main.ts`. */
 export interface PeerReport extends Machine {
   readonly servers: readonly { readonly column: string; readonly version: string; readonly syncing?: string | undefined }[]
   readonly figures: readonly PeerFigure[]
 }
 
-/** A column for each server with each of its clients. A cell has the median of the rounds, and the median of the server's processor time. */
+/** The rows of peers.json in display order, with their labels and units. */
+const PEER_ROWS = [
+  ['write 1 KiB, synced, batches of 64 KiB', 'Produce with fsync, 1 KiB records, 64 KiB batches', 'MB/s'],
+  ['write 1 KiB, synced, batches of 1024 KiB', 'Produce with fsync, 1 KiB records, 1 MiB batches', 'MB/s'],
+  ['write 100 B, synced, batches of 64 KiB', 'Produce with fsync, 100 B records, 64 KiB batches', 'MB/s'],
+  ['write 100 B, synced, batches of 1024 KiB', 'Produce with fsync, 100 B records, 1 MiB batches', 'MB/s'],
+  ['write 1 KiB, as shipped, batches of 64 KiB', 'Produce without fsync, 1 KiB records, 64 KiB batches', 'MB/s'],
+  ['write 1 KiB, as shipped, batches of 1024 KiB', 'Produce without fsync, 1 KiB records, 1 MiB batches', 'MB/s'],
+  ['write 100 B, as shipped, batches of 64 KiB', 'Produce without fsync, 100 B records, 64 KiB batches', 'MB/s'],
+  ['write 100 B, as shipped, batches of 1024 KiB', 'Produce without fsync, 100 B records, 1 MiB batches', 'MB/s'],
+  ['read 1 KiB', 'Consume, 1 KiB records', 'MB/s'],
+  ['read 100 B', 'Consume, 100 B records', 'MB/s'],
+  ['one synced record of 1 KiB, ms', 'Produce latency with fsync, one 1 KiB record, p50', 'ms'],
+  ['from its start to the first record, ms', 'Start-up to first record', 'ms'],
+  ['memory when idle, MiB', 'Idle resident memory', 'MiB'],
+] as const
+
+/** The server and the client of each column of peers.json. */
+const PEER_COLUMNS: Readonly<Record<string, readonly [server: string, client: string]>> = {
+  tidemark: ['tidemark', 'own client'],
+  "tidemark, Kafka's client": ['tidemark', 'Kafka Java client'],
+  'Apache Kafka': ['Apache Kafka', 'Kafka Java client'],
+  'NATS JetStream': ['NATS JetStream', 'Node.js client'],
+  'Redis Streams, redis-benchmark': ['Redis Streams', 'redis-benchmark'],
+  'Redis Streams, node-redis': ['Redis Streams', 'node-redis'],
+}
+
+/** Two tables of medians, the results and the server's CPU time, with a column for each combination of server and client. */
 export function peerTable({ servers, figures }: PeerReport, ranges?: 'with ranges'): string {
-  const textOf = ({ rounds, cpuPerGb }: PeerFigure): string => {
-    const range = ranges === undefined ? '' : textOfRange([Math.min(...rounds), Math.max(...rounds)])
-    return `${show(median(rounds))}${range}${cpuPerGb.length === 0 ? '' : `, ${show(median(cpuPerGb))}`}`
-  }
-  const rows = [...new Set(figures.map(({ row }) => row))].map((row) => [
-    row,
-    ...servers.map(({ column }) => {
-      const figure = figures.find((one) => one.row === row && one.column === column)
-      return figure === undefined ? '–' : textOf(figure)
-    }),
-  ])
-  return markdown(['MB/s, and CPU-s/GB of the server', ...servers.map(({ column, version }) => `${column} ${version}`)], rows)
+  const unlabelled = figures.find(({ row }) => !PEER_ROWS.some(([name]) => name === row))
+  if (unlabelled !== undefined) throw new Error(`the benchmark "${unlabelled.row}" has no label: add it to PEER_ROWS`)
+  const headings = servers.map(({ column, version }) => {
+    const labels = PEER_COLUMNS[column]
+    return labels === undefined ? `${column} ${version}` : `${labels[0]} ${version} (${labels[1]})`
+  })
+  const cells = (row: string, series: 'rounds' | 'cpuPerGb'): string[] =>
+    servers.map(({ column }) => cellOf(figures.find((one) => one.row === row && one.column === column)?.[series] ?? [], ranges))
+  const results = PEER_ROWS.map(([row, label, unit]) => [label, unit, ...cells(row, 'rounds')])
+  const cpuTimes = PEER_ROWS.filter(([, , unit]) => unit === 'MB/s').map(([row, label]) => [label, 's/GB', ...cells(row, 'cpuPerGb')])
+  return [
+    markdown(['Benchmark', 'Unit', ...headings], results),
+    'Server CPU time in the same runs, in seconds per GB of record values (lower is better):',
+    markdown(['Benchmark', 'Unit', ...headings], cpuTimes),
+  ].join('\n\n')
+}
+
+function cellOf(values: readonly number[], ranges: 'with ranges' | undefined): string {
+  if (values.length === 0) return '–'
+  return `${show(median(values))}${ranges === undefined ? '' : textOfRange([Math.min(...values), Math.max(...values)])}`
 }
 
 export function publishedPeers(): string {
-  const report = JSON.parse(readFileSync(join(BENCHMARKS, 'peers.json'), 'utf8')) as PeerReport
+  const report = readPeers()
   return `${runOf(report)}\n\n${peerTable(report)}`
 }
 
-/** What `bench/peers/queues.ts` found. */
+/** The results of `bench/peers/queues.ts`. */
 export interface QueueReport extends Machine {
   readonly jobs: number
   readonly figures: readonly {
     readonly column: string
     readonly version: string
     readonly syncing?: string | undefined
-    /** Round by round. */
+    /** One value per round. */
     readonly jobsPerSecond: readonly number[]
-    /** Processor time of the server for one job. */
+    /** The server's CPU time per job in each round. */
     readonly cpuMicros: readonly number[]
   }[]
 }
 
 export function queueTable({ figures }: QueueReport, ranges?: 'with ranges'): string {
-  const rows = figures.map(({ column, version, syncing, jobsPerSecond, cpuMicros }) => {
-    const range = ranges === undefined ? '' : textOfRange([Math.min(...jobsPerSecond), Math.max(...jobsPerSecond)])
-    return [`${column} ${version}`, syncing ?? '', `${show(median(jobsPerSecond))}${range}`, `${show(median(cpuMicros))} µs`]
-  })
-  return markdown(['100 workers, jobs of 200 B', 'synced by', 'sent and done a second', 'the server takes for one'], rows)
+  // Only tidemark has no server-wide setting: its durability is set per topic.
+  const rows = figures.map(({ column, version, syncing = 'durability=fsync', jobsPerSecond, cpuMicros }) => [
+    `${column} ${version}`,
+    syncing,
+    `${cellOf(jobsPerSecond, ranges)} jobs/s`,
+    `${show(median(cpuMicros))} µs`,
+  ])
+  return markdown(['Server', 'fsync enabled by', 'Throughput (100 workers, 200 B jobs)', 'Server CPU time per job'], rows)
 }
 
 export function publishedQueues(): string {
   const report = JSON.parse(readFileSync(join(BENCHMARKS, 'queues.json'), 'utf8')) as QueueReport
-  return `${runOf(report)}${busyText(report)}\n\n${queueTable(report)}`
+  return `${runOf(report)}${loadWarning(report)}\n\n${queueTable(report)}`
 }
 
-/** For readers who have a minute. */
+/** The rows of peers.json that the README shows, with their labels and units. */
+const HEADLINE_ROWS = [
+  ['write 1 KiB, synced, batches of 64 KiB', 'Produce with fsync, 64 KiB batches', 'MB/s'],
+  ['write 1 KiB, as shipped, batches of 64 KiB', 'Produce without fsync, 64 KiB batches', 'MB/s'],
+  ['read 1 KiB', 'Consume', 'MB/s'],
+  ['one synced record of 1 KiB, ms', 'Latency of one send with fsync', 'ms'],
+  ['from its start to the first record, ms', 'Start-up to first record', 'ms'],
+  ['memory when idle, MiB', 'Idle memory', 'MiB'],
+] as const
+
+/** Compares tidemark and Kafka with the same Java client, so that only the server differs. */
 export function headline(): string {
-  const report = readReport(join(BENCHMARKS, 'nodes.json'))
-  const figure = (row: Row): string => figureOf(report, row)
-  return [
-    `On two cores a node acknowledges its first record ${figure(ROWS.start)} after its start and takes ${figure(ROWS.memory)} when idle.`,
-    `A durable send takes ${figure(ROWS.send)}. One producer writes ${figure(ROWS.smallBatches)} to ${figure(ROWS.largeBatches)}, all of it synced,`,
-    `and one consumer reads ${figure(ROWS.newest)}. [docs/performance.md](docs/performance.md) says how that was measured.`,
-  ].join('\n')
+  const { servers, figures } = readPeers()
+  const kafka = servers.find(({ column }) => column === 'Apache Kafka')
+  const cell = (row: string, column: string, unit: string): string => {
+    const figure = figures.find((one) => one.row === row && one.column === column)
+    if (figure === undefined) throw new Error(`docs/benchmarks/peers.json has no "${row}" for ${column}: publish a whole run`)
+    return `${show(median(figure.rounds))} ${unit}`
+  }
+  const rows = HEADLINE_ROWS.map(([row, label, unit]) => [
+    label,
+    cell(row, "tidemark, Kafka's client", unit),
+    cell(row, 'Apache Kafka', unit),
+  ])
+  return markdown(['', 'tidemark', `Apache Kafka ${kafka?.version}`], rows)
 }
 
-function figureOf(report: Report, row: Row): string {
-  const { ours, unit } = resultOf(report, row)
-  return `${show(ours)} ${unit}`
+function readPeers(): PeerReport {
+  return JSON.parse(readFileSync(join(BENCHMARKS, 'peers.json'), 'utf8')) as PeerReport
 }
 
-function resultOf({ results }: Report, { name }: Row): Result {
+function resultOf({ results }: Report, { name }: NodeRow): Result {
   const result = results.find((one) => one.name === name)
   if (result === undefined) throw new Error(`docs/benchmarks/nodes.json has no "${name}": publish a whole run`)
   return result
 }
 
-/** A machine with other work makes everybody slower. */
-function busyText({ load, cores }: Machine): string {
-  return load.before > cores ? ' The machine had other work: compare the rows.' : ''
+function loadWarning({ load, cores }: Machine): string {
+  return load.before > cores ? ' The machine was under other load, so the results are only comparable with each other.' : ''
 }
 
-/** The code and the machine of a run, as the pages name them. */
+/** Describes the commit, date and hardware of a run. */
 function runOf({ code, at, node, cores, processor }: Machine): string {
   return `Commit \`${code}\`, ${at.slice(0, 10)}, Node ${node.slice(1)}, ${cores} cores of ${processor}.`
 }

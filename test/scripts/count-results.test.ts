@@ -22,7 +22,7 @@ describe('the closing lines of .ci/run', () => {
     const report = join(directory, 'tests.json')
     if (testResults !== undefined) await writeFile(report, JSON.stringify({ testResults }))
     return new Promise((resolve) => {
-      execFile(process.execPath, [script, report, passed, failed], (error, stdout) =>
+      execFile(process.execPath, [script, directory, passed, failed], (error, stdout) =>
         resolve({ code: error === null ? 0 : 1, lines: stdout.trim().split('\n') }),
       )
     })
@@ -32,6 +32,12 @@ describe('the closing lines of .ci/run', () => {
     status: statuses.includes('failed') ? 'failed' : 'passed',
     message: '',
     assertionResults: statuses.map((status, index) => ({ fullName: `test ${index}`, status })),
+  })
+
+  it('adds the slow tests to the fast ones', async () => {
+    await writeFile(join(directory, 'slow-tests.json'), JSON.stringify({ testResults: [file('passed', 'failed')] }))
+    const { code, lines } = await count([file('passed')], 'lint tests', 'slow-tests')
+    expect({ code, last: lines.at(-1) }).toEqual({ code: 1, last: '3 passed, 1 failed' })
   })
 
   it('counts checks and tests together', async () => {

@@ -1,6 +1,6 @@
 /** Record batches, sound and otherwise. */
 import { BatchBuilder, type ProducerStamp } from '../../../protocol/batch-builder.ts'
-import { renewChecksum, writeInt64 } from '../../../protocol/batch-header.ts'
+import { updateChecksum, writeInt64 } from '../../../protocol/batch-header.ts'
 import type { CompressionName } from '../../../protocol/compression.ts'
 
 /** Long enough ago that no clock matters, and no retention. */
@@ -29,7 +29,7 @@ interface BatchOptions {
 /** A batch that was changed before its checksum was made. */
 export function changed(change: (batch: Buffer) => void, batch = batchOf()): Buffer {
   change(batch)
-  renewChecksum(batch, 0)
+  updateChecksum(batch, 0)
   return batch
 }
 
