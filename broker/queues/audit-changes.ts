@@ -2,8 +2,7 @@
 import type { TidemarkError } from '../../protocol/errors.ts'
 import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/describe-queues.ts'
-import type { QueueName, ResetQueueRequest } from './operations/reset-queues.ts'
-import type { PartitionOutcome, TopicPositions } from './operations/share-admin.ts'
+import type { PartitionOutcome, QueueName, ResetQueueRequest, TopicPositions } from './operations/reset-queues.ts'
 import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
 
 export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {

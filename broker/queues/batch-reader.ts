@@ -3,16 +3,10 @@
  * batch headers, unless compaction has removed records from a batch.
  */
 import { readBaseOffset, readLastOffset, readLastOffsetDelta, readRecordCount } from '../../protocol/batch-header.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
-import type { WorkerResponse } from './coordinator.ts'
-import type { Packed } from './partition-queue.ts'
-import type { Settlement } from './work.ts'
-
-/** How many bytes are read from the log at once. */
-const STEP_BYTES = 256 * 1024
+import { readLog } from '../partitions/log-reads.ts'
 
 /** Read-ahead stops after the batch that reaches this size. */
 const AHEAD_BYTES = 4 * 1024 * 1024
@@ -35,7 +29,7 @@ export class BatchReader {
     const offsets: number[] = []
     let upTo = from
     for (let readBytes = 0; offsets.length < count && upTo < highWatermark && readBytes < AHEAD_BYTES; ) {
-      const batches = (await log.read(upTo, STEP_BYTES, highWatermark)).flatMap(splitBatches)
+      const batches = await readLog(log, upTo, highWatermark)
       // All remaining committed records were deleted.
       if (batches.length === 0) upTo = highWatermark
       for (const batch of batches) {
@@ -54,8 +48,7 @@ export class BatchReader {
     let read: readonly Buffer[] = []
     for (const offset of offsets) {
       if (offset < log.logStartOffset || (found.length > 0 && readLastOffset(found.at(-1) as Buffer) >= offset)) continue
-      if (read.length === 0 || readLastOffset(read.at(-1) as Buffer) < offset)
-        read = (await log.read(offset, STEP_BYTES, highWatermark)).flatMap(splitBatches)
+      if (read.length === 0 || readLastOffset(read.at(-1) as Buffer) < offset) read = await readLog(log, offset, highWatermark)
       const batch = read.find((one) => readLastOffset(one) >= offset)
       if (batch !== undefined && readBaseOffset(batch) <= offset) found.push(batch)
     }
@@ -78,30 +71,4 @@ export class BatchReader {
     }
     return (await scanBatch(batch, { select }, this.#memory.scannerOptions)) ? endOffset : next
   }
-}
-
-/** `batches`: in order, among them those that have the records. */
-export function packBatches(leased: WorkerResponse['leased'], batches: readonly Buffer[], maxBytes: number): Packed {
-  const own: WorkerResponse['leased'][number][] = []
-  const gone: Settlement[] = []
-  const taken: Buffer[] = []
-  let bytes = 0
-  let next = 0
-  for (const [at, job] of leased.entries()) {
-    const { offset, attempt } = job
-    while (next < batches.length && readLastOffset(batches[next] as Buffer) < offset) next++
-    const batch = batches[next]
-    if (batch === undefined || readBaseOffset(batch) > offset) {
-      gone.push({ offset, attempt, outcome: { kind: 'gone' } })
-      continue
-    }
-    if (taken.at(-1) !== batch) {
-      if (taken.length > 0 && bytes + batch.length > maxBytes)
-        return { jobs: [], leased: own, batches: taken, bytes, tooMany: leased.slice(at), gone }
-      taken.push(batch)
-      bytes += batch.length
-    }
-    own.push(job)
-  }
-  return { jobs: [], leased: own, batches: taken, bytes, tooMany: [], gone }
 }

@@ -12,14 +12,15 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
-import type { QueueSettings } from '../config/config.ts'
+import type { QueueSettings } from '../config/node-config.ts'
 import type { InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Decision, Shard } from '../coordinator/shard.ts'
 import { PartitionShardLog } from '../coordinator/shard-log.ts'
 import { Shards } from '../coordinator/shards.ts'
 import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
-import { type DeadLetters, LETTERS_MAX } from './dead-letters.ts'
+import { type DeadLetterWriter, LETTERS_MAX } from './dead-letters.ts'
+import { applyTimeouts, decideRound } from './decide-round.ts'
 import { type DeadJobResult, expireJobs, finishDead, deleteState, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
@@ -29,14 +30,16 @@ import {
   isUnfinished,
   type Job,
   type QueueCounts,
-  type QueuePlace,
+  type QueueId,
   type QueueProgress,
   type QueueRecord,
   type QueueState,
   type QueueTotals,
 } from './queue-state.ts'
+import type { QueueStatus, RoundRequest, RoundResponse, WorkerCall } from './round.ts'
 import { MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warnings.ts'
-import { passTime, work, type WorkRequest } from './work.ts'
+
+export type { RoundResponse }
 
 /** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
 const RETRY_MS = 1000
@@ -52,49 +55,9 @@ const CONCURRENT_COPIES_MAX = 8
 
 export type QueueShard = Shard<LiveQueue, QueueRecord>
 
-export interface DecidedLease {
-  readonly offset: number
-  readonly attempt: number
-  readonly leaseMs: number
-  readonly isSuspect: boolean
-  /** A retry would dead-letter the job. Undefined if the coordinator runs an earlier version. */
-  readonly isLast?: boolean | undefined
-}
-
-/** The coordinator's response for one worker. */
-export interface WorkerResponse {
-  /** Indexes, within the call, of the settlements that had no effect. */
-  readonly lost: readonly number[]
-  readonly leased: readonly DecidedLease[]
-}
-
-export interface Decided {
-  /** One for each call, in order. */
-  readonly answers: readonly WorkerResponse[]
-  /** The first offset that has not been scanned. */
-  readonly nextOffset: number
-  /** See `QueueProgress`. If it is not the epoch of the requesting leader, no jobs were leased. */
-  readonly leaderEpoch?: number | undefined
-  /** Waiting jobs, including those blocked by an earlier job with the same key. */
-  readonly readyCount: number
-  /** More jobs can be leased immediately. */
-  readonly hasMore: boolean
-  /** The lease limit is reached: workers must settle jobs before more can be leased. */
-  readonly isFull: boolean
-  /**
-   * Time until more jobs may become available without a request, for example because a lease expires. Undefined if no such event is
-   * pending.
-   */
-  readonly nextChangeMs: number | undefined
-  /** Some keys have a backlog, so the leader must report the key of every record. */
-  readonly hasBacklogs: boolean
-  /** The offset from which the leader must rescan the log to refill a backlog. Undefined if no rescan is needed. */
-  readonly rescanOffset?: number | undefined
-}
-
 /** The progress of a group in one partition. */
 export interface QueueSummary
-  extends QueuePlace,
+  extends QueueId,
     QueueCounts,
     Pick<QueueProgress, 'startOffset' | 'nextOffset' | 'initialPartitionCount' | 'fromEnd'> {
   readonly totals: QueueTotals
@@ -120,7 +83,7 @@ export interface RetentionReport {
 }
 
 /** An unfinished job. */
-export interface KeptJob {
+export interface TrackedJob {
   readonly offset: number
   readonly attempts: number
   readonly state: 'ready' | 'delayed' | 'leased' | 'dead'
@@ -128,8 +91,8 @@ export interface KeptJob {
   readonly reason: string
 }
 
-export interface Peeked {
-  readonly jobs: readonly KeptJob[]
+export interface PeekResult {
+  readonly jobs: readonly TrackedJob[]
   /** The first offset that has not been scanned. Undefined if the queue does not exist yet. */
   readonly nextOffset: number | undefined
   /** See `QueueProgress`. */
@@ -145,7 +108,7 @@ export interface CoordinatorParts {
   readonly partitions: PartitionRegistry
   readonly topic: InternalTopic
   readonly settings: QueueSettings
-  readonly deadLetters: Pick<DeadLetters, 'bury'>
+  readonly deadLetters: Pick<DeadLetterWriter, 'copy'>
   readonly isUpToDate: () => boolean
   readonly graceMs: () => number
 }
@@ -185,10 +148,10 @@ export class QueueCoordinator {
    * Runs one round. Rejects with the errors of `Shards.shardOf`, with `UNKNOWN_TOPIC_ID`, or with `LIMIT_EXCEEDED` if a new queue would
    * exceed the node's limit.
    */
-  async decide(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided> {
-    const key = queueKey(place)
+  async decide(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse> {
+    const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
-    await this.#checkTopic(topic, place)
+    await this.#checkTopic(topic, queueId)
     const { settings, view } = this.#parts
     const limits = {
       leasesMax: settings.leases,
@@ -197,17 +160,17 @@ export class QueueCoordinator {
     }
     const partitionCount = this.#partitionCount(topic)
     const calls = request.calls.map(withLeaseGrace)
-    const { state, answers } = await this.#change(shard, key, (queue, nowMs) => {
+    const { state, results } = await this.#change(shard, key, (queue, nowMs) => {
       if (queue.isGone) this.#checkQueueLimit()
       if (request.hasMixedOrdering === true) queue.mixedOrderingUntilMs = nowMs + MIXED_ORDERING_WINDOW_MS
-      const result = work(queue.state, { ...request, calls }, { ...limits, partitionCount, nowMs })
-      return { records: result.records, answer: () => ({ state: queue.state, answers: result.answers }) }
+      const result = decideRound(queue.state, { ...request, calls }, { ...limits, partitionCount, nowMs })
+      return { records: result.records, respond: () => ({ state: queue.state, results: result.results }) }
     })
     const nowMs = this.#nowMs(shard)
     return {
       ...queueStatus(state, nowMs, settings),
-      answers: answers.map(({ refusals, leased }) => ({
-        lost: refusals.flatMap((refusal, place) => (refusal === undefined ? [] : [place])),
+      answers: results.map(({ errors, leased }) => ({
+        lost: errors.flatMap((error, index) => (error === undefined ? [] : [index])),
         leased: leased.map(({ offset, attempt, untilMs, isSuspect, isLast }) => ({
           offset,
           attempt,
@@ -227,25 +190,25 @@ export class QueueCoordinator {
     const shards = this.shards()
     const queues = shards.flatMap((shard) =>
       [...shard.entities.values()].flatMap((queue): QueueSummary[] => {
-        const { place, counts, progress } = queue.state
-        const isMatch = (group ?? place.group) === place.group && (topicId ?? place.topicId) === place.topicId
+        const { queueId, counts, progress } = queue.state
+        const isMatch = (group ?? queueId.group) === queueId.group && (topicId ?? queueId.topicId) === queueId.topicId
         if (!isMatch || progress === undefined) return []
         const { startOffset, nextOffset, initialPartitionCount, fromEnd, totals, backlogs } = progress
         const ready = backlogs.reduce((sum, { count }) => sum + count, counts.ready)
-        const warnings = warningsOf(queue, view.image.topicNamesById.get(place.topicId) ?? '', settings, this.#nowMs(shard))
-        return [{ ...place, ...counts, ready, startOffset, nextOffset, initialPartitionCount, fromEnd, totals, warnings }]
+        const warnings = warningsOf(queue, view.image.topicNamesById.get(queueId.topicId) ?? '', settings, this.#nowMs(shard))
+        return [{ ...queueId, ...counts, ready, startOffset, nextOffset, initialPartitionCount, fromEnd, totals, warnings }]
       }),
     )
     return { queues, loadedShards: shards.map(({ partition }) => partition) }
   }
 
   /** The oldest tracked jobs. */
-  async peek(place: QueuePlace, max: number): Promise<Peeked> {
-    const key = queueKey(place)
+  async peek(queueId: QueueId, max: number): Promise<PeekResult> {
+    const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
     return shard.change(key, ({ state }) => {
       const { nextOffset, initialPartitionCount } = state.progress ?? {}
-      return { records: [], answer: () => ({ jobs: oldestOf(state, max), nextOffset, initialPartitionCount }) }
+      return { records: [], respond: () => ({ jobs: oldestOf(state, max), nextOffset, initialPartitionCount }) }
     })
   }
 
@@ -254,12 +217,12 @@ export class QueueCoordinator {
    */
   async change<Result>(
     topic: string,
-    place: QueuePlace,
+    queueId: QueueId,
     decide: (state: QueueState, nowMs: number) => Decision<QueueRecord, Result>,
   ): Promise<Result> {
-    const key = queueKey(place)
+    const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
-    await this.#checkTopic(topic, place)
+    await this.#checkTopic(topic, queueId)
     return this.#change(shard, key, (queue, nowMs) => {
       const decision = decide(queue.state, nowMs)
       if (queue.isGone && decision.records.length > 0) this.#checkQueueLimit()
@@ -268,22 +231,22 @@ export class QueueCoordinator {
   }
 
   /** Resolves with the number of waiting jobs that were discarded. */
-  purge(topic: string, place: QueuePlace, range: { readonly from: number; readonly upTo: number }): Promise<number> {
-    return this.change(topic, place, (state, nowMs) => {
+  purge(topic: string, queueId: QueueId, range: { readonly from: number; readonly upTo: number }): Promise<number> {
+    return this.change(topic, queueId, (state, nowMs) => {
       const { records, purged } = purge(state, range, nowMs)
-      return { records, answer: () => purged }
+      return { records, respond: () => purged }
     })
   }
 
   /** Restarts a queue at `offset`, or deletes it if that is undefined. Rejects with `NON_EMPTY_GROUP` while jobs are in progress. */
-  async reset(topic: string, place: QueuePlace, offset: number | undefined): Promise<void> {
-    const key = queueKey(place)
+  async reset(topic: string, queueId: QueueId, offset: number | undefined): Promise<void> {
+    const key = queueKey(queueId)
     const shard = await this.#shards.shardOf(key)
-    await this.#checkTopic(topic, place)
+    await this.#checkTopic(topic, queueId)
     await shard.changeInPieces(key, ({ state }) => {
       const count = state.counts.leased + state.counts.dead
       if (count > 0) {
-        const message = `group ${place.group} has ${count} jobs of ${topic}-${place.partition} in progress; stop its workers or pause it`
+        const message = `group ${queueId.group} has ${count} jobs of ${topic}-${queueId.partition} in progress; stop its workers or pause it`
         throw new TidemarkError('NON_EMPTY_GROUP', message, { outcome: 'failed' })
       }
       if (offset === undefined) return deleteState(state)
@@ -292,11 +255,11 @@ export class QueueCoordinator {
     })
   }
 
-  async reportRetention(place: QueuePlace, { logStartOffset, atRiskOffset, validMs, createAtOffset }: RetentionReport): Promise<void> {
-    const key = queueKey(place)
+  async reportRetention(queueId: QueueId, { logStartOffset, atRiskOffset, validMs, createAtOffset }: RetentionReport): Promise<void> {
+    const key = queueKey(queueId)
     await this.#change(await this.#shards.shardOf(key), key, (queue, nowMs) => {
       queue.retentionRisk = { offset: atRiskOffset, untilMs: nowMs + validMs }
-      return { records: expireJobs(queue.state, logStartOffset, createAtOffset, nowMs), answer: () => undefined }
+      return { records: expireJobs(queue.state, logStartOffset, createAtOffset, nowMs), respond: () => undefined }
     })
   }
 
@@ -313,14 +276,14 @@ export class QueueCoordinator {
   ): Promise<Result> {
     return shard.change(key, (queue) => {
       const expiredBefore = queue.state.progress?.totals.expired ?? 0
-      const { records, answer } = decide(queue, this.#nowMs(shard))
+      const { records, respond } = decide(queue, this.#nowMs(shard))
       const logged = (): Result => {
-        const { place, progress } = queue.state
+        const { queueId, progress } = queue.state
         const count = (progress?.totals.expired ?? 0) - expiredBefore
-        if (count > 0) this.#parts.runtime.log.warn('queue.jobs-expired', { ...this.#logFieldsOf(place), count })
-        return answer()
+        if (count > 0) this.#parts.runtime.log.warn('queue.jobs-expired', { ...this.#logFieldsOf(queueId), count })
+        return respond()
       }
-      return { records, answer: logged, isProgress: true }
+      return { records, respond: logged, isProgress: true }
     })
   }
 
@@ -328,17 +291,17 @@ export class QueueCoordinator {
     return this.#parts.view.image.topics.get(topic)?.partitions.length ?? 0
   }
 
-  #logFieldsOf(place: QueuePlace): QueuePlace & { readonly topic: string | undefined } {
-    return { ...place, topic: this.#parts.view.image.topicNamesById.get(place.topicId) }
+  #logFieldsOf(queueId: QueueId): QueueId & { readonly topic: string | undefined } {
+    return { ...queueId, topic: this.#parts.view.image.topicNamesById.get(queueId.topicId) }
   }
 
   /** Waits for the topic's metadata. Otherwise the queue of a topic that this node does not know yet would be removed immediately. */
-  async #checkTopic(topic: string, { topicId, partition }: QueuePlace): Promise<void> {
+  async #checkTopic(topic: string, { topicId, partition }: QueueId): Promise<void> {
     const { view, catchUp } = this.#parts
     const known = view.image.topics.get(topic)
     // A new queue records the partition count, which has to include its own partition.
     if (known?.topicId === topicId && partition < known.partitions.length) return
-    await catchUp.present()
+    await catchUp.sync()
     if (view.image.topics.get(topic)?.topicId !== topicId)
       throw new TidemarkError('UNKNOWN_TOPIC_ID', `topic ${topic} does not have the id ${topicId}; it may have been deleted or recreated`, {
         outcome: 'failed',
@@ -381,7 +344,7 @@ export class QueueCoordinator {
       if (queue.state.dead.size > 0) void this.#copyDeadLetters(shard, key, queue)
       if ((queue.state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) continue
       shard
-        .change(key, ({ state }) => ({ records: passTime(state, nowMs), answer: () => undefined, isProgress: true }))
+        .change(key, ({ state }) => ({ records: applyTimeouts(state, nowMs), respond: () => undefined, isProgress: true }))
         .catch((error: unknown) => this.#onWriteFailed(queue, error))
     }
   }
@@ -394,12 +357,15 @@ export class QueueCoordinator {
     const offsets = [...state.dead].sort((a, b) => a - b).slice(0, LETTERS_MAX)
     const jobs = offsets.map((offset) => ({ offset, ...(state.job(offset) as Job) }))
     try {
-      const copied = await this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: state.progress?.leaderEpoch, jobs })
-      const config = topicById(this.#parts.view.image, state.place.topicId)?.config
+      const copied = await this.#parts.deadLetters.copy({ queueId: state.queueId, leaderEpoch: state.progress?.leaderEpoch, jobs })
+      const config = topicById(this.#parts.view.image, state.queueId.topicId)?.config
       const missing = config !== undefined && isCompacted(config) ? 'compacted' : 'expired'
       const finished = jobs.map((job): DeadJobResult => ({ ...job, fate: copied.has(job.offset) ? 'deadLettered' : missing }))
-      await this.#change(shard, key, (current, nowMs) => ({ records: finishDead(current.state, finished, nowMs), answer: () => undefined }))
-      if (copied.size > 0) this.#parts.runtime.log.warn('queue.dead-letters', { ...this.#logFieldsOf(state.place), count: copied.size })
+      await this.#change(shard, key, (current, nowMs) => ({
+        records: finishDead(current.state, finished, nowMs),
+        respond: () => undefined,
+      }))
+      if (copied.size > 0) this.#parts.runtime.log.warn('queue.dead-letters', { ...this.#logFieldsOf(state.queueId), count: copied.size })
     } catch (error) {
       this.#onWriteFailed(queue, error)
     } finally {
@@ -411,7 +377,7 @@ export class QueueCoordinator {
   #removeOrphanedQueues(shard: QueueShard): void {
     const { topicNamesById } = this.#parts.view.image
     for (const [key, queue] of shard.entities)
-      if (!topicNamesById.has(queue.state.place.topicId))
+      if (!topicNamesById.has(queue.state.queueId.topicId))
         shard.changeInPieces(key, ({ state }) => deleteState(state)).catch((error: unknown) => this.#onWriteFailed(queue, error))
   }
 
@@ -419,24 +385,24 @@ export class QueueCoordinator {
   #onWriteFailed(queue: LiveQueue, error: unknown): void {
     const { clock, log } = this.#parts.runtime
     queue.retryAtMs = clock.monotonic() + RETRY_MS
-    log.debug('queue.unwritten', { ...queue.state.place, error: TidemarkError.from(error).message })
+    log.debug('queue.unwritten', { ...queue.state.queueId, error: TidemarkError.from(error).message })
   }
 }
 
-function oldestOf(state: QueueState, max: number): KeptJob[] {
-  const jobs: KeptJob[] = []
+function oldestOf(state: QueueState, max: number): TrackedJob[] {
+  const jobs: TrackedJob[] = []
   for (const number of [...state.blockNumbers()].sort((a, b) => a - b))
-    for (const [place, job] of state.block(number).entries()) {
+    for (const [index, job] of state.block(number).entries()) {
       if (!isUnfinished(job)) continue
       if (jobs.length >= max) return jobs
       const { attempts, worker, reason, timeMs } = job
       const isDelayed = job.state === 'ready' && timeMs > 0
-      jobs.push({ offset: number * BLOCK_OFFSETS + place, attempts, worker, reason, state: isDelayed ? 'delayed' : job.state })
+      jobs.push({ offset: number * BLOCK_OFFSETS + index, attempts, worker, reason, state: isDelayed ? 'delayed' : job.state })
     }
   return jobs
 }
 
-function withLeaseGrace(call: WorkRequest['calls'][number]): WorkRequest['calls'][number] {
+function withLeaseGrace(call: WorkerCall): WorkerCall {
   const { settlements, wanted } = call
   return {
     ...call,
@@ -452,7 +418,7 @@ function withLeaseGrace(call: WorkRequest['calls'][number]): WorkRequest['calls'
 /** Poll interval while dead jobs are being copied: finishing them can unblock later jobs with the same key at any time. */
 const DEAD_POLL_MS = 200
 
-function queueStatus(state: QueueState, nowMs: number, { leases: leasesMax, unfinished }: QueueSettings): Omit<Decided, 'answers'> {
+function queueStatus(state: QueueState, nowMs: number, { leases: leasesMax, unfinished }: QueueSettings): QueueStatus {
   const { counts, nextTimeMs, progress } = state
   const waitMs = nextTimeMs === undefined ? undefined : Math.max(0, nextTimeMs - nowMs)
   return {

@@ -21,9 +21,11 @@ import { withNodeStamp, writeAsNode } from '../records/append.ts'
 import { recordPortions } from '../records/read-batches.ts'
 import type { RemoteNode } from '../records/remote-node.ts'
 import { THIS_NODE } from '../records/router.ts'
-import type { Job, QueuePlace } from './queue-state.ts'
+import type { Job, QueueId } from './queue-state.ts'
 import type { AppendDeps } from '../records/append.ts'
 import type { NodeServices } from '../membership/services.ts'
+import { requireLeaderPartition } from '../records/read-batches.ts'
+import { readLog } from '../partitions/log-reads.ts'
 
 export type DeadLettersDeps = Pick<NodeServices, 'catchUp' | 'controller' | 'readMemory' | 'time'> & AppendDeps
 
@@ -42,14 +44,14 @@ export interface DeadJob extends Pick<Job, 'attempts' | 'reason'> {
 
 /** The dead jobs of one queue. */
 export interface DeadJobs {
-  readonly place: QueuePlace
+  readonly queueId: QueueId
   /** The leader epoch stored with the queue. A record of a later epoch cannot be one of these jobs. Undefined: unknown. */
   readonly leaderEpoch: number | undefined
   /** Sorted by offset. */
   readonly jobs: readonly DeadJob[]
 }
 
-export class DeadLetters {
+export class DeadLetterWriter {
   readonly #broker: DeadLettersDeps
 
   constructor(broker: DeadLettersDeps) {
@@ -57,13 +59,13 @@ export class DeadLetters {
   }
 
   /** Resolves when the copies are durable, with the offsets that were copied: the other records are no longer in the log. */
-  async bury(dead: DeadJobs): Promise<ReadonlySet<number>> {
-    const { group, topicId, partition } = dead.place
+  async copy(dead: DeadJobs): Promise<ReadonlySet<number>> {
+    const { group, topicId, partition } = dead.queueId
     const { view, time } = this.#broker
     const source = topicById(view.image, topicId)
     // The topic was deleted together with its records.
     if (source === undefined) return new Set()
-    const place = { topic: source.name, topicId, partition, group }
+    const origin = { topic: source.name, topicId, partition, group }
     const jobs = new Map(dead.jobs.map((job) => [job.offset, job]))
     const copied = new Set<number>()
     let topic: TopicMetadata | undefined
@@ -72,7 +74,7 @@ export class DeadLetters {
       topic ??= await this.#topicFor(source, group)
       const { offset, key, value, timestampMs } = record
       const { attempts, reason } = jobs.get(offset) as DeadJob
-      const headers = deadHeaders(record.headers, { ...place, offset, attempts, reason, timestampMs }, verifiedHistory(record))
+      const headers = deadHeaders(record.headers, { ...origin, offset, attempts, reason, timestampMs }, verifiedHistory(record))
       const bytesMax = Math.min(BATCH_BYTES, topic.config.maxMessageBytes)
       if (builder.recordCount > 0 && builder.sizeBytes + BatchBuilder.sizeBoundBytes(key, value, headers) > bytesMax) {
         await this.#write(topic, partition, builder)
@@ -102,12 +104,12 @@ export class DeadLetters {
   }
 
   /** Yields the jobs' records that are still in the log, in order. */
-  async *#read(source: TopicMetadata, { place, leaderEpoch, jobs }: DeadJobs): AsyncGenerator<RecordView> {
+  async *#read(source: TopicMetadata, { queueId, leaderEpoch, jobs }: DeadJobs): AsyncGenerator<RecordView> {
     const wanted = { offsets: new Set(jobs.map(({ offset }) => offset)), upTo: (jobs.at(-1)?.offset ?? 0) + 1 }
     let readUpTo = 0
     for (const { offset } of jobs) {
       if (offset < readUpTo) continue
-      const [batch] = (await this.#batchAt(source, place.partition, offset)).flatMap(splitBatches)
+      const [batch] = (await this.#batchAt(source, queueId.partition, offset)).flatMap(splitBatches)
       // A later epoch means that the partition lost the record and another one has its offset.
       if (batch === undefined || readLeaderEpoch(batch) > (leaderEpoch ?? Number.POSITIVE_INFINITY)) continue
       for await (const records of recordPortions(this.#broker.readMemory, batch, { ...wanted, from: offset })) yield* records
@@ -133,12 +135,10 @@ export class DeadLetters {
   }
 
   async #localBatchAt(source: TopicMetadata, partition: number, offset: number): Promise<readonly Buffer[]> {
-    const present = this.#broker.partitions.find(source.name, partition, source.topicId)
-    present.checkLeadership(undefined)
-    present.checkWatermarkKnown()
+    const present = requireLeaderPartition(this.#broker, { topic: source.name, topicId: source.topicId, partition })
     if (offset < present.log.logStartOffset) return []
     if (offset >= present.highWatermark) throw notCommittedError(offset, present.highWatermark)
-    return present.log.read(offset, 1, present.highWatermark)
+    return readLog(present.log, offset, present.highWatermark, 1)
   }
 
   async #topicFor(source: TopicMetadata, group: string): Promise<TopicMetadata> {
@@ -148,10 +148,10 @@ export class DeadLetters {
     if (known !== undefined) return known
     const name = await createDeadLetterTopic(names, async (wanted) => {
       const request = { topics: [{ name: wanted, ...deadLetterTopicOptions(source) }], validateOnly: false }
-      const error = (await controller.ask('createTopics', request)).topics[0]?.error
+      const error = (await controller.send('createTopics', request)).topics[0]?.error
       if (error !== undefined) throw error
     })
-    await catchUp.present()
+    await catchUp.sync()
     await partitions.opened([name])
     const created = view.image.topics.get(name)
     if (created === undefined)

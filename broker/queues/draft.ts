@@ -146,7 +146,7 @@ export class Draft {
   }
 
   records(): QueueRecord[] {
-    const { place: index, progress } = this.#state
+    const { queueId, progress } = this.#state
     const backlogs = [...this.backlogs.values()]
     const value: QueueProgress = {
       startOffset: this.#firstJob(Math.min(this.#next, ...backlogs.map(({ offset }) => offset))),
@@ -162,9 +162,9 @@ export class Draft {
     const isSame = progress !== undefined && isSameProgress(progress, value)
     if (this.#blocks.size === 0 && isSame) return []
     const blocks = [...this.#blocks].map(
-      ([block, jobs]): QueueRecord => ({ kind: 'block', ...index, block, value: jobs.some((job) => job !== undefined) ? jobs : null }),
+      ([block, jobs]): QueueRecord => ({ kind: 'block', ...queueId, block, value: jobs.some((job) => job !== undefined) ? jobs : null }),
     )
-    return isSame && value.round === progress.round ? blocks : [...blocks, { kind: 'progress', ...index, value }]
+    return isSame && value.round === progress.round ? blocks : [...blocks, { kind: 'progress', ...queueId, value }]
   }
 
   #block(number: number): Block {

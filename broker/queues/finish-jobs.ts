@@ -87,13 +87,13 @@ export function purge(
 /** Removes the queue. The progress record comes last, so that the records can be written in several batches. */
 export function deleteState(state: QueueState): readonly QueueRecord[] {
   if (state.isGone) return []
-  const blocks = [...state.blockNumbers()].map((block): QueueRecord => ({ kind: 'block', ...state.place, block, value: null }))
-  return [...blocks, { kind: 'progress', ...state.place, value: null }]
+  const blocks = [...state.blockNumbers()].map((block): QueueRecord => ({ kind: 'block', ...state.queueId, block, value: null }))
+  return [...blocks, { kind: 'progress', ...state.queueId, value: null }]
 }
 
 /** Restarts the queue at `offset`, without tracked jobs and totals. The progress record comes last, as in `deleteState`. */
 export function restart(state: QueueState, offset: number, partitionCount: number): readonly QueueRecord[] {
-  const { progress, place } = state
+  const { progress, queueId } = state
   const initialPartitionCount = progress === undefined ? partitionCount : progress.initialPartitionCount
   const value = {
     startOffset: offset,
@@ -103,5 +103,5 @@ export function restart(state: QueueState, offset: number, partitionCount: numbe
     totals: NO_TOTALS,
     backlogs: [],
   }
-  return [...deleteState(state).slice(0, -1), { kind: 'progress', ...place, value }]
+  return [...deleteState(state).slice(0, -1), { kind: 'progress', ...queueId, value }]
 }

@@ -1,13 +1,15 @@
 /** Collects the queues of the cluster from their coordinators. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { THIS_NODE } from '../records/router.ts'
-import type { QueueListing, QueueSummary } from './coordinator.ts'
-import type { Queues } from './queues.ts'
+import type { QueueCoordinator, QueueListing, QueueSummary } from './coordinator.ts'
 import type { Router } from '../records/router.ts'
 import type { RemoteQueues } from './remote-queues.ts'
 import type { NodeServices } from '../membership/services.ts'
 
-export type ListQueuesDeps = { readonly queues: Queues; readonly router: Router<RemoteQueues> } & Pick<NodeServices, 'catchUp'>
+export interface ListQueuesDeps extends Pick<NodeServices, 'catchUp'> {
+  readonly queues: { readonly coordinator: QueueCoordinator }
+  readonly router: Router<RemoteQueues>
+}
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 5000
@@ -19,7 +21,7 @@ export interface QueueFilter {
 
 /** The result is complete: while a coordinator is loading or down, this retries for `retryMs` and then rejects with a retriable error. */
 export async function listQueues(broker: ListQueuesDeps, filter: QueueFilter, retryMs: number): Promise<QueueSummary[]> {
-  await broker.catchUp.knowing([broker.queues.coordinator.topic.name])
+  await broker.catchUp.ensureTopics([broker.queues.coordinator.topic.name])
   return broker.router.retry(THIS_NODE, retryMs, () => listOnce(broker, filter))
 }
 

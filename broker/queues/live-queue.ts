@@ -31,7 +31,7 @@ export class LiveQueue implements Entity<QueueRecord> {
   changed(): void {}
 
   /** Nothing to do: worker requests wait at the partition leader, which retries. */
-  dismiss(): void {}
+  abortRequests(): void {}
 }
 
 export const QUEUES: EntityKind<LiveQueue, QueueRecord> = {

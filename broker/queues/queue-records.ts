@@ -15,7 +15,7 @@ import {
   isUnfinished,
   type Job,
   NO_TOTALS,
-  type QueuePlace,
+  type QueueId,
   type QueueProgress,
   type QueueRecord,
 } from './queue-state.ts'
@@ -35,11 +35,11 @@ const SUSPECT = 1
 const ISOLATION_BITS: Readonly<Record<Job['isolation'], number>> = { shared: 0, pending: 2, alone: 4 }
 
 /** The key of a queue in maps and shards. */
-export function queueKey({ group, topicId, partition }: QueuePlace): string {
+export function queueKey({ group, topicId, partition }: QueueId): string {
   return `${topicId} ${partition} ${group}`
 }
 
-export function parseQueueKey(key: string): QueuePlace {
+export function parseQueueKey(key: string): QueueId {
   const [topicId = '', partition = ''] = key.split(' ', 2)
   return { topicId, partition: Number(partition), group: key.slice(topicId.length + partition.length + 2) }
 }
@@ -55,10 +55,11 @@ export function encodeRecord(record: QueueRecord): { readonly key: Buffer; reado
 /** Throws `CORRUPT_LOG` if the record is malformed or of an unknown kind. */
 export function decodeRecord(key: Buffer | null, value: Buffer | null): QueueRecord {
   try {
-    const { subject, ...place } = QueueRecordKey.decode(key ?? Buffer.alloc(0))
-    if (subject?.$case === 'whole') return { kind: 'progress', ...place, value: value && progressOfValue(QueueProgressValue.decode(value)) }
+    const { subject, ...queueId } = QueueRecordKey.decode(key ?? Buffer.alloc(0))
+    if (subject?.$case === 'whole')
+      return { kind: 'progress', ...queueId, value: value && progressOfValue(QueueProgressValue.decode(value)) }
     if (subject?.$case === 'block')
-      return { kind: 'block', ...place, block: subject.value, value: value && blockOfValue(QueueBlockValue.decode(value)) }
+      return { kind: 'block', ...queueId, block: subject.value, value: value && blockOfValue(QueueBlockValue.decode(value)) }
   } catch (error) {
     throw new TidemarkError('CORRUPT_LOG', `cannot decode a queue state record: ${String(error)}`, { cause: error })
   }
@@ -124,21 +125,21 @@ function extrasOf(block: Block): QueueBlockExtras {
 
 function blockOfValue(value: QueueBlockValue): Block {
   const block: (Job | undefined)[] = Array.from({ length: BLOCK_OFFSETS })
-  for (const [place, offset] of value.offsets.entries()) {
-    const state = NAMES.find((name) => STATES[name] === value.states[place])
+  for (const [index, offset] of value.offsets.entries()) {
+    const state = NAMES.find((name) => STATES[name] === value.states[index])
     if (state === undefined || offset >= BLOCK_OFFSETS)
       throw new TidemarkError('CORRUPT_LOG', `cannot decode a queue state block: the state of entry ${offset} is unknown to this version`)
-    const flags = value.extras?.flags[place] ?? 0
+    const flags = value.extras?.flags[index] ?? 0
     block[offset] = {
       state,
-      attempts: value.attempts[place] ?? 0,
-      timeMs: value.timesMs[place] ?? 0,
-      key: value.keys[place] ?? 0,
-      worker: value.workers[(value.workerPlaces[place] ?? 0) - 1] ?? '',
-      attemptsMax: value.attemptsMax[place] ?? 0,
-      leaseMs: value.leasesMs[place] ?? 0,
-      reason: value.reasons[place] ?? '',
-      excusedCount: value.extras?.excusedCounts[place] ?? 0,
+      attempts: value.attempts[index] ?? 0,
+      timeMs: value.timesMs[index] ?? 0,
+      key: value.keys[index] ?? 0,
+      worker: value.workers[(value.workerPlaces[index] ?? 0) - 1] ?? '',
+      attemptsMax: value.attemptsMax[index] ?? 0,
+      leaseMs: value.leasesMs[index] ?? 0,
+      reason: value.reasons[index] ?? '',
+      excusedCount: value.extras?.excusedCounts[index] ?? 0,
       isSuspect: (flags & SUSPECT) !== 0,
       isolation: flags & ISOLATION_BITS.alone ? 'alone' : flags & ISOLATION_BITS.pending ? 'pending' : 'shared',
     }

@@ -16,7 +16,7 @@ import { TimeQueue } from './time-queue.ts'
 export const BLOCK_OFFSETS = 64
 
 /** Identifies the queue of a group on one partition. */
-export interface QueuePlace {
+export interface QueueId {
   readonly group: string
   readonly topicId: string
   readonly partition: number
@@ -135,7 +135,7 @@ export interface Round {
   readonly answers: readonly { readonly lost: readonly number[]; readonly leased: readonly number[] }[]
 }
 
-export type QueueRecord = QueuePlace &
+export type QueueRecord = QueueId &
   (
     | { readonly kind: 'progress'; readonly value: QueueProgress | null }
     | { readonly kind: 'block'; readonly block: number; readonly value: Block | null }
@@ -150,7 +150,7 @@ export interface QueueCounts {
 }
 
 export class QueueState {
-  readonly place: QueuePlace
+  readonly queueId: QueueId
   #progress: QueueProgress | undefined
   readonly #blocks = new Map<number, Block>()
   /** `#ready` orders the deliverable jobs by offset. `#timed` orders leased and delayed jobs by their expiry time. */
@@ -163,8 +163,8 @@ export class QueueState {
   #delayedCount = 0
   #leasedCount = 0
 
-  constructor(place: QueuePlace) {
-    this.place = place
+  constructor(queueId: QueueId) {
+    this.queueId = queueId
   }
 
   get isGone(): boolean {
@@ -293,10 +293,10 @@ export class QueueState {
     const isEmpty = block.every((job) => job === undefined)
     if (isEmpty) this.#blocks.delete(number)
     else this.#blocks.set(number, block)
-    for (let place = 0; place < BLOCK_OFFSETS; place++) {
-      const previous = before[place]
-      const after = block[place]
-      if (previous !== after) this.#changed(number * BLOCK_OFFSETS + place, previous, after)
+    for (let index = 0; index < BLOCK_OFFSETS; index++) {
+      const previous = before[index]
+      const after = block[index]
+      if (previous !== after) this.#changed(number * BLOCK_OFFSETS + index, previous, after)
     }
   }
 

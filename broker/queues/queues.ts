@@ -7,19 +7,19 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { QUEUE_STATE_TOPIC } from '../../protocol/internal-topics.ts'
 import type { Timer } from '../../runtime/runtime.ts'
-import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
+import { replicationSettings, InternalTopic } from '../coordinator/internal-topic.ts'
 import { Deadlines } from '../limits/deadlines.ts'
 import { groupConfigOf } from '../groups/group-config.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { THIS_NODE } from '../records/router.ts'
-import { type Decided, type Peeked, QueueCoordinator } from './coordinator.ts'
-import { DeadLetters } from './dead-letters.ts'
+import { type PeekResult, QueueCoordinator } from './coordinator.ts'
+import { DeadLetterWriter } from './dead-letters.ts'
 import { PartitionQueue } from './partition-queue.ts'
 import { queueKey } from './queue-records.ts'
-import type { QueuePlace } from './queue-state.ts'
+import type { QueueId } from './queue-state.ts'
 import { RetentionGuard } from './retention-guard.ts'
 import { mixedOrderingMessage } from './warnings.ts'
-import type { WorkRequest } from './work.ts'
+import type { RoundRequest, RoundResponse } from './round.ts'
 import type { Router } from '../records/router.ts'
 import type { RemoteQueues } from './remote-queues.ts'
 import type { DeadLettersDeps } from './dead-letters.ts'
@@ -56,9 +56,9 @@ export class Queues {
       view,
       controller,
       partitions: settings.statePartitions,
-      ...copiesWanted(config),
+      ...replicationSettings(config),
     })
-    const deadLetters = new DeadLetters(broker)
+    const deadLetters = new DeadLetterWriter(broker)
     const parts = { nodeId, runtime, time, view, catchUp, partitions, topic, settings, deadLetters, isUpToDate, graceMs }
     this.coordinator = new QueueCoordinator(parts)
     this.retentionGuard = new RetentionGuard(broker)
@@ -70,8 +70,8 @@ export class Queues {
 
   /** Returns the group's queue on a partition that this node leads, creating it if necessary. */
   at(group: string, partition: Partition): PartitionQueue {
-    const place = { group, topicId: partition.topicId, partition: partition.partition }
-    const key = queueKey(place)
+    const queueId = { group, topicId: partition.topicId, partition: partition.partition }
+    const key = queueKey(queueId)
     const known = this.#queues.get(key)
     if (known?.partition === partition) return known.queue
     known?.queue.dropRecords()
@@ -85,8 +85,8 @@ export class Queues {
       deadlines: this.#deadlines,
       readMemory,
       isPaused: groupConfigOf(view.image, group).paused,
-      decide: (request) => this.#decide(partition.topic, place, request),
-      isAddedLater: () => this.#isAddedLater(place),
+      decide: (request) => this.#decide(partition.topic, queueId, request),
+      isAddedLater: () => this.#isAddedLater(queueId),
       mixedOrdering: mixedOrderingMessage({ group, partition: partition.name }),
       log: runtime.log,
     })
@@ -99,9 +99,9 @@ export class Queues {
    * Drops the cached position of a queue around a reset or deletion, and returns the number of waiting requests. Throws unless this node
    * leads the partition.
    */
-  refresh(topic: string, place: QueuePlace): number {
-    this.#broker.partitions.find(topic, place.partition, place.topicId).checkLeadership(undefined)
-    const queue = this.#queues.get(queueKey(place))?.queue
+  refresh(topic: string, queueId: QueueId): number {
+    this.#broker.partitions.find(topic, queueId.partition, queueId.topicId).checkLeadership(undefined)
+    const queue = this.#queues.get(queueKey(queueId))?.queue
     queue?.refresh()
     return queue?.waitingCount ?? 0
   }
@@ -128,18 +128,18 @@ export class Queues {
   }
 
   /** The partition of the state topic whose leader coordinates the queue. Creates that topic if necessary. */
-  async coordinatorOf(place: QueuePlace): Promise<TopicPartition> {
+  async coordinatorOf(queueId: QueueId): Promise<TopicPartition> {
     const { topic } = this.coordinator
     await topic.ensure()
-    return { topic: topic.name, partition: topic.partitionOf(queueKey(place))?.number ?? 0 }
+    return { topic: topic.name, partition: topic.partitionOf(queueKey(queueId))?.number ?? 0 }
   }
 
-  async #decide(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided> {
-    return this.#broker.router.toLeader(THIS_NODE, await this.coordinatorOf(place), {
+  async #decide(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse> {
+    return this.#broker.router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
       kind: 'idempotent',
       timeoutMs: DECIDE_TIMEOUT_MS,
-      local: () => this.coordinator.decide(topic, place, request),
-      remote: (node) => node.decideJobs(topic, place, request),
+      local: () => this.coordinator.decide(topic, queueId, request),
+      remote: (node) => node.decideJobs(topic, queueId, request),
     })
   }
 
@@ -147,22 +147,22 @@ export class Queues {
    * Whether the queue does not exist yet and its partition was added after the group started. The queue of partition 0 stores the original
    * partition count.
    */
-  async #isAddedLater(place: QueuePlace): Promise<boolean> {
-    if (place.partition === 0 || (await this.#peek(place)).nextOffset !== undefined) return false
-    const { nextOffset, initialPartitionCount } = await this.#peek({ ...place, partition: 0 })
-    if (initialPartitionCount !== undefined) return place.partition >= initialPartitionCount
+  async #isAddedLater(queueId: QueueId): Promise<boolean> {
+    if (queueId.partition === 0 || (await this.#peek(queueId)).nextOffset !== undefined) return false
+    const { nextOffset, initialPartitionCount } = await this.#peek({ ...queueId, partition: 0 })
+    if (initialPartitionCount !== undefined) return queueId.partition >= initialPartitionCount
     // An earlier version created the queue of partition 0. Unless such a version is still running, the group started before the upgrade.
     return nextOffset !== undefined && allNodesSupport(this.#broker.view.image, 'queue-origin')
   }
 
-  async #peek(place: QueuePlace): Promise<Peeked> {
+  async #peek(queueId: QueueId): Promise<PeekResult> {
     const { router } = this.#broker
-    return router.toLeader(THIS_NODE, await this.coordinatorOf(place), {
+    return router.toLeader(THIS_NODE, await this.coordinatorOf(queueId), {
       kind: 'read',
       timeoutMs: DECIDE_TIMEOUT_MS,
       retryMs: router.failoverMs,
-      local: () => this.coordinator.peek(place, 0),
-      remote: (node) => node.peekQueue(place, 0),
+      local: () => this.coordinator.peek(queueId, 0),
+      remote: (node) => node.peekQueue(queueId, 0),
     })
   }
 

@@ -5,15 +5,13 @@
  * node's read memory budget until `idle` or `close`. Only one call may be in progress at a time.
  */
 import { readLastOffset } from '../../protocol/batch-header.ts'
-import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
+import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
 import { type Decoded, decodeRecords, type Selection, WINDOW_BYTES } from '../records/decode-records.ts'
-
-/** How many bytes are read from the log at once. */
-const STEP_BYTES = 256 * 1024
+import { READ_STEP_BYTES, readLog, verifyRead } from '../partitions/log-reads.ts'
 
 /** All records between two offsets. Some offsets may have none. */
 export interface RecordRange {
@@ -23,7 +21,7 @@ export interface RecordRange {
   readonly records: readonly RecordView[]
 }
 
-export interface Found {
+export interface FoundRecords {
   readonly records: ReadonlyMap<number, RecordView>
   /** Offsets from here on were not read, for lack of memory. A lower offset without a record was deleted. */
   readonly upTo: number
@@ -61,7 +59,7 @@ export class RecordReader {
     const endOffset = this.#partition.highWatermark
     while (records.length < count && upTo < endOffset) {
       const selection = { from: upTo, maxBytes: windowBytes - lease.bytes, needsFirst: records.length === 0 }
-      const decoded = await this.#read(lease, STEP_BYTES, endOffset, selection).catch(ignoreIfPartial(records.length))
+      const decoded = await this.#read(lease, READ_STEP_BYTES, endOffset, selection).catch(ignoreIfPartial(records.length))
       if (decoded === undefined) break
       records = records.concat(decoded.records)
       upTo = decoded.nextOffset
@@ -76,7 +74,7 @@ export class RecordReader {
    * Returns the records at `offsets`, which must be sorted. Reads about `maxBytes` in addition to the cached records. See `ahead` for
    * `mayWait`.
    */
-  async at(offsets: readonly number[], maxBytes: number, mayWait: boolean): Promise<Found> {
+  async at(offsets: readonly number[], maxBytes: number, mayWait: boolean): Promise<FoundRecords> {
     const lease = this.#foundLease
     const { log, highWatermark } = this.#partition
     const records = new Map<number, RecordView>()
@@ -134,14 +132,12 @@ export class RecordReader {
     const { logReads } = lease.memory
     await logReads.acquire()
     try {
-      const batches = (await log.read(selection.from, stepBytes, endOffset)).flatMap(splitBatches)
+      const batches = await readLog(log, selection.from, endOffset, stepBytes)
       const last = batches.at(-1)
       // Compaction has removed all records from there on.
       if (last === undefined) return { records: [], nextOffset: Math.max(endOffset, selection.from + 1), stoppedAtMs: undefined }
       return await decodeRecords(lease, batches, selection).catch(async (error: unknown) => {
-        // Reading again with checksums makes the log detect the corruption. This replica then goes offline, so that a healthy one becomes
-        // leader.
-        if (TidemarkError.from(error).code === 'CORRUPT_BATCH') await log.read(selection.from, stepBytes, readLastOffset(last) + 1, true)
+        if (TidemarkError.from(error).code === 'CORRUPT_BATCH') await verifyRead(log, selection.from, readLastOffset(last) + 1, stepBytes)
         throw TidemarkError.from(error)
       })
     } finally {

@@ -1,7 +1,7 @@
 /** The queue coordinator operations of another node. */
-import type { Decided, Peeked, QueueListing, RetentionReport } from './coordinator.ts'
-import type { QueuePlace } from './queue-state.ts'
-import type { WorkRequest } from './work.ts'
+import type { PeekResult, QueueListing, RetentionReport } from './coordinator.ts'
+import type { QueueId } from './queue-state.ts'
+import type { RoundRequest, RoundResponse } from './round.ts'
 
 /** The offsets of a partition that a purge covers. */
 export interface PurgedRange {
@@ -10,13 +10,13 @@ export interface PurgedRange {
 }
 
 export interface RemoteQueues {
-  decideJobs(topic: string, place: QueuePlace, request: WorkRequest): Promise<Decided>
+  decideJobs(topic: string, queueId: QueueId, request: RoundRequest): Promise<RoundResponse>
   listQueues(group: string | undefined, topicId: string | undefined): Promise<QueueListing>
-  /** `offset` undefined: deletes the queue. */
-  resetQueue(topic: string, place: QueuePlace, offset: number | undefined): Promise<void>
-  /** For the leader of the partition: see `refresh` of `Queues`. */
-  refreshQueue(topic: string, place: QueuePlace): Promise<number>
-  reportRetention(place: QueuePlace, report: RetentionReport): Promise<void>
-  peekQueue(place: QueuePlace, max: number): Promise<Peeked>
-  purgeQueue(topic: string, place: QueuePlace, range: PurgedRange): Promise<number>
+  /** Deletes the queue if `offset` is undefined. */
+  resetQueue(topic: string, queueId: QueueId, offset: number | undefined): Promise<void>
+  /** Sent to the partition leader: see `Queues.refresh`. */
+  refreshQueue(topic: string, queueId: QueueId): Promise<number>
+  reportRetention(queueId: QueueId, report: RetentionReport): Promise<void>
+  peekQueue(queueId: QueueId, max: number): Promise<PeekResult>
+  purgeQueue(topic: string, queueId: QueueId, range: PurgedRange): Promise<number>
 }

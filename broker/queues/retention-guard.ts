@@ -3,19 +3,20 @@
  * back if the topic sets `retention.hold.unfinished`, warns otherwise, and reports deleted jobs to the coordinator.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { TopicPartition } from '../../protocol/ids.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { RetentionReport } from './coordinator.ts'
 import { listQueues } from './list-queues.ts'
 import { type PartitionSummary, unstartedPartitions } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
-import type { Router } from '../records/router.ts'
-import type { RemoteQueues } from './remote-queues.ts'
+import type { QueueId } from './queue-state.ts'
 import type { ListQueuesDeps } from './list-queues.ts'
 import type { NodeServices } from '../membership/services.ts'
 
-export type RetentionGuardDeps = { readonly router: Router<RemoteQueues> } & Pick<NodeServices, 'config' | 'runtime' | 'view'> &
-  ListQueuesDeps
+export interface RetentionGuardDeps extends ListQueuesDeps, Pick<NodeServices, 'config' | 'runtime' | 'view'> {
+  readonly queues: ListQueuesDeps['queues'] & { coordinatorOf(queueId: QueueId): Promise<TopicPartition> }
+}
 
 /** Jobs are at risk once they reach this fraction of a retention limit. */
 const RISK_SHARE = 0.75
@@ -110,13 +111,13 @@ export class RetentionGuard {
   /** Returns false on failure. The next check repeats the report. */
   async #report({ group, topicId, partition }: PartitionSummary, report: RetentionReport): Promise<boolean> {
     const { router, queues } = this.#broker
-    const place = { group, topicId, partition }
+    const queueId = { group, topicId, partition }
     try {
-      await router.toLeader(THIS_NODE, await queues.coordinatorOf(place), {
+      await router.toLeader(THIS_NODE, await queues.coordinatorOf(queueId), {
         kind: 'idempotent',
         timeoutMs: TIMEOUT_MS,
-        local: () => queues.coordinator.reportRetention(place, report),
-        remote: (node) => node.reportRetention(place, report),
+        local: () => queues.coordinator.reportRetention(queueId, report),
+        remote: (node) => node.reportRetention(queueId, report),
       })
       return true
     } catch {

@@ -1,6 +1,6 @@
 /** The conditions of a queue that need an operator's attention, as health, stats and the console show them. Pure. */
 import { isoOf } from '../../protocol/times.ts'
-import type { QueueSettings } from '../config/config.ts'
+import type { QueueSettings } from '../config/node-config.ts'
 import type { LiveQueue } from './live-queue.ts'
 
 /** How long the warning about expired jobs is shown. The totals keep the count permanently. */
@@ -35,9 +35,9 @@ export function warningsOf(
   { unfinished, leases }: Pick<QueueSettings, 'unfinished' | 'leases'>,
   nowMs: number,
 ): QueueWarning[] {
-  const { place, progress } = state
+  const { queueId, progress } = state
   if (progress === undefined) return []
-  const label = { group: place.group, partition: `${topic}-${place.partition}` }
+  const label = { group: queueId.group, partition: `${topic}-${queueId.partition}` }
   const queue = `group ${label.group} in ${label.partition}`
   const { expired, lastExpiredMs } = progress.totals
   const warnings: QueueWarning[] = []

@@ -7,7 +7,7 @@ import { parseTime, type Time } from '../../protocol/times.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { StoredMessage } from '../consumer/messages.ts'
 import { checkKnown, type KnownOptions } from '../known-options.ts'
-import { askLeader, refusalOf } from '../leader-calls.ts'
+import { callLeader, partitionError } from '../leader-calls.ts'
 import type { Message } from '../types.ts'
 import { DeadLetterAdmin } from './dead-letter-admin.ts'
 import type { QueueName } from './types.ts'
@@ -110,9 +110,9 @@ export class QueueAdmin {
     partition: number,
     { max = 10, signal }: { readonly max?: number; readonly signal?: AbortSignal } = {},
   ): Promise<PeekedJob[]> {
-    const { jobs } = await askLeader(this.#client, { topic, partition }, { signal }, async (connection, options) => {
+    const { jobs } = await callLeader(this.#client, { topic, partition }, { signal }, async (connection, options) => {
       const response = await connection.call('peekJobs', { group, topic, partition, maxJobs: max }, options)
-      if (response.error !== undefined) throw refusalOf(response.error)
+      if (response.error !== undefined) throw partitionError(response.error)
       return response
     })
     return jobs.map((job) => peekedOf(topic, partition, job))
@@ -127,9 +127,9 @@ export class QueueAdmin {
 
   async #retryNow({ topic, group }: QueueName, partition: number, signal: AbortSignal | undefined): Promise<void> {
     const request = WorkRequest.fromPartial({ topic, group, partition, worker: 'retry-now', retryNow: true })
-    await askLeader(this.#client, { topic, partition }, { signal }, async (connection, options) => {
+    await callLeader(this.#client, { topic, partition }, { signal }, async (connection, options) => {
       const { error } = await connection.call('work', request, options)
-      if (error !== undefined) throw refusalOf(error)
+      if (error !== undefined) throw partitionError(error)
     })
   }
 

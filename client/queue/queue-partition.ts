@@ -1,6 +1,18 @@
 /** A worker's state for one partition: the requests in flight to its leader, and the settlements to send next. */
+import type { SentRequest } from '../transport/request-stream.ts'
 import type { PendingSettlement } from './lease.ts'
-import type { InFlightRequest } from './work-streams.ts'
+
+/** A request for one partition. */
+export interface InFlightRequest extends SentRequest {
+  readonly partition: QueuePartition
+  readonly address: string
+  readonly settlements: readonly PendingSettlement[]
+  readonly maxJobs: number
+  /** True for a long poll. */
+  readonly isParked: boolean
+  /** When the request times out. */
+  readonly deadlineMs: number
+}
 
 export class QueuePartition {
   readonly partition: number

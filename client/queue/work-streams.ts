@@ -2,24 +2,11 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { WorkRequest, WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'
 import type { ClusterClient } from '../cluster-client.ts'
-import { RequestStream, type SentRequest } from '../transport/request-stream.ts'
-import type { PendingSettlement } from './lease.ts'
-import type { QueuePartition } from './queue-partition.ts'
+import { RequestStream } from '../transport/request-stream.ts'
+import type { InFlightRequest } from './queue-partition.ts'
 
 /** Each partition has at most two requests in flight, and a node stops reading a stream at `limits.requests_per_stream` (1,024) of them. */
 const PARTITIONS_PER_STREAM = 250
-
-/** A request for one partition. */
-export interface InFlightRequest extends SentRequest {
-  readonly partition: QueuePartition
-  readonly address: string
-  readonly settlements: readonly PendingSettlement[]
-  readonly maxJobs: number
-  /** True for a long poll. */
-  readonly isParked: boolean
-  /** When the request times out. */
-  readonly deadlineMs: number
-}
 
 export interface WorkStreamEvents {
   onResponse(request: InFlightRequest, response: WorkResponse): void
@@ -61,14 +48,14 @@ export class WorkStreams {
   #open(address: string): Stream {
     const { clock } = this.#client.runtime
     const stream: Stream = new RequestStream(this.#client, address, (connection, events) => connection.openWork(events), {
-      answered: (request, response) => this.#events.onResponse(request, response),
-      lost: (requests, error) => {
+      onResponse: (request, response) => this.#events.onResponse(request, response),
+      onLost: (requests, error) => {
         for (const request of requests) this.#events.onLost(request, error)
       },
-      nextLookMs: () => Math.min(...[...stream.unanswered.values()].map(({ deadlineMs }) => deadlineMs)) - clock.monotonic(),
-      look: () => {
+      nextCheckMs: () => Math.min(...[...stream.pendingRequests.values()].map(({ deadlineMs }) => deadlineMs)) - clock.monotonic(),
+      checkTimeouts: () => {
         const nowMs = clock.monotonic()
-        if (stream.unanswered.values().some(({ deadlineMs }) => deadlineMs <= nowMs)) stream.timeOut()
+        if (stream.pendingRequests.values().some(({ deadlineMs }) => deadlineMs <= nowMs)) stream.timeOut()
       },
     })
     return stream

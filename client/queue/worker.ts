@@ -16,12 +16,12 @@ import { createDeferred } from '../../runtime/deferred.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { WATCH_EVERY_MS } from '../consumer/consumer.ts'
-import { refusalOf } from '../leader-calls.ts'
+import { partitionError } from '../leader-calls.ts'
 import { backoffMs } from '../../protocol/retry.ts'
 import { Lease, type PendingSettlement } from './lease.ts'
-import { QueuePartition } from './queue-partition.ts'
+import { type InFlightRequest, QueuePartition } from './queue-partition.ts'
 import type { LeaseSettings } from './settings.ts'
-import { type InFlightRequest, WorkStreams } from './work-streams.ts'
+import { WorkStreams } from './work-streams.ts'
 
 /** The node's limit for one response. */
 const JOBS_PER_REQUEST = 1000
@@ -283,7 +283,7 @@ export class Worker {
     const { partition } = request
     this.#clearInFlight(request)
     if (response.error !== undefined) {
-      this.#onRequestError(request, refusalOf(response.error))
+      this.#onRequestError(request, partitionError(response.error))
       return
     }
     if (response.warning !== '' && !this.#hasWarned) this.#warn(response.warning)
@@ -368,7 +368,7 @@ export class Worker {
   }
 
   #retryLater(partition: QueuePartition, error: TidemarkError): void {
-    if (error.code !== 'BUSY') this.#client.learnLeader(this.#settings.topic, partition.partition, error)
+    if (error.code !== 'BUSY') this.#client.updateLeader(this.#settings.topic, partition.partition, error)
     this.#backOff(partition, error.retryAfterMs)
   }
 

@@ -89,7 +89,7 @@ describe('queue', () => {
       { offset: 1, state: 'ready', key: 'k', value: 'b' },
       { offset: 2, state: 'ready', value: 'c' },
     ])
-    expect((await cli(['group', 'pause', 'lookers'])).stderr).toBe('lookers is paused, until: tidemark group resume lookers\n')
+    expect((await cli(['group', 'pause', 'lookers'])).stderr).toBe('lookers is paused; to resume it, run: tidemark group resume lookers\n')
     expect(await json('queue', 'stats', topic, '-g', 'lookers')).toMatchObject([{ ready: 2, paused: true }])
     expect((await cli(['queue', 'list'])).stdout).toMatch(/ paused\n[^]*^looked-at +lookers .* yes$/m)
     expect(await cli(['queue', 'purge', topic, '-g', 'lookers'])).toMatchObject({

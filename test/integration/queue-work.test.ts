@@ -3,7 +3,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import { json, Reject, Tidemark, topic } from '../../client/index.ts'
-import { logIn } from '../../client/auth/authenticated-transport.ts'
+import { withAuthentication } from '../../client/auth/authenticated-transport.ts'
 import type { Transport } from '../../client/transport/transport.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { nodeClock, nodeRandom, nodeTimers } from '../../runtime/node.ts'
@@ -223,7 +223,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       const runtime = { clock: nodeClock, timers: nodeTimers, random: nodeRandom }
       const { tls, auth } = cluster.security
       const grpc = createGrpcTransport(nodeClock, { tls })
-      const real = auth === undefined ? grpc : logIn(grpc, auth, runtime)
+      const real = auth === undefined ? grpc : withAuthentication(grpc, auth, runtime)
       const transport: Transport = {
         connection(address) {
           const connection = real.connection(address)

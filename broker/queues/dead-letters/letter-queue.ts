@@ -11,7 +11,7 @@ import { asBuffer } from '../../../protocol/buffers.ts'
 import { deadLetterTopics, originOf } from '../../../protocol/dead-letters.ts'
 import { RedriveJournal } from '../../../protocol/gen/tidemark/v1/redrive.ts'
 import { finishJobs } from '../finish-jobs.ts'
-import type { QueuePlace, QueueState } from '../queue-state.ts'
+import type { QueueId, QueueState } from '../queue-state.ts'
 import { decodablePortions, type LogRange, logRangeOf, readBatches } from '../../records/read-batches.ts'
 import type { Target } from '../../records/router.ts'
 import { type Letter, sizeOf } from './page.ts'
@@ -77,7 +77,7 @@ export class LetterQueue {
   /** Rejects unless this node is the coordinator and has loaded the state. Creates nothing. */
   static async open(broker: LetterQueueDeps, name: LetterQueueName): Promise<LetterQueue> {
     const [state, log] = await Promise.all([
-      broker.queues.coordinator.change(name.deadTopic.name, placeOf(name), (present) => ({ records: [], answer: () => present })),
+      broker.queues.coordinator.change(name.deadTopic.name, queueIdOf(name), (present) => ({ records: [], respond: () => present })),
       logRangeOf(broker, targetOf(name)),
     ])
     return new LetterQueue(broker, name, log, state)
@@ -127,10 +127,10 @@ export class LetterQueue {
   /** Changes the state atomically. `decide` receives the current journal, and may throw. */
   async commit(decide: (journal: RedriveJournal, isUnresolved: (offset: number) => boolean) => Resolution): Promise<void> {
     const { logStartOffset } = this.log
-    this.#state = await this.#broker.queues.coordinator.change(this.name.deadTopic.name, placeOf(this.name), (state) => {
+    this.#state = await this.#broker.queues.coordinator.change(this.name.deadTopic.name, queueIdOf(this.name), (state) => {
       const { offsets, journal } = decide(journalOf(state), (offset) => state.isUnfinished(offset))
       const intent = asBuffer(RedriveJournal.encode(journal).finish())
-      return { records: finishJobs(state, { logStartOffset, offsets, intent }), answer: () => state }
+      return { records: finishJobs(state, { logStartOffset, offsets, intent }), respond: () => state }
     })
   }
 
@@ -174,7 +174,7 @@ export function withReceipt(journal: RedriveJournal, requestId: string, count: n
   return { ...journal, receipts: [...others, { requestId, count: resolvedBy(journal, requestId) + count }].slice(-RECEIPTS_MAX) }
 }
 
-export function placeOf({ group, deadTopic, partition }: LetterQueueName): QueuePlace {
+export function queueIdOf({ group, deadTopic, partition }: LetterQueueName): QueueId {
   return { group, topicId: deadTopic.topicId, partition }
 }
 

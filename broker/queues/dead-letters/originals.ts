@@ -15,8 +15,8 @@ import { isCompacted } from '../../../protocol/topic-config.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Partition } from '../../partitions/partition.ts'
 import { produceLocally } from '../../records/append.ts'
-import { presentTopic } from '../../records/current-topic.ts'
-import { decodablePortions, ledPartition, readLocalBatches } from '../../records/read-batches.ts'
+import { currentTopic } from '../../records/current-topic.ts'
+import { decodablePortions, requireLeaderPartition, readLocalBatches } from '../../records/read-batches.ts'
 import { type KeyIndex, KeyIndexes } from './key-index.ts'
 import type { AppendDeps } from '../../records/append.ts'
 import type { NodeServices } from '../../membership/services.ts'
@@ -85,7 +85,7 @@ export class Originals {
 
   async inspect(request: InspectRequest): Promise<Inspection> {
     this.#broker.checkServing()
-    const partition = ledPartition(this.#broker, request)
+    const partition = requireLeaderPartition(this.#broker, request)
     const { highWatermark, log } = partition
     const { claims, checkKeys } = request
     const isInLog = (offset: number): boolean => offset >= log.logStartOffset && offset < highWatermark
@@ -115,8 +115,8 @@ export class Originals {
     const { topic, topicId, batch, originOffsets } = request
     try {
       this.#broker.checkServing()
-      const partition = ledPartition(this.#broker, request)
-      if (isCompacted(presentTopic(this.#broker.view.image, { name: topic, topicId }).config)) {
+      const partition = requireLeaderPartition(this.#broker, request)
+      if (isCompacted(currentTopic(this.#broker.view.image, { name: topic, topicId }).config)) {
         const index = await this.#currentIndex(partition, originOffsets)
         if (index === undefined) throw keysChanged(request)
         const keys = await this.#read(partition, originOffsets, Number.POSITIVE_INFINITY, ({ key }) => key && Buffer.from(key))

@@ -3,7 +3,7 @@ import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { queueKey } from '../queue-records.ts'
-import { LetterQueue, type LetterQueueName, placeOf, resolvedBy, type Scan, withReceipt } from './letter-queue.ts'
+import { LetterQueue, type LetterQueueName, queueIdOf, resolvedBy, type Scan, withReceipt } from './letter-queue.ts'
 import { Originals } from './originals.ts'
 import { type Cursor, type Letter, type ListedLetter, matches, type Page, PAGE_SIZE_MAX, type PageRequest, sizeOf } from './page.ts'
 import { type AcceptedLetter, type Plan, planRedrive, planSelection } from './plan.ts'
@@ -56,7 +56,7 @@ export class DeadLetterPages {
     const run = (): Promise<PageResult> => this.#run(context, name, cursor, request)
     this.#pageCount++
     try {
-      return await (request.isDryRun ? run() : this.#runSerially(queueKey(placeOf(name)), run))
+      return await (request.isDryRun ? run() : this.#runSerially(queueKey(queueIdOf(name)), run))
     } finally {
       this.#pageCount--
     }

@@ -12,8 +12,9 @@ import type { Router } from '../../records/router.ts'
 import type { RemoteOriginals } from './originals.ts'
 import type { OriginalsDeps } from './originals.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import type { NodeServices } from '../../membership/services.ts'
 
-export type PlanDeps = { readonly router: Router<RemoteOriginals> } & OriginalsDeps & LogPositionsDeps
+export type PlanDeps = { readonly router: Router<RemoteOriginals> } & OriginalsDeps & Pick<NodeServices, 'time'> & LogPositionsDeps
 
 /** A record that was redriven this many times is skipped, because it needs manual attention. */
 const REDRIVES_MAX = 3

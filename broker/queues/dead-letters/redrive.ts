@@ -184,7 +184,7 @@ export class Redrive {
   /** Undefined if the topic was deleted. */
   async #destinationOf({ topicId }: PendingRedrive): Promise<TopicMetadata | undefined> {
     const { view, catchUp } = this.#parts.broker
-    if (topicById(view.image, topicId) === undefined && !(await catchUp.present()))
+    if (topicById(view.image, topicId) === undefined && !(await catchUp.sync()))
       throw new TidemarkError('UNAVAILABLE', `cannot determine whether topic ${topicId} still exists: no controller is reachable`)
     return topicById(view.image, topicId)
   }

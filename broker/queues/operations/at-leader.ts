@@ -5,11 +5,11 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
-import type { JobAnswer } from '../partition-queue.ts'
+import type { JobResponse } from '../job-request.ts'
 import { type PeekedJob, peekJobs } from './describe-queues.ts'
 import { releaseJobs, routeWork } from './jobs.ts'
 import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from '../../records/operations/logs.ts'
-import { workPermissions, type WorkRequest } from './queues.ts'
+import { workPermissions, type PartitionWorkRequest } from './queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { Queues } from '../queues.ts'
@@ -54,7 +54,7 @@ export async function peekJobsAtLeader(context: RequestContext, broker: AtLeader
   })
 }
 
-export async function workAtLeader(context: RequestContext, broker: AtLeaderDeps, request: WorkRequest): Promise<JobAnswer> {
+export async function workAtLeader(context: RequestContext, broker: AtLeaderDeps, request: PartitionWorkRequest): Promise<JobResponse> {
   await prepareQueueCall(context, broker, request.topic, workPermissions(request))
   const { clock } = broker.runtime
   const startedMs = clock.monotonic()
@@ -147,5 +147,5 @@ async function prepareQueueCall(
 ): Promise<void> {
   broker.checkServing()
   authorize(access, permissions)
-  await Promise.all([broker.catchUp.knowing([topic]), broker.lazyQueues.load()])
+  await Promise.all([broker.catchUp.ensureTopics([topic]), broker.lazyQueues.load()])
 }

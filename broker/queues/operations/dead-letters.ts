@@ -6,7 +6,7 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
-import { placeOf } from '../dead-letters/letter-queue.ts'
+import { queueIdOf } from '../dead-letters/letter-queue.ts'
 import { type Cursor, decodeCursor, EMPTY_PAGE, encodeCursor, type Page, type PageRequest } from '../dead-letters/page.ts'
 import { DeadLetterPages } from '../dead-letters/pages.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -50,7 +50,7 @@ export async function deadLetterPage(context: RequestContext, broker: DeadLetter
   // The router retries too, so there is always an idempotency key.
   const requestId = given.requestId || broker.runtime.random.bytes(12).toString('base64url')
   const request = { ...given, pageToken: encodeCursor(cursor), requestId }
-  return broker.router.toLeader(context, await broker.queues.coordinatorOf(placeOf(name)), {
+  return broker.router.toLeader(context, await broker.queues.coordinatorOf(queueIdOf(name)), {
     kind: isDryRun ? 'read' : 'idempotent',
     permissions,
     timeoutMs: TIMEOUT_MS,
@@ -87,7 +87,7 @@ async function findDeadTopics(
 ): Promise<TopicMetadata[]> {
   const find = (): TopicMetadata[] => deadLetterTopics(topic, group).flatMap((name) => view.image.topics.get(name) ?? [])
   const isKnown = find().some(({ topicId, partitions }) => topicId === start?.topicId && start.partition < partitions.length)
-  if (isKnown || (await catchUp.present()) || (start === undefined && find().length > 0)) return find()
+  if (isKnown || (await catchUp.sync()) || (start === undefined && find().length > 0)) return find()
   throw new TidemarkError('UNAVAILABLE', `cannot determine whether topic ${topic} has dead letters: no controller is reachable`, {
     outcome: 'failed',
   })

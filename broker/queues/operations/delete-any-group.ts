@@ -7,11 +7,13 @@ import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { Queues } from '../queues.ts'
 import type { ShareGroups } from '../shares/share-groups.ts'
 import type { ShareAdminDeps } from './share-admin.ts'
+import type { GroupsDeps } from '../../groups/operations/groups.ts'
 
-export type DeleteAnyGroupDeps = ShareAdminDeps & {
-  readonly lazyQueues: LazyCoordinator<Queues>
-  readonly lazyShares: LazyCoordinator<ShareGroups>
-}
+export type DeleteAnyGroupDeps = GroupsDeps &
+  ShareAdminDeps & {
+    readonly lazyQueues: LazyCoordinator<Queues>
+    readonly lazyShares: LazyCoordinator<ShareGroups>
+  }
 
 /** Returns one result per distinct name. A name that both a consumer group and a share group have is rejected: see `deleteShareGroups`. */
 export async function deleteGroupsOfAnyType(
@@ -35,7 +37,7 @@ async function deleteAnyShareGroups(
   groups: readonly string[],
 ): Promise<GroupResult[]> {
   const { catchUp, view, lazyQueues, lazyShares } = broker
-  await catchUp.knowing([QUEUE_STATE_TOPIC])
+  await catchUp.ensureTopics([QUEUE_STATE_TOPIC])
   if (!view.image.topics.has(QUEUE_STATE_TOPIC) && lazyShares.present === undefined) return []
   const [{ deleteShareGroups }] = await Promise.all([import('./share-admin.ts'), lazyQueues.load(), lazyShares.load()])
   return deleteShareGroups(context, broker, groups)

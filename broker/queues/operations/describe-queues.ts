@@ -5,22 +5,18 @@ import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
-import type { KeptJob, QueueSummary } from '../coordinator.ts'
+import type { TrackedJob, QueueSummary } from '../coordinator.ts'
 import { listQueues } from '../list-queues.ts'
 import { RecordReader } from '../record-reader.ts'
 import { type PartitionSummary, unstartedPartitions } from '../unstarted.ts'
-import { askPositions } from '../../records/log-positions.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { Router } from '../../records/router.ts'
-import type { RemoteQueues } from '../remote-queues.ts'
+import type { Queues } from '../queues.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import type { AccessServices } from '../../access/services.ts'
 
-export type DescribeQueuesDeps = { readonly router: Router<RemoteQueues> } & Pick<
-  AccessServices,
-  'quotas' | 'readMemory' | 'time' | 'view'
-> &
+export type DescribeQueuesDeps = { readonly queues: Queues } & Pick<AccessServices, 'quotas' | 'readMemory' | 'time' | 'view'> &
   ListQueuesDeps &
   LogPositionsDeps
 
@@ -80,7 +76,7 @@ export async function describe(broker: DescribeQueuesDeps, queues: readonly Part
     return topic === undefined ? [] : [{ ...queue, topic }]
   })
   named.sort((a, b) => compare(a.group, b.group) || compare(a.topic, b.topic) || a.partition - b.partition)
-  const positions = await askPositions(
+  const positions = await lookUpPositions(
     broker,
     named.map(({ topic, partition, startOffset }) => ({ topic, partition, target: { kind: 'offset', offset: startOffset } })),
   )
@@ -111,7 +107,7 @@ export async function describe(broker: DescribeQueuesDeps, queues: readonly Part
   )
 }
 
-export interface PeekedJob extends KeptJob {
+export interface PeekedJob extends TrackedJob {
   readonly record: RecordView
 }
 
@@ -132,14 +128,14 @@ export async function peekJobs(
   const overQuota = broker.quotas.refusal(context, 'consumer_byte_rate')
   if (overQuota !== undefined) throw overQuota
   const bytesMax = Math.min(PEEKED_BYTES, broker.quotas.readableBytes(context))
-  const place = { group, topicId: partition.topicId, partition: request.partition }
+  const queueId = { group, topicId: partition.topicId, partition: request.partition }
   const max = Math.min(request.maxJobs || 10, PEEKED_MAX)
-  const { jobs, nextOffset } = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(place), {
+  const { jobs, nextOffset } = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
     kind: 'read',
     permissions: [['read', 'topic', topic]],
     timeoutMs: TIMEOUT_MS,
-    local: () => broker.queues.coordinator.peek(place, max),
-    remote: (node) => node.peekQueue(place, max),
+    local: () => broker.queues.coordinator.peek(queueId, max),
+    remote: (node) => node.peekQueue(queueId, max),
   })
   const reader = new RecordReader(partition, broker.readMemory)
   const all = await readJobs(reader, jobs, Math.max(nextOffset ?? 0, partition.log.logStartOffset), max).finally(() => reader.close())
@@ -156,7 +152,7 @@ export async function peekJobs(
 }
 
 /** The tracked jobs with their records, followed by the records from `nextOffset` on, as far as they fit into memory. */
-async function readJobs(reader: RecordReader, jobs: readonly KeptJob[], nextOffset: number, max: number): Promise<PeekedJob[]> {
+async function readJobs(reader: RecordReader, jobs: readonly TrackedJob[], nextOffset: number, max: number): Promise<PeekedJob[]> {
   const offsets = jobs.map(({ offset }) => offset).sort((a, b) => a - b)
   const { records, upTo } = await reader.at(offsets, PEEKED_BYTES, true)
   const known = jobs.flatMap((job) => {
@@ -185,11 +181,11 @@ export async function purgeQueues(
   broker.checkServing()
   access.check('delete', 'group', group)
   access.check('read', 'topic', topic)
-  await broker.catchUp.knowing([topic])
+  await broker.catchUp.ensureTopics([topic])
   const metadata = broker.view.image.topics.get(topic)
   if (metadata === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const wanted = partitions.length === 0 ? [...metadata.partitions.keys()] : [...new Set(partitions)]
-  const positions = await askPositions(
+  const positions = await lookUpPositions(
     broker,
     wanted.map((partition) => ({ topic, partition, target: { kind: 'latest' } })),
   )
@@ -198,15 +194,15 @@ export async function purgeQueues(
       const position = positions[at] as (typeof positions)[number]
       try {
         if (TidemarkError.is(position)) throw position
-        const place = { group, topicId: metadata.topicId, partition }
+        const queueId = { group, topicId: metadata.topicId, partition }
         const range = { from: position.logStartOffset, upTo: position.highWatermark }
-        const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(place), {
+        const purged = await broker.router.toLeader({ access }, await broker.queues.coordinatorOf(queueId), {
           kind: 'idempotent',
           permissions: [['delete', 'group', group]],
           timeoutMs: TIMEOUT_MS,
           retryMs: TIMEOUT_MS,
-          local: () => broker.queues.coordinator.purge(topic, place, range),
-          remote: (node) => node.purgeQueue(topic, place, range),
+          local: () => broker.queues.coordinator.purge(topic, queueId, range),
+          remote: (node) => node.purgeQueue(topic, queueId, range),
         })
         return { partition, error: undefined, purged }
       } catch (error) {

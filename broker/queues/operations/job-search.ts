@@ -9,7 +9,7 @@ import { memoryOf } from '../../../protocol/record-scanner.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
-import type { JobAnswer, TakenJob } from '../partition-queue.ts'
+import type { JobResponse, DeliveredJob } from '../job-request.ts'
 
 /** If a partition has not responded within this time, the search continues with the next one. */
 const SLOW_MS = 250
@@ -21,7 +21,7 @@ const HOLD_SHARE = 0.1
 /** The search ends once the jobs take this much memory. */
 const HELD_BYTES_MAX = 8 * 1024 * 1024
 
-export interface ReceivedJob extends TakenJob {
+export interface ReceivedJob extends DeliveredJob {
   readonly partition: number
   /** The warning of the response that contained the job. */
   readonly warning?: string | undefined
@@ -32,9 +32,9 @@ export interface JobSource {
    * Sends one request to the leader. With `retry`, it is retried through a failover. `sentMs` (monotonic) is the start of the attempt that
    * got the response.
    */
-  lease(partition: number, request: LeaseAttempt): Promise<{ readonly answer: JobAnswer; readonly sentMs: number }>
+  lease(partition: number, request: LeaseAttempt): Promise<{ readonly answer: JobResponse; readonly sentMs: number }>
   /** Releases jobs that will not be delivered to the worker. Never rejects. */
-  release(partition: number, jobs: readonly TakenJob[]): Promise<void>
+  release(partition: number, jobs: readonly DeliveredJob[]): Promise<void>
 }
 
 export interface LeaseAttempt {
@@ -145,6 +145,6 @@ export class JobSearch {
   }
 }
 
-export function memoryOfJobs(jobs: readonly Pick<TakenJob, 'record'>[]): number {
+export function memoryOfJobs(jobs: readonly Pick<DeliveredJob, 'record'>[]): number {
   return jobs.reduce((sum, { record }) => sum + memoryOf(record), 0)
 }

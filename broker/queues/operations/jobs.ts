@@ -4,13 +4,13 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { authorize, NODE_ACCESS } from '../../access/access.ts'
-import type { JobAnswer, TakenJob } from '../partition-queue.ts'
-import type { Settlement } from '../work.ts'
+import type { JobResponse, DeliveredJob } from '../job-request.ts'
+import type { Settlement } from '../round.ts'
 import { ReadLease } from '../../limits/read-memory.ts'
 import { type Caller, LONG_POLL_GRACE_MS } from '../../records/router.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'
 import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job-search.ts'
-import { work, workPermissions, type WorkRequest } from './queues.ts'
+import { work, workPermissions, type PartitionWorkRequest } from './queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { Router } from '../../records/router.ts'
 import type { QueueOperationDeps } from './queues.ts'
@@ -22,7 +22,7 @@ export type JobsDeps = { readonly router: Router<RemoteJobs> } & Pick<NodeServic
 /** The job operations of a partition leader on another node. */
 export interface RemoteJobs {
   /** Leases and settles jobs. */
-  work(request: WorkRequest): Promise<JobAnswer>
+  work(request: PartitionWorkRequest): Promise<JobResponse>
 }
 
 export type { ReceivedJob }
@@ -41,7 +41,7 @@ export interface Worker {
   readonly worker: string
 }
 
-export interface JobsWanted {
+export interface ReceiveRequest {
   readonly max: number
   readonly leaseMs: number
   readonly attemptsMax: number
@@ -60,14 +60,14 @@ export interface SettleResult {
   readonly isIndeterminate: boolean
 }
 
-const NO_JOBS: JobsWanted = { max: 0, leaseMs: 0, attemptsMax: 0, isOrdered: false, fromEnd: false }
+const NO_JOBS: ReceiveRequest = { max: 0, leaseMs: 0, attemptsMax: 0, isOrdered: false, fromEnd: false }
 
 /** Leases at most `wanted.max` jobs, waiting up to `maxWaitMs` if there are none. Returns no jobs if the caller's signal aborts. */
 export async function receiveJobs(
   context: RequestContext,
   broker: JobsDeps,
   worker: Worker,
-  wanted: JobsWanted,
+  wanted: ReceiveRequest,
   maxWaitMs: number,
 ): Promise<readonly ReceivedJob[]> {
   const { signal } = context
@@ -119,12 +119,12 @@ export function reserveJobs(broker: JobsDeps, worker: Worker, jobs: readonly Rec
   throw readMemory.budget.refuse(bytes)
 }
 
-function jobSource({ access, clientId }: Caller, broker: JobsDeps, worker: Worker, wanted: JobsWanted): JobSource {
+function jobSource({ access, clientId }: Caller, broker: JobsDeps, worker: Worker, wanted: ReceiveRequest): JobSource {
   const { clock } = broker.runtime
   return {
     lease: async (partition, { max, untilMs, retry, signal }) => {
       let sentMs = 0
-      const request = (): WorkRequest => {
+      const request = (): PartitionWorkRequest => {
         sentMs = clock.monotonic()
         return requestOf(worker, partition, { ...wanted, max }, Math.max(0, Math.ceil(untilMs - sentMs)))
       }
@@ -177,15 +177,15 @@ async function partitionsOf({ access }: RequestContext, broker: JobsDeps, worker
   const { topic } = worker
   broker.checkServing()
   authorize(access, workPermissions(worker))
-  await broker.catchUp.knowing([topic])
+  await broker.catchUp.ensureTopics([topic])
   const found = broker.view.image.topics.get(topic)
   if (found === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`)
   const count = found.partitions.length
   const first = Math.floor(broker.runtime.random.float() * count)
-  return Array.from({ length: count }, (_, place) => (first + place) % count)
+  return Array.from({ length: count }, (_, index) => (first + index) % count)
 }
 
-function requestOf(worker: Worker, partition: number, wanted: JobsWanted, maxWaitMs: number): WorkRequest {
+function requestOf(worker: Worker, partition: number, wanted: ReceiveRequest, maxWaitMs: number): PartitionWorkRequest {
   const { max, leaseMs, attemptsMax, isOrdered, fromEnd, retryNow = false } = wanted
   const order = { isOrdered, fromEnd, retryNow }
   return { ...worker, partition, leaseMs, attemptsMax, ...order, maxJobs: max, maxBytes: 0, maxWaitMs, settlements: [] }
@@ -195,14 +195,14 @@ function requestOf(worker: Worker, partition: number, wanted: JobsWanted, maxWai
  * Releases jobs that no worker has seen, without counting an attempt. Runs as the node, because the caller's permission may have been
  * revoked.
  */
-export async function releaseJobs(broker: JobsDeps, worker: Worker, partition: number, jobs: readonly TakenJob[]): Promise<void> {
+export async function releaseJobs(broker: JobsDeps, worker: Worker, partition: number, jobs: readonly DeliveredJob[]): Promise<void> {
   if (jobs.length === 0) return
   const settlements = jobs.map(({ attempt, record }) => ({ offset: record.offset, attempt, outcome: { kind: 'return' as const } }))
   await routeWork({ access: NODE_ACCESS }, broker, { ...requestOf(worker, partition, NO_JOBS, 0), settlements })
 }
 
 /** Sends one request to the leader of its partition, and retries it through a failover. */
-export function routeWork(caller: Caller, broker: JobsDeps, request: WorkRequest): Promise<JobAnswer> {
+export function routeWork(caller: Caller, broker: JobsDeps, request: PartitionWorkRequest): Promise<JobResponse> {
   return route(caller, broker, request, () => request, { retryMs: broker.router.failoverMs })
 }
 
@@ -210,10 +210,10 @@ export function routeWork(caller: Caller, broker: JobsDeps, request: WorkRequest
 function route(
   caller: Caller,
   broker: JobsDeps,
-  target: Pick<WorkRequest, 'group' | 'topic' | 'partition'>,
-  request: () => WorkRequest,
+  target: Pick<PartitionWorkRequest, 'group' | 'topic' | 'partition'>,
+  request: () => PartitionWorkRequest,
   retries: { readonly retryMs: number; readonly onIndeterminate?: () => void },
-): Promise<JobAnswer> {
+): Promise<JobResponse> {
   return broker.router.toLeader(caller, target, {
     kind: 'idempotent',
     permissions: workPermissions(target),
@@ -228,7 +228,7 @@ function route(
 }
 
 /** The caller's signal cancels the request only if it has no settlements. */
-function workLocally(caller: Caller, broker: JobsDeps, request: WorkRequest): Promise<JobAnswer> {
+function workLocally(caller: Caller, broker: JobsDeps, request: PartitionWorkRequest): Promise<JobResponse> {
   const signal = request.settlements.length === 0 ? caller.signal : undefined
   return new Promise((resolve, reject) => {
     const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)

@@ -5,8 +5,9 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
-import { changesQueue, type JobAnswer, type JobRequest, type PartitionQueue } from '../partition-queue.ts'
-import type { Outcome, Settlement } from '../work.ts'
+import { changesQueue, type JobResponse, type JobRequest } from '../job-request.ts'
+import type { PartitionQueue } from '../partition-queue.ts'
+import type { SettlementOutcome, Settlement } from '../round.ts'
 import type { Caller } from '../../records/router.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import { checkLength, checkRange, invalidRequest } from '../../limits/request-checks.ts'
@@ -32,7 +33,7 @@ const REASON_LENGTH_MAX = 500
 /** The response size limit if the worker sets none. Fits into the default message limit of gRPC clients. */
 const DEFAULT_RESPONSE_BYTES = 3 * 1024 * 1024
 
-export interface WorkRequest {
+export interface PartitionWorkRequest {
   readonly group: string
   readonly topic: string
   readonly partition: number
@@ -68,8 +69,8 @@ export function work(
   caller: Caller,
   broker: QueueOperationDeps,
   memory: ResponseShare,
-  request: WorkRequest,
-  done: (response: JobAnswer | TidemarkError) => void,
+  request: PartitionWorkRequest,
+  done: (response: JobResponse | TidemarkError) => void,
 ): PendingWork {
   broker.checkServing()
   const { quotas, purgatory, runtime } = broker
@@ -90,15 +91,15 @@ export function work(
     const quotaBytes = quotas.readableBytes(caller)
     // Settlements never wait for the quota: a throttled request is applied, but gets no jobs.
     if (quotaBytes === 0 && jobRequest.wanted.max > 0 && !changesQueue(jobRequest) && nowMs < jobRequest.deadlineMs) {
-      quotas.heldUp()
+      quotas.recordThrottled()
       if (purgatory.isFull) return done(new TidemarkError('BUSY', 'too many requests are parked on this node', { retryAfterMs: 1000 }))
       const untilMs = Math.min(nowMs + quotas.waitMs('consumer_byte_rate', caller), jobRequest.deadlineMs)
       const parked = purgatory.park([], Number.POSITIVE_INFINITY, untilMs, resume)
       pending = { cancel: () => void purgatory.remove(parked) }
       return
     }
-    const maxBytes = Math.min(jobRequest.maxBytes, memory.answerBytesMax, quotaBytes)
-    pending = queue.ask(
+    const maxBytes = Math.min(jobRequest.maxBytes, memory.responseBytesMax, quotaBytes)
+    pending = queue.submit(
       { ...jobRequest, wanted: { ...jobRequest.wanted, ...(quotaBytes === 0 && { max: 0 }) }, maxBytes, check },
       (response) => {
         if (TidemarkError.is(response)) return done(response)
@@ -131,7 +132,7 @@ export function work(
   }
 }
 
-export function workPermissions({ group, topic }: Pick<WorkRequest, 'group' | 'topic'>): readonly Permission[] {
+export function workPermissions({ group, topic }: Pick<PartitionWorkRequest, 'group' | 'topic'>): readonly Permission[] {
   return [
     ['read', 'group', group],
     ['read', 'topic', topic],
@@ -139,7 +140,7 @@ export function workPermissions({ group, topic }: Pick<WorkRequest, 'group' | 't
 }
 
 /** Validates the request and applies the defaults. Throws `INVALID_REQUEST`. */
-function toJobRequest({ config, runtime }: QueueOperationDeps, request: WorkRequest): Omit<JobRequest, 'check'> {
+function toJobRequest({ config, runtime }: QueueOperationDeps, request: PartitionWorkRequest): Omit<JobRequest, 'check'> {
   const { group, topic, worker, settlements, maxJobs, isOrdered, fromEnd, retryNow } = request
   validateGroupId(group)
   if (isInternalTopic(topic)) throw invalidRequest(`topic ${topic} is internal and cannot be read as a queue`)
@@ -165,7 +166,7 @@ function toJobRequest({ config, runtime }: QueueOperationDeps, request: WorkRequ
   }
 }
 
-function boundedOutcome(outcome: Outcome): Outcome {
+function boundedOutcome(outcome: SettlementOutcome): SettlementOutcome {
   if (outcome.kind === 'gone') throw invalidRequest('record_gone can only be set by a node')
   if (outcome.kind === 'extend') checkRange('after_ms of a lease extension', outcome.leaseMs, LEASE_MIN_MS, LEASE_MAX_MS)
   if (outcome.kind === 'retry') checkRange('after_ms of a retry', outcome.delayMs, 0, DELAY_MAX_MS)

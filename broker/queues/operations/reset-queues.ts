@@ -6,18 +6,17 @@ import { validateGroupId } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import type { QueueSummary } from '../coordinator.ts'
 import { listQueues } from '../list-queues.ts'
-import type { QueuePlace } from '../queue-state.ts'
+import type { QueueId } from '../queue-state.ts'
 import { THIS_NODE } from '../../records/router.ts'
-import { askPositions } from '../../records/log-positions.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { Router } from '../../records/router.ts'
-import type { RemoteQueues } from '../remote-queues.ts'
+import type { Queues } from '../queues.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
 import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import type { NodeServices } from '../../membership/services.ts'
 
-export type ResetQueuesDeps = { readonly router: Router<RemoteQueues> } & Pick<NodeServices, 'view'> & ListQueuesDeps & LogPositionsDeps
+export type ResetQueuesDeps = { readonly queues: Queues } & Pick<NodeServices, 'view'> & ListQueuesDeps & LogPositionsDeps
 
 /** How long to wait for another node. */
 const TIMEOUT_MS = 5000
@@ -43,6 +42,16 @@ export interface ResetQueueRequest extends QueueName {
 export interface QueuePosition {
   readonly partition: number
   readonly offset: number
+}
+
+export interface TopicPositions {
+  readonly topic: string
+  readonly positions: readonly QueuePosition[]
+}
+
+export interface PartitionOutcome {
+  readonly partition: number
+  readonly error: TidemarkError | undefined
 }
 
 /** A group's queue on one topic, which need not exist yet. */
@@ -126,7 +135,7 @@ export async function findQueue(
   if (isInternalTopic(topic))
     throw new TidemarkError('INVALID_REQUEST', `topic ${topic} is internal and has no queues`, { outcome: 'failed' })
   // With stale metadata, the newest partitions of the topic would be skipped.
-  await broker.catchUp.requirePresent()
+  await broker.catchUp.requireSync()
   const topicId = broker.view.image.topics.get(topic)?.topicId
   if (topicId === undefined) throw new TidemarkError('UNKNOWN_TOPIC', `no topic named ${JSON.stringify(topic)}`, { outcome: 'failed' })
   checkAllNodesSupport(broker.view.image, 'queue-reset')
@@ -144,7 +153,7 @@ export async function resolveTargets(
   const known = targets.filter(({ partition }) => partition >= 0 && partition < partitionCount)
   const positions = await broker.router.retry(context, broker.router.failoverMs, async () => {
     const lookups = known.map(({ partition, target }) => ({ topic, partition, target: target.kind === 'offset' ? LATEST : target }))
-    const results = (await askPositions(broker, lookups)).map((position, at) => {
+    const results = (await lookUpPositions(broker, lookups)).map((position, at) => {
       if (TidemarkError.is(position)) throw position
       return [known[at], position] as const
     })
@@ -185,32 +194,32 @@ async function change(
   partition: number,
   offset: number | undefined,
 ): Promise<void> {
-  const place = { group, topicId, partition }
+  const queueId = { group, topicId, partition }
   const { router, queues } = broker
-  await router.toLeader({ access: context.access }, await queues.coordinatorOf(place), {
+  await router.toLeader({ access: context.access }, await queues.coordinatorOf(queueId), {
     kind: 'idempotent',
     permissions,
     timeoutMs: TIMEOUT_MS,
     retryMs: router.failoverMs,
-    local: () => queues.coordinator.reset(topic, place, offset),
-    remote: (node) => node.resetQueue(topic, place, offset),
+    local: () => queues.coordinator.reset(topic, queueId, offset),
+    remote: (node) => node.resetQueue(topic, queueId, offset),
   })
-  await refresh(broker, topic, place).catch((error: unknown) => {
+  await refresh(broker, topic, queueId).catch((error: unknown) => {
     throw withOutcome(TidemarkError.from(error), 'indeterminate')
   })
 }
 
 /** Makes the partition leader drop its cached position. Resolves with the number of requests that are waiting there. */
-function refresh({ router, queues }: ResetQueuesDeps, topic: string, place: QueuePlace): Promise<number> {
+function refresh({ router, queues }: ResetQueuesDeps, topic: string, queueId: QueueId): Promise<number> {
   return router.toLeader(
     THIS_NODE,
-    { topic, ...place },
+    { topic, ...queueId },
     {
       kind: 'read',
       timeoutMs: TIMEOUT_MS,
       retryMs: router.failoverMs,
-      local: () => queues.refresh(topic, place),
-      remote: (node) => node.refreshQueue(topic, place),
+      local: () => queues.refresh(topic, queueId),
+      remote: (node) => node.refreshQueue(topic, queueId),
     },
   )
 }

@@ -17,11 +17,13 @@ import {
   deleteQueue,
   type FoundQueue,
   findQueue,
+  type PartitionOutcome,
   type QueueName,
   type QueuePosition,
   removeQueue,
   resetPartitions,
   resolveTargets,
+  type TopicPositions,
 } from './reset-queues.ts'
 import { GROUP_DELETION } from '../../groups/audit-changes.ts'
 import type { GroupCoordinator } from '../../groups/coordinator.ts'
@@ -29,16 +31,6 @@ import type { ShareGroups } from '../shares/share-groups.ts'
 import type { ResetQueuesDeps } from './reset-queues.ts'
 
 export type ShareAdminDeps = ResetQueuesDeps & { readonly groups: GroupCoordinator; readonly shares: ShareGroups }
-
-export interface TopicPositions {
-  readonly topic: string
-  readonly positions: readonly QueuePosition[]
-}
-
-export interface PartitionOutcome {
-  readonly partition: number
-  readonly error: TidemarkError | undefined
-}
 
 interface TopicOutcome {
   readonly topic: string
@@ -137,7 +129,7 @@ export async function deleteShareGroups(
 async function listByGroup(broker: ShareAdminDeps, group: string | undefined): Promise<Map<string, QueueSummary[]>> {
   const queues = await listQueues(broker, { group }, broker.router.failoverMs)
   // With stale metadata, a queue on a new topic would be mistaken for the queue of a deleted topic.
-  if (queues.some(({ topicId }) => !broker.view.image.topicNamesById.has(topicId))) await broker.catchUp.requirePresent()
+  if (queues.some(({ topicId }) => !broker.view.image.topicNamesById.has(topicId))) await broker.catchUp.requireSync()
   return Map.groupBy(queues, (queue) => queue.group)
 }
 

@@ -6,9 +6,9 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
-import type { WorkerResponse } from '../coordinator.ts'
-import type { JobAnswer, PartitionQueue } from '../partition-queue.ts'
-import type { Settlement } from '../work.ts'
+import type { JobResponse } from '../job-request.ts'
+import type { PartitionQueue } from '../partition-queue.ts'
+import type { DecidedLease, Settlement } from '../round.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
 import { PARTITIONS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
 import type { RequestContext } from '../../access/request-context.ts'
@@ -52,11 +52,11 @@ export interface ShareResult {
   /** Settlements that had no effect, because the member no longer holds the lease. */
   readonly lost: readonly Settlement[]
   /** The records that are now leased to the member. */
-  readonly leased: WorkerResponse['leased']
+  readonly leased: readonly DecidedLease[]
   readonly batches: readonly Buffer[]
 }
 
-export interface ShareAnswer {
+export interface ShareFetchResponse {
   /** One for each partition, in order. */
   readonly results: readonly ShareResult[]
   /** The size of the batches. It stays reserved in the caller's `ResponseShare` until the caller releases it. */
@@ -66,7 +66,7 @@ export interface ShareAnswer {
 }
 
 export interface PendingShareFetch {
-  readonly answer: Promise<ShareAnswer>
+  readonly answer: Promise<ShareFetchResponse>
   /** Ends the long poll and responds with the records that are available. */
   hurry(): void
   /** Abandons the response. The settlements are still applied. */
@@ -97,7 +97,7 @@ export function shareFetch(
 }
 
 class ShareFetch implements PendingShareFetch {
-  readonly answer: Promise<ShareAnswer>
+  readonly answer: Promise<ShareFetchResponse>
   readonly #context: RequestContext
   readonly #broker: ShareFetchDeps
   readonly #memory: ResponseShare
@@ -128,7 +128,7 @@ class ShareFetch implements PendingShareFetch {
     this.hurry()
   }
 
-  async #run(): Promise<ShareAnswer> {
+  async #run(): Promise<ShareFetchResponse> {
     const { partitions, maxRecords, maxBytes } = this.#request
     const queues = partitions.map((_, at) => this.#queueOf(at))
     const quotaBytes = this.#broker.quotas.readableBytes(this.#context)
@@ -136,7 +136,7 @@ class ShareFetch implements PendingShareFetch {
     if (wanted.length > 0) await new Promise<void>((resolve) => this.#memory.whenRoom(resolve))
     const limits = {
       maxRecords: Math.min(maxRecords, RECORDS_MAX),
-      maxBytes: Math.min(maxBytes, quotaBytes, this.#broker.config.limits.fetchBytesMax, this.#memory.answerBytesMax),
+      maxBytes: Math.min(maxBytes, quotaBytes, this.#broker.config.limits.fetchBytesMax, this.#memory.responseBytesMax),
     }
     await this.#fetchAvailable(queues, new Set(wanted.filter((at) => queues[at]?.mayHaveJobs).slice(0, maxRecords)), limits)
     const isDue = this.#isHurried || this.#results.some(({ error, leased }) => error !== undefined || leased.length > 0)
@@ -188,7 +188,7 @@ class ShareFetch implements PendingShareFetch {
     const { settlements } = partitions[at] as SharePartition
     const isWaiting = limits.deadlineMs > 0
     const { shareLeaseMs: leaseMs, shareAttemptsMax: attemptsMax, shareOffsetReset } = groupConfigOf(this.#broker.view.image, group)
-    return queue.ask(
+    return queue.submit(
       {
         worker: memberId,
         settlements: isWaiting ? [] : settlements,
@@ -233,10 +233,10 @@ class ShareFetch implements PendingShareFetch {
     })
   }
 
-  #finish(queues: PartitionQueues): ShareAnswer {
+  #finish(queues: PartitionQueues): ShareFetchResponse {
     const { memberId } = this.#request
     const results = this.#results
-    const giveBack = (): void => queues.forEach((queue, at) => queue?.giveBack(memberId, results[at]?.leased ?? []))
+    const giveBack = (): void => queues.forEach((queue, at) => queue?.release(memberId, results[at]?.leased ?? []))
     if (this.#isCancelled) {
       giveBack()
       return { results, bytes: 0, giveBack: () => {} }
@@ -261,7 +261,7 @@ const SETTLE_ONLY: PartitionLimits = { maxRecords: 0, maxBytes: 0, deadlineMs: 0
 /** Indexed like the partitions of the request. Undefined for a partition that has an error. */
 type PartitionQueues = readonly (PartitionQueue | undefined)[]
 
-function resultOf(response: JobAnswer | TidemarkError, lost: readonly Settlement[]): ShareResult {
+function resultOf(response: JobResponse | TidemarkError, lost: readonly Settlement[]): ShareResult {
   if (TidemarkError.is(response)) return { ...EMPTY_RESULT, lost, error: response }
   return { error: undefined, lost: [...lost, ...response.lost], leased: response.leased ?? [], batches: response.batches ?? [] }
 }

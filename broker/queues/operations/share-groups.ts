@@ -4,7 +4,9 @@ import { validateGroupId } from '../../../protocol/names.ts'
 import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
 import { describeQueues } from './describe-queues.ts'
 import type { ShareGroup, ShareMember } from '../shares/share-groups.ts'
-import { type AssignedPartitions, bundlesOf, checkMember, CLIENT_ID_LENGTH_MAX, topicsOf } from '../../groups/operations/heartbeat.ts'
+import { type AssignedPartitions, bundlesOf } from '../../groups/assigned-partitions.ts'
+import { authorizeMember } from '../../groups/operations/heartbeat.ts'
+import { CLIENT_ID_LENGTH_MAX, topicsOf } from '../../groups/operations/heartbeat-request.ts'
 import { GROUPS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, checkLength } from '../../limits/request-checks.ts'
@@ -42,7 +44,7 @@ export async function shareHeartbeat(
 ): Promise<ShareHeartbeatResult> {
   broker.checkServing()
   const { group, memberId, memberEpoch, isLeaving, rackId, topics } = request
-  checkMember(context, request)
+  authorizeMember(context, request)
   validateGroupId(group)
   for (const [field, id] of Object.entries({ MemberId: memberId, RackId: rackId })) {
     if (id === '') throw new TidemarkError('INVALID_REQUEST', `${field} is empty`)
@@ -51,13 +53,13 @@ export async function shareHeartbeat(
   if (memberEpoch === 0 && !isLeaving && topics === undefined)
     throw new TidemarkError('INVALID_REQUEST', 'a member that joins a share group must send its subscribed topics')
   // Update the metadata, so that a joining member is assigned topics that were just created.
-  if (memberEpoch === 0 && !isLeaving) await broker.catchUp.present()
+  if (memberEpoch === 0 && !isLeaving) await broker.catchUp.sync()
   const shard = await broker.groups.shardOf(group)
   // Wait until a new coordinator has loaded its log. Share group assignments are not stored in it.
-  await shard.change(group, () => ({ records: [], answer: () => undefined }))
+  await shard.committed(group)
   // Most heartbeats omit the subscription, but it must still be authorized.
   if (!isLeaving && topics === undefined)
-    checkMember(context, { group, topics: broker.shares.find(group, shard)?.members.get(memberId)?.topics })
+    authorizeMember(context, { group, topics: broker.shares.find(group, shard)?.members.get(memberId)?.topics })
   const heartbeat = { memberId, memberEpoch, isLeaving, rackId, topics: topics && topicsOf(topics) }
   const caller = { clientId: (context.clientId ?? '').slice(0, CLIENT_ID_LENGTH_MAX), peer: context.peer }
   const member = broker.shares.heartbeat(group, shard, { ...heartbeat, ...caller }, broker.groups.topics)

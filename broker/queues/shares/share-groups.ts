@@ -6,7 +6,7 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Clock, Runtime, Timer } from '../../../runtime/runtime.ts'
-import type { NodeConfig } from '../../config/config.ts'
+import type { NodeConfig } from '../../config/node-config.ts'
 import type { GroupShard } from '../../groups/coordinator.ts'
 import { unknownMember } from '../../groups/member-changes.ts'
 import type { PartitionKey } from '../../groups/partition-keys.ts'

@@ -1,15 +1,21 @@
 /** A crash exhausts the attempts of the job that causes it, and of no other. */
 import { describe, expect, it } from 'vitest'
-import { type Leased, passTime, type Settlement } from '../../../broker/queues/work.ts'
+import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
+import type { GrantedLease } from '../../../broker/queues/lease-jobs.ts'
+import type { Settlement } from '../../../broker/queues/round.ts'
 import { Played } from './played.ts'
 
-const ack = ({ offset, attempt }: Leased): Settlement => ({ offset, attempt, outcome: { kind: 'done' } })
-const start = ({ offset, attempt }: Leased): Settlement => ({ offset, attempt, outcome: { kind: 'extend', leaseMs: 30, isStart: true } })
+const ack = ({ offset, attempt }: GrantedLease): Settlement => ({ offset, attempt, outcome: { kind: 'done' } })
+const start = ({ offset, attempt }: GrantedLease): Settlement => ({
+  offset,
+  attempt,
+  outcome: { kind: 'extend', leaseMs: 30, isStart: true },
+})
 
 /** Exactly when the leases end. */
 function expireLeases(played: Played): void {
   played.nowMs += played.wanted.leaseMs
-  played.write(passTime(played.state, played.nowMs))
+  played.write(applyTimeouts(played.state, played.nowMs))
   played.reload()
 }
 
@@ -71,7 +77,7 @@ it('a job that dies at the moment at which its lease expires stays dead', () => 
   played.wanted.attemptsMax = 1
   played.work('a', 1)
   played.nowMs += played.wanted.leaseMs
-  played.write(passTime(played.state, played.nowMs))
+  played.write(applyTimeouts(played.state, played.nowMs))
   expect(played.work('a', 1).leased).toEqual([])
   expect(played.state.job(0)).toMatchObject({ state: 'dead', reason: expect.stringContaining('lease expired') })
 })

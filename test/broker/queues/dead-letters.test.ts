@@ -1,7 +1,7 @@
 /** Which record is copied as the one that was given up. The node leads its partition. */
 import { expect, it } from 'vitest'
 import type { Broker } from '../../../broker/broker.ts'
-import { DeadLetters } from '../../../broker/queues/dead-letters.ts'
+import { DeadLetterWriter } from '../../../broker/queues/dead-letters.ts'
 import { ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { Router } from '../../../broker/records/router.ts'
 import type { MetadataView } from '../../../controller/metadata-view.ts'
@@ -11,11 +11,11 @@ import { nodeRuntime } from '../../../runtime/node.ts'
 import { batchOf } from '../../log/support.ts'
 
 const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
-const JOBS = { place: PLACE, leaderEpoch: 3, jobs: [{ offset: 7, attempts: 5, reason: 'no' }] }
+const JOBS = { queueId: PLACE, leaderEpoch: 3, jobs: [{ offset: 7, attempts: 5, reason: 'no' }] }
 const COPIED = new TidemarkError('BUSY')
 
 /** Has record 7 of a leader epoch, and refuses to make a topic for dead letters: whoever gets so far has found the record. */
-function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLetters {
+function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLetterWriter {
   const batch = batchOf(['x'])
   patchBatch(batch, 0, 7, epoch)
   const partition = {
@@ -29,34 +29,34 @@ function lettersWith({ epoch = 3, highWatermark = 8, isKnown = true }): DeadLett
   const topic = { name: 'jobs', topicId: PLACE.topicId, partitions: [{ leader: 1, replicas: [1] }], configs: {} }
   const image = { topics: new Map([['jobs', topic]]), topicNamesById: new Map([[PLACE.topicId, 'jobs']]) }
   const view = { image, subscribe: () => () => {} } as unknown as MetadataView
-  return new DeadLetters({
+  return new DeadLetterWriter({
     view,
     router: new Router({
       nodeId: 1,
       sessionTimeoutMs: 0,
       runtime: nodeRuntime(),
       view,
-      catchUp: { knowingPartitions: async () => {} },
+      catchUp: { ensurePartitions: async () => {} },
       connect: () => expect.unreachable(),
     }),
     time: { atMost: () => 0 },
     readMemory: new ReadMemory(1024 * 1024, nodeRuntime()),
     partitions: { find: () => partition },
-    controller: { ask: () => Promise.reject(COPIED) },
+    controller: { send: () => Promise.reject(COPIED) },
   } as unknown as Broker)
 }
 
 it('a record is copied when its leader has it', async () => {
-  await expect(lettersWith({}).bury(JOBS)).rejects.toBe(COPIED)
+  await expect(lettersWith({}).copy(JOBS)).rejects.toBe(COPIED)
 })
 
 it.each([{ highWatermark: 7 }, { isKnown: false }])(
   'a record does not count as deleted while its leader cannot say: %o',
   async (partition) => {
-    await expect(lettersWith(partition).bury(JOBS)).rejects.toMatchObject({ code: 'OFFSET_NOT_AVAILABLE', retriable: true })
+    await expect(lettersWith(partition).copy(JOBS)).rejects.toMatchObject({ code: 'OFFSET_NOT_AVAILABLE', retriable: true })
   },
 )
 
-it('a record that has taken the place of a lost one is not copied for it', async () => {
-  await expect(lettersWith({ epoch: 4 }).bury(JOBS)).resolves.toEqual(new Set())
+it('a record that has taken the queueId of a lost one is not copied for it', async () => {
+  await expect(lettersWith({ epoch: 4 }).copy(JOBS)).resolves.toEqual(new Set())
 })

@@ -4,14 +4,15 @@ import { finishJobs, purge, restart } from '../../../broker/queues/finish-jobs.t
 import { KEY_BACKLOGS_MAX } from '../../../broker/queues/intake.ts'
 import { encodeRecord } from '../../../broker/queues/queue-records.ts'
 import type { QueueRecord } from '../../../broker/queues/queue-state.ts'
-import type { Leased, Outcome, Settlement } from '../../../broker/queues/work.ts'
+import type { GrantedLease } from '../../../broker/queues/lease-jobs.ts'
+import type { SettlementOutcome, Settlement } from '../../../broker/queues/round.ts'
 import { QueueProgressValue } from '../../../protocol/gen/tidemark/v1/queue_records.ts'
 import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 
-const LATER: Outcome = { kind: 'retry', delayMs: 1e9, reason: 'blocked' }
+const LATER: SettlementOutcome = { kind: 'retry', delayMs: 1e9, reason: 'blocked' }
 
-function settled(leased: readonly Leased[], outcomeOf: (offset: number) => Outcome): Settlement[] {
+function settled(leased: readonly GrantedLease[], outcomeOf: (offset: number) => SettlementOutcome): Settlement[] {
   return leased.map(({ offset, attempt }) => ({ offset, attempt, outcome: outcomeOf(offset) }))
 }
 
@@ -115,7 +116,7 @@ it('every job is counted exactly once, and the jobs of a key are acknowledged in
       const take = (outcome: string): void => {
         const { leased } = played.work('w', 3)
         if (outcome === 'crash') return
-        const outcomeOf = (offset: number): Outcome => {
+        const outcomeOf = (offset: number): SettlementOutcome => {
           if (played.compacted.has(offset)) return { kind: 'gone' }
           if (outcome === 'done') acknowledged.push(offset)
           return outcome === 'done' ? { kind: 'done' } : { kind: outcome as 'retry' | 'reject', delayMs: 40, reason: 'r' }

@@ -4,8 +4,9 @@ import { expect, it } from 'vitest'
 import { Deadlines } from '../../../broker/limits/deadlines.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import { Purgatory } from '../../../broker/partitions/purgatory.ts'
-import { type JobAnswer, type JobRequest, PartitionQueue, type PartitionQueueParts } from '../../../broker/queues/partition-queue.ts'
-import type { WorkRequest } from '../../../broker/queues/work.ts'
+import type { JobRequest, JobResponse } from '../../../broker/queues/job-request.ts'
+import { PartitionQueue, type PartitionQueueParts } from '../../../broker/queues/partition-queue.ts'
+import type { RoundRequest } from '../../../broker/queues/round.ts'
 import { ReadLease, ReadMemory } from '../../../broker/limits/read-memory.ts'
 import { BatchBuilder } from '../../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -56,7 +57,7 @@ function requestAt(time: VirtualTime): JobRequest {
 
 it('a job whose record the node does not have goes back, and does not count as deleted', async () => {
   const time = new VirtualTime()
-  const asked: WorkRequest['calls'][number]['settlements'][number][] = []
+  const asked: RoundRequest['calls'][number]['settlements'][number][] = []
   const queue = queueWith(time, {
     isPaused: false,
     // The node was deposed: the next leader has taken in a sixth record.
@@ -69,8 +70,8 @@ it('a job whose record the node does not have goes back, and does not count as d
       return Promise.resolve({ answers, ...NO_MORE })
     },
   })
-  let answer: JobAnswer | TidemarkError | undefined
-  queue.ask(requestAt(time), (told) => (answer = told))
+  let answer: JobResponse | TidemarkError | undefined
+  queue.submit(requestAt(time), (told) => (answer = told))
   await time.advance(1000)
   expect(answer).toMatchObject({ code: 'OFFSET_NOT_AVAILABLE', retriable: true })
   expect(asked).toEqual([{ offset: 5, attempt: 1, outcome: { kind: 'return' } }])
@@ -98,7 +99,7 @@ it('a job that nobody waits for any more goes back, also when the node has cease
       return Promise.resolve({ answers, ...NO_MORE })
     },
   })
-  const call = queue.ask(requestAt(time), () => {})
+  const call = queue.submit(requestAt(time), () => {})
   await time.advance(1000)
   expect(returned).toEqual([4])
 })
@@ -114,12 +115,12 @@ it('while the group is paused it only settles, and asks no more than once where 
       return Promise.resolve({ answers: calls.map(() => ({ lost: [], leased: [] })), ...NO_MORE, hasMore: true, nextChangeMs: 0 })
     },
   })
-  const answers: (JobAnswer | TidemarkError)[] = []
-  queue.ask(requestAt(time), (told) => answers.push(told))
+  const answers: (JobResponse | TidemarkError)[] = []
+  queue.submit(requestAt(time), (told) => answers.push(told))
   await time.advance(900)
   expect([asked, answers]).toEqual([[[0, 0]], []])
   const settlements = [{ offset: 1, attempt: 1, outcome: { kind: 'done' } as const }]
-  queue.ask({ ...requestAt(time), settlements }, (told) => answers.push(told))
+  queue.submit({ ...requestAt(time), settlements }, (told) => answers.push(told))
   await time.advance(50)
   expect(asked).toEqual([
     [0, 0],
@@ -141,7 +142,7 @@ it('workers that wait while the group is paused are served as soon as it is resu
       return Promise.resolve({ answers: calls.map(() => ({ lost: [], leased: [] })), ...NO_MORE, hasMore: wanted.length < 2 })
     },
   })
-  queue.ask(requestAt(time), () => {})
+  queue.submit(requestAt(time), () => {})
   await time.advance(500)
   expect(wanted).toEqual([0])
   queue.setPaused(false)
@@ -163,7 +164,7 @@ it('asks for the same again until the coordinator answers, and gives back what n
       return Promise.resolve({ answers: calls.map(({ wanted }) => ({ lost: [], leased: leased(wanted.max) })), ...NO_MORE })
     },
   })
-  const call = queue.ask(requestAt(time), () => {})
+  const call = queue.submit(requestAt(time), () => {})
   await time.advance(60)
   call.cancel()
   await time.advance(1000)
@@ -185,8 +186,8 @@ it('workers need not wait for the coordinator when another node leads the partit
       return Promise.reject(new TidemarkError('COORDINATOR_NOT_AVAILABLE'))
     },
   })
-  let answer: JobAnswer | TidemarkError | undefined
-  queue.ask(requestAt(time), (told) => (answer = told))
+  let answer: JobResponse | TidemarkError | undefined
+  queue.submit(requestAt(time), (told) => (answer = told))
   await time.advance(10)
   expect(answer).toMatchObject({ code: 'NOT_LEADER' })
 })
@@ -204,8 +205,8 @@ it.each(['UNKNOWN_TOPIC', 'NOT_LEADER'] as const)('a waiting worker gets %s at o
       return Promise.resolve({ answers: calls.map(() => ({ lost: [], leased: [] })), ...NO_MORE })
     },
   })
-  const answers: (JobAnswer | TidemarkError)[] = []
-  queue.ask(requestAt(time), (answer) => answers.push(answer))
+  const answers: (JobResponse | TidemarkError)[] = []
+  queue.submit(requestAt(time), (answer) => answers.push(answer))
   await time.advance(10)
   expect(answers).toMatchObject([{ code }])
 })
@@ -230,9 +231,9 @@ it.each([
     },
     decide: () => Promise.reject(remaining.shift() as TidemarkError),
   })
-  const answers: (JobAnswer | TidemarkError)[] = []
+  const answers: (JobResponse | TidemarkError)[] = []
   const settlements = [{ offset: 1, attempt: 1, outcome: { kind: 'done' } as const }]
-  queue.ask({ ...requestAt(time), settlements }, (answer) => answers.push(answer))
+  queue.submit({ ...requestAt(time), settlements }, (answer) => answers.push(answer))
   await time.advance(1000)
   expect(answers).toMatchObject([{ code, outcome }])
 })
@@ -257,11 +258,11 @@ it('waits for read memory instead of leasing and releasing the same job in a loo
       return Promise.resolve({ answers, ...NO_MORE, hasMore: leaseCount < 10 })
     },
   })
-  let answer: JobAnswer | TidemarkError | undefined
-  queue.ask(requestAt(time), (result) => (answer = result))
+  let answer: JobResponse | TidemarkError | undefined
+  queue.submit(requestAt(time), (result) => (answer = result))
   await time.advance(100)
   // A settlement interrupts the wait for memory.
-  queue.giveBack('other', [{ offset: 1, attempt: 1 }])
+  queue.release('other', [{ offset: 1, attempt: 1 }])
   await time.advance(100)
   expect([answer, leaseCount]).toEqual([undefined, 2])
   other.resize(0)

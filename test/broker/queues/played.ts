@@ -1,9 +1,10 @@
 /** A partition and the state of a queue on it, driven as the leader of the partition does. Every record is encoded and decoded. */
+import { decideRound, type WorkerResult } from '../../../broker/queues/decide-round.ts'
 import { finishDead } from '../../../broker/queues/finish-jobs.ts'
 import { rescanOffset, type ScannedRange } from '../../../broker/queues/intake.ts'
 import { decodeRecord, encodeRecord } from '../../../broker/queues/queue-records.ts'
 import { type Job, NO_TOTALS, type QueueRecord, QueueState } from '../../../broker/queues/queue-state.ts'
-import { type Settlement, work, type WorkerAnswer, type WorkRequest } from '../../../broker/queues/work.ts'
+import type { RoundRequest, Settlement } from '../../../broker/queues/round.ts'
 
 const PLACE = { group: 'mailers', topicId: 'AAAAAAAAAAAAAAAAAAAAAA', partition: 0 }
 
@@ -51,7 +52,7 @@ export class Played {
     return jobs.map(({ offset }) => offset)
   }
 
-  work(worker: string, max: number, settlements: readonly Settlement[] = [], changes: Partial<WorkRequest> = {}): WorkerAnswer {
+  work(worker: string, max: number, settlements: readonly Settlement[] = [], changes: Partial<RoundRequest> = {}): WorkerResult {
     const count = this.scanCount ?? max
     const rescan = rescanOffset(this.state, this.limits.unfinishedMax)
     const request = {
@@ -61,9 +62,9 @@ export class Played {
       logStartOffset: this.logStartOffset,
       ...changes,
     }
-    const { records, answers } = work(this.state, request, { nowMs: this.nowMs, ...this.limits })
+    const { records, results } = decideRound(this.state, request, { nowMs: this.nowMs, ...this.limits })
     this.write(records)
-    return answers[0] as WorkerAnswer
+    return results[0] as WorkerResult
   }
 
   #scan(offset: number, count: number): ScannedRange {

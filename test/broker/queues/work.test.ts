@@ -1,10 +1,11 @@
 /** Whatever workers do and whatever time it is: each job is with one worker at most, and what is done stays done. */
 import { describe, expect, it } from 'vitest'
-import { type Outcome, passTime } from '../../../broker/queues/work.ts'
+import { applyTimeouts } from '../../../broker/queues/decide-round.ts'
+import type { SettlementOutcome } from '../../../broker/queues/round.ts'
 import { fc } from '../../support/properties.ts'
 import { Played } from './played.ts'
 
-const done: Outcome = { kind: 'done' }
+const done: SettlementOutcome = { kind: 'done' }
 
 describe('a job', () => {
   it('is handed out once, and never again when it is done', () => {
@@ -50,7 +51,7 @@ describe('a job', () => {
     expect(played.work('a', 1).leased).toEqual([])
     expect(played.state.nextTimeMs).toBe(1500)
     played.nowMs = 1500
-    played.write(passTime(played.state, played.nowMs))
+    played.write(applyTimeouts(played.state, played.nowMs))
     expect(played.work('a', 1).leased).toMatchObject([{ offset: 0, attempt: 2 }])
   })
 
@@ -82,14 +83,14 @@ describe('a job', () => {
     played.logStartOffset = 7
     expect(played.work('b', 1).leased).toMatchObject([{ offset: 7 }])
     expect(played.totals).toMatchObject({ expired: 3, lastExpiredMs: played.nowMs })
-    expect(played.work('a', 0, [{ offset: 0, attempt: 1, outcome: done }]).refusals).toEqual([undefined])
+    expect(played.work('a', 0, [{ offset: 0, attempt: 1, outcome: done }]).errors).toEqual([undefined])
     played.nowMs += 1000
     expect(played.work('b', 1).leased).toMatchObject([{ offset: 7, attempt: 2 }])
     expect(played.totals).toMatchObject({ completed: 1, expired: 6 })
     expect(played.state.progress).toMatchObject({ startOffset: 7 })
   })
 
-  it.each<Outcome>([
+  it.each<SettlementOutcome>([
     { kind: 'reject', reason: '' },
     { kind: 'retry', delayMs: 0, reason: ' ' },
   ])('always has a reason when it is dead: $kind', (outcome) => {
@@ -115,7 +116,7 @@ describe('a request that is repeated because its answer was lost', () => {
     played.reload()
     const again = played.work('a', 3, settlements, { round: 2 })
     expect(again.leased).toEqual(first.leased)
-    expect(again.refusals).toMatchObject([undefined, { code: 'INVALID_RECORD_STATE' }])
+    expect(again.errors).toMatchObject([undefined, { code: 'INVALID_RECORD_STATE' }])
     expect(played.state.counts).toEqual(counts)
     expect(played.work('a', 3, [], { round: 3 }).leased.map(({ offset }) => offset)).toEqual([5, 6, 7])
     expect(before.leased.map(({ offset }) => offset)).toEqual([0, 1])
@@ -125,7 +126,7 @@ describe('a request that is repeated because its answer was lost', () => {
     const played = new Played(2)
     played.work('a', 2, [], { round: 1 })
     played.nowMs += 1000
-    played.write(passTime(played.state, played.nowMs))
+    played.write(applyTimeouts(played.state, played.nowMs))
     expect(played.work('a', 2, [], { round: 1 }).leased).toEqual([])
     expect(played.work('b', 2, [], { round: 2 }).leased).toHaveLength(2)
     expect(played.work('a', 2, [], { round: 1 }).leased).toEqual([])
@@ -152,7 +153,7 @@ describe('an unclean election', () => {
 
   it('takes back the work on records that are lost, and those that come in their place are handed out', () => {
     const played = lostFrom()
-    const reject: Outcome = { kind: 'reject', reason: 'r' }
+    const reject: SettlementOutcome = { kind: 'reject', reason: 'r' }
     played.work(
       'a',
       0,
@@ -172,7 +173,7 @@ describe('an unclean election', () => {
     played.work('a', 0, [], heard(2, 5))
     const { leased } = played.work('a', 9, [], heard(2))
     expect(leased.slice(0, 1)).toMatchObject([{ offset: 5, attempt: 2 }])
-    expect(played.work('a', 0, [{ offset: 5, attempt: 1, outcome: done }], heard(2)).refusals).toMatchObject([
+    expect(played.work('a', 0, [{ offset: 5, attempt: 1, outcome: done }], heard(2)).errors).toMatchObject([
       { code: 'INVALID_RECORD_STATE' },
     ])
     expect(played.state.job(5)).toMatchObject({ state: 'leased', attempts: 2 })
@@ -182,11 +183,11 @@ describe('an unclean election', () => {
     const played = lostFrom()
     played.count = 5
     played.work('a', 0, [], heard(2, 5))
-    expect(played.work('a', 0, [{ offset: 9, attempt: 1, outcome: { kind: 'extend', leaseMs: 40 } }], heard(2)).refusals).toMatchObject([
+    expect(played.work('a', 0, [{ offset: 9, attempt: 1, outcome: { kind: 'extend', leaseMs: 40 } }], heard(2)).errors).toMatchObject([
       { code: 'INVALID_RECORD_STATE' },
     ])
     played.nowMs += 1000
-    played.write(passTime(played.state, played.nowMs))
+    played.write(applyTimeouts(played.state, played.nowMs))
     expect(played.state.counts).toEqual({ ready: 3, delayed: 0, leased: 0, dead: 0 })
   })
 })
@@ -221,11 +222,11 @@ describe('the leader of a partition', () => {
   })
 })
 
-const outcome: fc.Arbitrary<Outcome> = fc.oneof(
+const outcome: fc.Arbitrary<SettlementOutcome> = fc.oneof(
   { weight: 6, arbitrary: fc.constant(done) },
   { weight: 2, arbitrary: fc.record({ kind: fc.constant('retry' as const), delayMs: fc.constantFrom(0, 20), reason: fc.constant('r') }) },
   fc.record({ kind: fc.constant('reject' as const), reason: fc.constant('r') }),
-  fc.constant<Outcome>({ kind: 'return' }),
+  fc.constant<SettlementOutcome>({ kind: 'return' }),
   fc.record({ kind: fc.constant('extend' as const), leaseMs: fc.constant(40) }),
 )
 const step = fc.record({
@@ -247,16 +248,16 @@ describe('jobs', () => {
         const played = new Played(150, keyOf)
         const held = new Map<number, { worker: string; attempt: number; untilMs: number }>()
         const finished = new Set<number>()
-        const take = (worker: string, max: number, settled: readonly Outcome[]): void => {
+        const take = (worker: string, max: number, settled: readonly SettlementOutcome[]): void => {
           const own = [...held].filter(([, holder]) => holder.worker === worker).slice(0, settled.length)
-          const settlements = own.map(([offset, { attempt }], at) => ({ offset, attempt, outcome: settled[at] as Outcome }))
-          const { refusals, leased } = played.work(worker, max, settlements)
+          const settlements = own.map(([offset, { attempt }], at) => ({ offset, attempt, outcome: settled[at] as SettlementOutcome }))
+          const { errors, leased } = played.work(worker, max, settlements)
           for (const [at, { offset, outcome: what }] of settlements.entries()) {
             const holder = held.get(offset) as { untilMs: number }
-            if (refusals[at] !== undefined) expect(holder.untilMs, 'only a lease that ran out is lost').toBeLessThanOrEqual(played.nowMs)
+            if (errors[at] !== undefined) expect(holder.untilMs, 'only a lease that ran out is lost').toBeLessThanOrEqual(played.nowMs)
             else if (what.kind === 'extend') holder.untilMs = played.nowMs + what.leaseMs
-            if (refusals[at] === undefined && what.kind === 'done') finished.add(offset)
-            if (refusals[at] !== undefined || what.kind !== 'extend') held.delete(offset)
+            if (errors[at] === undefined && what.kind === 'done') finished.add(offset)
+            if (errors[at] !== undefined || what.kind !== 'extend') held.delete(offset)
           }
           for (const { offset, attempt, untilMs } of leased) {
             expect(finished.has(offset), `${offset} is done`).toBe(false)

@@ -5,14 +5,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q01',
     what: 'a worker acknowledges a job that another one has by now',
-    file: 'broker/queues/work.ts',
+    file: 'broker/queues/settle-jobs.ts',
     find: "job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)",
     replace: "job?.state !== 'leased' || worker === '' || attempt === 0",
   },
   {
     id: 'Q02',
     what: 'a lease that is extended ends when it would have ended',
-    file: 'broker/queues/work.ts',
+    file: 'broker/queues/settle-jobs.ts',
     find: 'draft.set(offset, { ...job, isolation, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })',
     replace: 'draft.set(offset, { ...job, isolation, leaseMs: outcome.leaseMs })',
     tests: ['test/broker/queues/work.test.ts'],
@@ -21,7 +21,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q03',
     what: 'a node that takes over a queue ends leases by its own clock',
     file: 'broker/queues/coordinator.ts',
-    find: '      for (const { state } of shard.entities.values()) state.takenOver(nowMs)\n',
+    find: '      for (const { state } of shard.entities.values()) state.restartLeases(nowMs)\n',
     replace: '',
     tests: ['test/sim/scenarios/queues.test.ts'],
   },
@@ -29,8 +29,8 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q04',
     what: 'a worker counts a lease from when it reads the answer',
     file: 'client/queue/worker.ts',
-    find: 'this.#take(partition, job, ask.sentMs + response.waitedMs)',
-    replace: 'this.#take(partition, job, this.#client.runtime.clock.monotonic())',
+    find: 'this.#addLease(partition, job, request.sentMs + response.waitedMs)',
+    replace: 'this.#addLease(partition, job, this.#client.runtime.clock.monotonic())',
     tests: ['test/sim/scenarios/queues.test.ts'],
   },
   {
@@ -52,16 +52,16 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q07',
     what: 'a job is handed out while an earlier one of its key is unfinished',
     file: 'broker/queues/queue-state.ts',
-    find: "        if (job.key !== 0 && this.#ofKey.get(job.key)?.[0] !== offset) return 'forget'\n",
+    find: "        if (job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'\n",
     replace: '',
   },
   {
     id: 'Q08',
     what: 'what was given up counts as done before its copy is durable',
     file: 'broker/queues/coordinator.ts',
-    find: 'await this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: state.progress?.leaderEpoch, jobs })',
+    find: 'await this.#parts.deadLetters.copy({ queueId: state.queueId, leaderEpoch: state.progress?.leaderEpoch, jobs })',
     replace:
-      '(this.#parts.deadLetters.bury({ place: state.place, leaderEpoch: undefined, jobs }).catch(() => undefined), new Set(offsets))',
+      '(this.#parts.deadLetters.copy({ queueId: state.queueId, leaderEpoch: undefined, jobs }).catch(() => undefined), new Set(offsets))',
   },
   {
     id: 'Q09',
@@ -69,7 +69,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     file: 'broker/queues/dead-letters.ts',
     find: `    present.checkWatermarkKnown()
     if (offset < present.log.logStartOffset) return []
-    if (offset >= present.highWatermark) throw notReached(offset, present.highWatermark)
+    if (offset >= present.highWatermark) throw notCommittedError(offset, present.highWatermark)
 `,
     replace: '    if (offset < present.log.logStartOffset || offset >= present.highWatermark) return []\n',
     tests: ['test/broker/queues/dead-letters.test.ts'],
@@ -77,7 +77,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q10',
     what: 'a request that is repeated because its answer was lost is decided anew',
-    file: 'broker/queues/work.ts',
+    file: 'broker/queues/decide-round.ts',
     find: 'last !== undefined && last.id === round',
     replace: 'last !== undefined && last.id === round && round === undefined',
     tests: ['test/sim/scenarios/queues.test.ts'],
@@ -85,9 +85,9 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q11',
     what: 'records that come in the place of lost ones are passed over',
-    file: 'broker/queues/work.ts',
-    find: '  draft.cut(inherited.upTo, epoch)\n',
-    replace: '  draft.cut(Number.POSITIVE_INFINITY, epoch)\n',
+    file: 'broker/queues/decide-round.ts',
+    find: '  draft.truncate(inherited.upTo, epoch)\n',
+    replace: '  draft.truncate(Number.POSITIVE_INFINITY, epoch)\n',
     tests: ['test/sim/scenarios/queues.test.ts'],
   },
   {

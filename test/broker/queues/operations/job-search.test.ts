@@ -1,9 +1,9 @@
 /** Leasing jobs from several partitions whose leaders respond at different speeds, in virtual time. */
 import { expect, it } from 'vitest'
 import { JobSearch } from '../../../../broker/queues/operations/job-search.ts'
-import type { TakenJob } from '../../../../broker/queues/partition-queue.ts'
+import type { DeliveredJob } from '../../../../broker/queues/job-request.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { pause } from '../../../../protocol/retry.ts'
+import { sleep } from '../../../../protocol/retry.ts'
 import { VirtualTime } from '../../../sim/virtual-time.ts'
 
 const LEASE_MS = 3000
@@ -23,14 +23,14 @@ async function sweep(max: number, ...leaders: Leader[]) {
     lease: async (partition: number, request: { max: number }) => {
       const { jobs = 0, delayMs = 1, error, isSuspect = false } = leaders[partition] as Leader
       const sentMs = time.monotonic()
-      await pause(delayMs, time)
+      await sleep(delayMs, time)
       if (error !== undefined) throw error
       const record = { offset: 0, timestampMs: 0, key: null, value: null, headers: [] }
-      const job = { attempt: 1, leaseMs: LEASE_MS, isSuspect, record } as TakenJob
+      const job = { attempt: 1, leaseMs: LEASE_MS, isSuspect, record } as DeliveredJob
       const leased = Array.from({ length: Math.min(jobs, request.max) }, () => ({ ...job }))
       return { sentMs, answer: { jobs: leased, bytes: 0, lost: [], waitedMs: 0 } }
     },
-    release: async (partition: number, jobs: readonly TakenJob[]) => void released.push(...jobs.map(() => partition)),
+    release: async (partition: number, jobs: readonly DeliveredJob[]) => void released.push(...jobs.map(() => partition)),
   }
   const search = new JobSearch({ clock: time, timers: time }, source, max)
   const result = search.sweep([...leaders.keys()]).then(async (failed) => {

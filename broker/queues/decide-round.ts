@@ -1,0 +1,94 @@
+/** Decides a round: applies timeouts and settlements, admits scanned records and leases jobs. Pure: returns the state records to write. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { Draft } from './draft.ts'
+import { admit, expire, type IntakeLimits, refill } from './intake.ts'
+import { type GrantedLease, grantedLeaseOf, type LeaseContext, leaseJobs } from './lease-jobs.ts'
+import type { QueueRecord, QueueState, Round } from './queue-state.ts'
+import type { LeaderInfo, RoundRequest, WorkerCall } from './round.ts'
+import { endBackoffs, expireDueJobs, leaseLostError, settle } from './settle-jobs.ts'
+
+export interface RoundContext extends IntakeLimits, LeaseContext {
+  /** The number of partitions of the topic. */
+  readonly partitionCount: number
+}
+
+export interface WorkerResult {
+  /** One entry per settlement, in order: an error if the worker no longer holds the lease. */
+  readonly errors: readonly (TidemarkError | undefined)[]
+  readonly leased: readonly GrantedLease[]
+}
+
+export interface RoundResult {
+  readonly records: readonly QueueRecord[]
+  /** One for each call, in order. */
+  readonly results: readonly WorkerResult[]
+}
+
+/** Throws `FENCED_LEADER_EPOCH` if the queue has stored a later leader epoch: the sender's records may no longer be in the partition. */
+export function decideRound(state: QueueState, request: RoundRequest, context: RoundContext): RoundResult {
+  const { leader, round } = request
+  const last = state.progress?.round
+  if (last !== undefined && last.id === round) return { records: [], results: replayRound(state, request.calls, last) }
+  const draft = new Draft(
+    state,
+    { offset: request.seen.from, partitionCount: context.partitionCount, fromEnd: request.fromEnd },
+    leader?.epoch,
+  )
+  const isLogContinuous = leader === undefined || acceptLeader(draft, leader)
+  expireDueJobs(state, draft, context.nowMs)
+  const errors = request.calls.map(({ worker, settlements }) =>
+    settlements.map((settlement) => settle(draft, worker, settlement, request.logStartOffset, context.nowMs)),
+  )
+  if (request.calls.some(({ retryNow }) => retryNow)) endBackoffs(draft)
+  if (isLogContinuous) {
+    expire(draft, request.logStartOffset, context.nowMs)
+    if (request.rescanned !== undefined) refill(draft, request.rescanned, context.unfinishedMax)
+    admit(draft, request.seen, context)
+  }
+  const leased = isLogContinuous ? leaseJobs(state, draft, request.calls, context) : []
+  const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))
+  draft.round = round === undefined ? undefined : { id: round, answers: results.map(toStoredResult) }
+  return { records: draft.records(), results }
+}
+
+/** Expires the leases and backoffs that are due, outside a round. */
+export function applyTimeouts(state: QueueState, nowMs: number): readonly QueueRecord[] {
+  if ((state.nextTimeMs ?? Number.POSITIVE_INFINITY) > nowMs) return []
+  const draft = new Draft(state)
+  expireDueJobs(state, draft, nowMs)
+  return draft.records()
+}
+
+function toStoredResult({ errors, leased }: WorkerResult): Round['answers'][number] {
+  return {
+    lost: errors.flatMap((error, index) => (error === undefined ? [] : [index])),
+    leased: leased.map(({ offset }) => offset),
+  }
+}
+
+/** Rebuilds the results of a round whose response was lost. Omits the jobs whose leases have expired since. */
+function replayRound(state: QueueState, calls: readonly WorkerCall[], { answers }: Round): WorkerResult[] {
+  return calls.map(({ worker, settlements }, at) => {
+    const { lost, leased } = answers[at] ?? { lost: [], leased: [] }
+    return {
+      errors: settlements.map(({ offset }, index) => (lost.includes(index) ? leaseLostError(offset) : undefined)),
+      leased: leased.flatMap((offset) => {
+        const job = state.job(offset)
+        return job?.state === 'leased' && job.worker === worker ? [grantedLeaseOf(offset, job)] : []
+      }),
+    }
+  })
+}
+
+/** Reconciles the state with the log of a new leader. Returns false until that leader reports where the stored epoch ends in its log. */
+function acceptLeader(draft: Draft, { epoch, inherited }: LeaderInfo): boolean {
+  const { leaderEpoch } = draft
+  if (leaderEpoch === undefined || leaderEpoch === epoch) return true
+  if (leaderEpoch > epoch)
+    throw new TidemarkError('FENCED_LEADER_EPOCH', `leader epoch ${epoch} is stale: the partition has a leader of epoch ${leaderEpoch}`, {
+      outcome: 'failed',
+    })
+  if (inherited?.epoch !== leaderEpoch) return false
+  draft.truncate(inherited.upTo, epoch)
+  return true
+}

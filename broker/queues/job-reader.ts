@@ -1,0 +1,126 @@
+/** The log reads of a round: scans for new jobs before the coordinator is called, and reads the records of leased jobs afterwards. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { murmur2 } from '../../protocol/partitioner.ts'
+import type { ReadMemory } from '../limits/read-memory.ts'
+import type { Partition } from '../partitions/partition.ts'
+import { BatchReader } from './batch-reader.ts'
+import type { ScannedRange } from './intake.ts'
+import type { JobRequest } from './job-request.ts'
+import { type FoundRecords, RecordReader } from './record-reader.ts'
+import type { QueueStatus, WorkerResponse } from './round.ts'
+
+/** With ordering by key, many records may be blocked by an unfinished job, so a scan covers at least this many to find others. */
+const ORDERED_SCAN_RECORDS = 1000
+
+export interface ScanDemand {
+  readonly requests: readonly JobRequest[]
+  /** The number of jobs to lease, over all requests. */
+  readonly wantedCount: number
+  readonly hasMixedOrdering: boolean
+}
+
+export interface LeasedRecords {
+  readonly found: FoundRecords
+  /** For the requests with `takesBatches`, in offset order. */
+  readonly batches: readonly Buffer[]
+}
+
+export class JobReader {
+  readonly #partition: Partition
+  readonly #mayWaitForMemory: () => boolean
+  readonly #records: RecordReader
+  /** A separate reader for key backlogs, which are at lower offsets than the records that `#records` caches. */
+  readonly #rescanner: RecordReader
+  readonly #batches: BatchReader
+  #isShortOfMemory = false
+
+  constructor(partition: Partition, memory: ReadMemory, mayWaitForMemory: () => boolean) {
+    this.#partition = partition
+    this.#mayWaitForMemory = mayWaitForMemory
+    this.#records = new RecordReader(partition, memory)
+    this.#rescanner = new RecordReader(partition, memory)
+    this.#batches = new BatchReader(partition, memory)
+  }
+
+  /** Whether the last round leased jobs and had no read memory for any of them. */
+  get isShortOfMemory(): boolean {
+    return this.#isShortOfMemory
+  }
+
+  /** Scans as many new records as the requests need beyond the jobs that the coordinator has ready. */
+  async scan(status: QueueStatus, { requests, wantedCount, hasMixedOrdering }: ScanDemand): Promise<ScannedRange> {
+    const { nextOffset, hasMore, isFull, readyCount, hasBacklogs } = status
+    const from = Math.max(nextOffset, this.#partition.log.logStartOffset)
+    const isOrdered = hasBacklogs || hasMixedOrdering || requests.some((request) => request.isOrdered)
+    const missingCount = hasMore
+      ? wantedCount - readyCount
+      : isOrdered && wantedCount > 0
+        ? Math.max(ORDERED_SCAN_RECORDS, wantedCount)
+        : wantedCount
+    if (missingCount <= 0 || isFull) return { from, upTo: from, jobs: [] }
+    if (!isOrdered && requests.every(({ takesBatches, wanted }) => takesBatches === true || wanted.max === 0)) {
+      const { upTo, offsets } = await this.#batches.ahead(from, missingCount)
+      return { from, upTo, jobs: offsets.map((offset) => ({ offset, key: 0 })) }
+    }
+    const { upTo, records } = await this.#records.ahead(from, missingCount, this.#mayWaitForMemory())
+    return { from, upTo, jobs: records.map(({ offset, key }) => ({ offset, key: isOrdered ? hashOf(key) : 0 })) }
+  }
+
+  /** Scans the records that the coordinator needs to refill the backlog of a key. */
+  async rescan(offset: number): Promise<ScannedRange> {
+    const start = Math.max(offset, this.#partition.log.logStartOffset)
+    const { from, upTo, records } = await this.#rescanner.ahead(start, ORDERED_SCAN_RECORDS, this.#mayWaitForMemory())
+    // The other reader may have to wait for this memory.
+    this.#rescanner.idle()
+    return { from, upTo, jobs: records.map((record) => ({ offset: record.offset, key: hashOf(record.key) })) }
+  }
+
+  /** Reads the records of the leased jobs. `responses` has one entry for each request. */
+  async read(requests: readonly JobRequest[], responses: readonly WorkerResponse[]): Promise<LeasedRecords> {
+    const offsetsFor = (takesBatches: boolean): number[] =>
+      requests
+        .flatMap((request, at) => ((request.takesBatches ?? false) === takesBatches ? (responses[at]?.leased ?? []) : []))
+        .map(({ offset }) => offset)
+        .sort((a, b) => a - b)
+    const [recordOffsets, batchOffsets] = [offsetsFor(false), offsetsFor(true)]
+    this.#checkCommitted(Math.max(recordOffsets.at(-1) ?? -1, batchOffsets.at(-1) ?? -1))
+    const maxBytes = requests.reduce((sum, request) => sum + request.maxBytes, 0)
+    const found = await this.#records.at(recordOffsets, maxBytes, this.#mayWaitForMemory())
+    this.#isShortOfMemory = found.records.size === 0 && Number.isFinite(found.upTo)
+    return { found, batches: batchOffsets.length === 0 ? [] : await this.#batches.at(batchOffsets) }
+  }
+
+  /** Makes a read that is waiting for memory return without records. */
+  stopWaiting(): void {
+    this.#records.stopWaiting()
+    this.#rescanner.stopWaiting()
+  }
+
+  /** Signals that the results are no longer used. The node may then evict the cached records. */
+  idle(): void {
+    this.#records.idle()
+    this.#rescanner.idle()
+  }
+
+  /** Drops the cached records and frees their memory. */
+  clear(): void {
+    this.#records.close()
+    this.#rescanner.close()
+  }
+
+  /**
+   * The coordinator may redeliver a job that another leader scanned. If this node does not have the record yet, or never will because it is
+   * no longer the leader, the record must not be treated as deleted.
+   */
+  #checkCommitted(offset: number): void {
+    const { name, highWatermark } = this.#partition
+    if (offset < highWatermark) return
+    const message = `cannot deliver job ${offset} of ${name} yet: the high watermark on this node is ${highWatermark}`
+    throw new TidemarkError('OFFSET_NOT_AVAILABLE', message, { retryAfterMs: 100 })
+  }
+}
+
+/** 0 is reserved for records without a key, which are not ordered. */
+function hashOf(key: Buffer | null): number {
+  return key === null ? 0 : murmur2(key) || 1
+}

@@ -1,0 +1,69 @@
+/** Leases the available jobs of a queue to the workers of a round. Pure. */
+import { isLastAttempt } from './attempts.ts'
+import type { Draft } from './draft.ts'
+import type { Job, QueueState } from './queue-state.ts'
+import type { LeaseRequest, WorkerCall } from './round.ts'
+
+export interface LeaseContext {
+  /** In milliseconds since 1970. */
+  readonly nowMs: number
+  /** Maximum number of jobs that are leased at a time. */
+  readonly leasesMax: number
+}
+
+export interface GrantedLease {
+  readonly offset: number
+  readonly attempt: number
+  readonly untilMs: number
+  readonly isSuspect: boolean
+  readonly isLast: boolean
+}
+
+/** Returns the leases of each call. The oldest jobs go to the earliest call. A suspect is the only job in its response. */
+export function leaseJobs(
+  state: QueueState,
+  draft: Draft,
+  calls: readonly WorkerCall[],
+  { nowMs, leasesMax }: LeaseContext,
+): GrantedLease[][] {
+  const wantedCount = calls.reduce((sum, { wanted }) => sum + wanted.max, 0)
+  const max = Math.min(wantedCount, leasesMax - state.counts.leased)
+  const offsets = max > 0 ? draft.available(max) : []
+  let at = 0
+  return calls.map(({ worker, wanted }) => {
+    const { leaseMs, attemptsMax } = wanted
+    const leased: GrantedLease[] = []
+    for (; at < offsets.length && leased.length < wanted.max; at++) {
+      const offset = offsets[at] as number
+      const job = draft.job(offset) as Job
+      if (leased.length > 0 && (job.isSuspect || leased[0]?.isSuspect === true)) break
+      // This runs for every job, so it avoids a spread and keeps the field order of `NEW_JOB`.
+      const held: Job = {
+        state: 'leased',
+        timeMs: nowMs + leaseMs,
+        worker,
+        leaseMs,
+        reason: '',
+        isolation: isolationOf(job, wanted),
+        attempts: job.attempts + 1,
+        key: job.key,
+        attemptsMax,
+        excusedCount: job.excusedCount,
+        isSuspect: job.isSuspect,
+      }
+      draft.set(offset, held)
+      leased.push(grantedLeaseOf(offset, held))
+    }
+    return leased
+  })
+}
+
+/** A worker that does not report starts is assumed to process one response at a time. */
+function isolationOf({ isSuspect }: Job, { max, reportsStart }: LeaseRequest): Job['isolation'] {
+  if (reportsStart === true) return isSuspect ? 'pending' : 'shared'
+  return isSuspect || max === 1 ? 'alone' : 'shared'
+}
+
+export function grantedLeaseOf(offset: number, job: Job): GrantedLease {
+  return { offset, attempt: job.attempts, untilMs: job.timeMs, isSuspect: job.isSuspect, isLast: isLastAttempt(job) }
+}

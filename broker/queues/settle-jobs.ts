@@ -1,0 +1,75 @@
+/** Ends leases and backoffs, because a worker settles a job or because they expire. Pure. */
+import { TidemarkError } from '../../protocol/errors.ts'
+import { afterExpiry, afterReject, afterRelease, afterRetry } from './attempts.ts'
+import type { Draft } from './draft.ts'
+import type { Job, QueueState } from './queue-state.ts'
+import type { Settlement } from './round.ts'
+
+/** Maximum number of leases and backoffs that one decision expires. */
+const DUE_MAX = 1000
+
+/** Applies one settlement. Returns an error if the worker no longer holds the lease, or the partition has lost the record. */
+export function settle(
+  draft: Draft,
+  worker: string,
+  { offset, attempt, outcome }: Settlement,
+  logStartOffset: number,
+  nowMs: number,
+): TidemarkError | undefined {
+  const job = draft.job(offset)
+  if (job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)) return leaseLostError(offset)
+  if (draft.isLost(offset)) {
+    draft.set(offset, undefined)
+    return new TidemarkError('INVALID_RECORD_STATE', `the partition has lost record ${offset}`, { outcome: 'failed' })
+  }
+  const { totals } = draft
+  switch (outcome.kind) {
+    case 'done':
+      draft.set(offset, undefined)
+      totals.completed++
+      totals.lastCompletedMs = nowMs
+      break
+    case 'retry':
+      draft.set(offset, afterRetry(job, nowMs, outcome.delayMs, outcome.reason))
+      totals.failed++
+      break
+    case 'reject':
+      draft.set(offset, afterReject(job, nowMs, outcome.reason))
+      totals.failed++
+      break
+    case 'return':
+      draft.set(offset, afterRelease(job))
+      break
+    case 'extend': {
+      const isolation = outcome.isStart === true && job.isSuspect ? 'alone' : job.isolation
+      draft.set(offset, { ...job, isolation, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })
+      break
+    }
+    case 'gone':
+      draft.set(offset, undefined)
+      totals[offset < logStartOffset ? 'expired' : 'compacted']++
+      if (offset < logStartOffset) totals.lastExpiredMs = nowMs
+      break
+  }
+  return undefined
+}
+
+export function expireDueJobs(state: QueueState, draft: Draft, nowMs: number): void {
+  for (const offset of state.due(nowMs, DUE_MAX)) {
+    const job = draft.job(offset) as Job
+    if (draft.isLost(offset)) draft.set(offset, undefined)
+    else if (job.state === 'ready') draft.set(offset, { ...job, timeMs: 0 })
+    else {
+      draft.set(offset, afterExpiry(job, nowMs))
+      if (job.isolation !== 'pending') draft.totals.failed++
+    }
+  }
+}
+
+export function endBackoffs(draft: Draft): void {
+  for (const [offset, job] of draft.jobs()) if (job.state === 'ready' && job.timeMs > 0) draft.set(offset, { ...job, timeMs: 0 })
+}
+
+export function leaseLostError(offset: number): TidemarkError {
+  return new TidemarkError('INVALID_RECORD_STATE', `record ${offset} is no longer leased to this worker`, { outcome: 'failed' })
+}
