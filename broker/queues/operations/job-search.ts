@@ -32,7 +32,7 @@ export interface JobSource {
    * Sends one request to the leader. With `retry`, it is retried through a failover. `sentMs` (monotonic) is the start of the attempt that
    * got the response.
    */
-  lease(partition: number, request: LeaseAttempt): Promise<{ readonly answer: JobResponse; readonly sentMs: number }>
+  lease(partition: number, request: LeaseAttempt): Promise<{ readonly response: JobResponse; readonly sentMs: number }>
   /** Releases jobs that will not be delivered to the worker. Never rejects. */
   release(partition: number, jobs: readonly DeliveredJob[]): Promise<void>
 }
@@ -121,10 +121,10 @@ export class JobSearch {
   async #lease(partition: number, untilMs: number, retry: boolean): Promise<void> {
     // The coordinator treats a request for one job as isolated, so request at least two unless the worker wants only one.
     const max = Math.max(this.#max - this.#held.length, Math.min(this.#max, 2))
-    const { answer, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
+    const { response, sentMs } = await this.#source.lease(partition, { max, untilMs, retry, signal: this.#over.signal })
     const nowMs = this.#runtime.clock.monotonic()
-    const live = answer.jobs
-      .map((job) => ({ ...job, partition, warning: answer.warning, expiresMs: sentMs + answer.waitedMs + job.leaseMs }))
+    const live = response.jobs
+      .map((job) => ({ ...job, partition, warning: response.warning, expiresMs: sentMs + response.waitedMs + job.leaseMs }))
       .filter(({ expiresMs }) => expiresMs > nowMs)
     // A suspect is the only job in its response, and must be the only one in the result.
     const isSuspect = !this.isOver && live[0]?.isSuspect === true

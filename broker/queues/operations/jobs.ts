@@ -129,8 +129,8 @@ function jobSource({ access, clientId }: Caller, broker: JobsDeps, worker: Worke
         return requestOf(worker, partition, { ...wanted, max }, Math.max(0, Math.ceil(untilMs - sentMs)))
       }
       const retryMs = retry ? Math.max(untilMs - clock.monotonic(), broker.router.failoverMs) : 0
-      const answer = await route({ access, clientId, signal }, broker, { ...worker, partition }, request, { retryMs })
-      return { answer, sentMs }
+      const response = await route({ access, clientId, signal }, broker, { ...worker, partition }, request, { retryMs })
+      return { response, sentMs }
     },
     release: (partition, jobs) => releaseJobs(broker, worker, partition, jobs).catch(() => {}),
   }
@@ -232,12 +232,12 @@ function workLocally(caller: Caller, broker: JobsDeps, request: PartitionWorkReq
   const signal = request.settlements.length === 0 ? caller.signal : undefined
   return new Promise((resolve, reject) => {
     const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
-    const pending = work(caller, broker, memory, request, (answer) => {
+    const pending = work(caller, broker, memory, request, (response) => {
       signal?.removeEventListener('abort', abort)
-      if (TidemarkError.is(answer)) reject(answer)
+      if (TidemarkError.is(response)) reject(response)
       else {
-        memory.release(answer.bytes)
-        resolve(answer)
+        memory.release(response.bytes)
+        resolve(response)
       }
     })
     function abort(): void {

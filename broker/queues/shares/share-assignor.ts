@@ -22,19 +22,19 @@ interface Assignee {
 
 /** Returns the assignment by member id. Ties are broken by the order of `subscribers`. */
 export function assignShares(subscribers: readonly Subscriber[]): Map<string, ReadonlySet<PartitionKey>> {
-  const takers = subscribers.map((subscriber): Assignee => ({ subscriber, part: 0, partitions: new Set() }))
-  const topics = new Map<KnownTopic['topicId'], { readonly topic: KnownTopic; readonly takers: Assignee[] }>()
-  for (const assignee of takers)
+  const assignees = subscribers.map((subscriber): Assignee => ({ subscriber, part: 0, partitions: new Set() }))
+  const topics = new Map<KnownTopic['topicId'], { readonly topic: KnownTopic; readonly assignees: Assignee[] }>()
+  for (const assignee of assignees)
     for (const topic of assignee.subscriber.topics) {
-      const known = topics.get(topic.topicId) ?? { topic, takers: [] }
+      const known = topics.get(topic.topicId) ?? { topic, assignees: [] }
       topics.set(topic.topicId, known)
-      known.takers.push(assignee)
+      known.assignees.push(assignee)
     }
-  for (const { topic, takers: ofTopic } of topics.values())
+  for (const { topic, assignees: ofTopic } of topics.values())
     for (const assignee of ofTopic) assignee.part += topic.partitionCount / ofTopic.length
-  for (const { topic, takers: ofTopic } of topics.values()) assignTopic(partitionsOf(topic), ofTopic)
-  assignIdleMembers(takers)
-  return new Map(takers.map(({ subscriber, partitions }) => [subscriber.memberId, partitions]))
+  for (const { topic, assignees: ofTopic } of topics.values()) assignTopic(partitionsOf(topic), ofTopic)
+  assignIdleMembers(assignees)
+  return new Map(assignees.map(({ subscriber, partitions }) => [subscriber.memberId, partitions]))
 }
 
 function partitionsOf({ topicId, partitionCount }: KnownTopic): PartitionKey[] {
@@ -42,15 +42,15 @@ function partitionsOf({ topicId, partitionCount }: KnownTopic): PartitionKey[] {
 }
 
 /** Assigns each partition of a topic to one of its subscribers. */
-function assignTopic(partitions: readonly PartitionKey[], takers: readonly Assignee[]): void {
+function assignTopic(partitions: readonly PartitionKey[], assignees: readonly Assignee[]): void {
   const left = new Set(partitions)
-  for (const assignee of takers)
+  for (const assignee of assignees)
     for (const key of assignee.subscriber.assigned) if (!hasFairShare(assignee) && left.delete(key)) assignee.partitions.add(key)
   let next = 0
   for (const key of left) {
-    while (next < takers.length && hasFairShare(takers[next] as Assignee)) next++
+    while (next < assignees.length && hasFairShare(assignees[next] as Assignee)) next++
     // If all subscribers already have their fair share, one of them gets the remaining partitions.
-    const assignee = takers[next] ?? (takers[left.size % takers.length] as Assignee)
+    const assignee = assignees[next] ?? (assignees[left.size % assignees.length] as Assignee)
     assignee.partitions.add(key)
   }
 }
@@ -63,11 +63,11 @@ function hasFairShare({ partitions, part }: Assignee): boolean {
 }
 
 /** Gives each member without a partition one of those that have the fewest members. */
-function assignIdleMembers(takers: readonly Assignee[]): void {
-  const idle = takers.filter(({ partitions, subscriber }) => partitions.size === 0 && subscriber.topics.length > 0)
+function assignIdleMembers(assignees: readonly Assignee[]): void {
+  const idle = assignees.filter(({ partitions, subscriber }) => partitions.size === 0 && subscriber.topics.length > 0)
   if (idle.length === 0) return
   const counts = new Map<PartitionKey, number>()
-  for (const { partitions } of takers) for (const key of partitions) counts.set(key, 1)
+  for (const { partitions } of assignees) for (const key of partitions) counts.set(key, 1)
   for (const { subscriber, partitions } of idle) {
     const possible = subscriber.topics.flatMap(partitionsOf)
     const least = possible.reduce((min, key) => Math.min(min, counts.get(key) ?? 0), Number.POSITIVE_INFINITY)

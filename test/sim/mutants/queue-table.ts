@@ -67,11 +67,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
     id: 'Q09',
     what: 'what was given up counts as deleted while its leader does not know yet that it is committed',
     file: 'broker/queues/dead-letters.ts',
-    find: `    present.checkWatermarkKnown()
+    find: `    const present = requireLeaderPartition(this.#broker, { topic: source.name, topicId: source.topicId, partition })
     if (offset < present.log.logStartOffset) return []
     if (offset >= present.highWatermark) throw notCommittedError(offset, present.highWatermark)
 `,
-    replace: '    if (offset < present.log.logStartOffset || offset >= present.highWatermark) return []\n',
+    replace: `    const present = this.#broker.partitions.find(source.name, partition, source.topicId)
+    present.checkLeadership(undefined)
+    if (offset < present.log.logStartOffset || offset >= present.highWatermark) return []
+`,
     tests: ['test/broker/queues/dead-letters.test.ts'],
   },
   {

@@ -28,7 +28,7 @@ async function sweep(max: number, ...leaders: Leader[]) {
       const record = { offset: 0, timestampMs: 0, key: null, value: null, headers: [] }
       const job = { attempt: 1, leaseMs: LEASE_MS, isSuspect, record } as DeliveredJob
       const leased = Array.from({ length: Math.min(jobs, request.max) }, () => ({ ...job }))
-      return { sentMs, answer: { jobs: leased, bytes: 0, lost: [], waitedMs: 0 } }
+      return { sentMs, response: { jobs: leased, bytes: 0, lost: [], waitedMs: 0 } }
     },
     release: async (partition: number, jobs: readonly DeliveredJob[]) => void released.push(...jobs.map(() => partition)),
   }
