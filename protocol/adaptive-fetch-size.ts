@@ -37,8 +37,8 @@ export class AdaptiveFetchSize {
     return this.#bytes
   }
 
-  onResponse({ bytes, requestedAtMs: askedMs, nowMs, mayHaveWaited }: TransferSample): void {
-    const elapsedMs = nowMs - Math.max(askedMs, this.#lastResponseAtMs)
+  onResponse({ bytes, requestedAtMs, nowMs, mayHaveWaited }: TransferSample): void {
+    const elapsedMs = nowMs - Math.max(requestedAtMs, this.#lastResponseAtMs)
     this.#lastResponseAtMs = nowMs
     const targetBytes = Math.floor((bytes * TARGET_MS) / Math.max(1, elapsedMs))
     if (elapsedMs <= TARGET_MS)

@@ -4,7 +4,8 @@
  */
 import { TidemarkError } from './errors.ts'
 import { checkKept, type KeptSetting, keptSetting } from './kept-settings.ts'
-import { checkTopicConfig, nearestName, parseTopicSetting, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
+import { checkTopicConfig, parseTopicSetting, TOPIC_SETTINGS, type ValueRules } from './topic-config.ts'
+import { nearestName } from './nearest-name.ts'
 
 export interface ClusterSetting extends ValueRules {
   /** Empty if the default comes from the node's configuration. */

@@ -3,7 +3,8 @@
  * which cannot set these values in the client. tidemark's own consumers and workers send them with each request.
  */
 import { TidemarkError } from './errors.ts'
-import { nearestName, parseSetting, type SettingType } from './topic-config.ts'
+import { parseSetting, type SettingType } from './setting-types.ts'
+import { nearestName } from './nearest-name.ts'
 
 /** All settings of a group, parsed. */
 export interface GroupConfig {

@@ -172,10 +172,10 @@ export class RecordScanner {
       const choice = selector.select(offset, timestampMs)
       if (choice === 'take' && length > RECORD_BYTES_MAX) throw this.#oversized(offset, length, RECORD_BYTES_MAX, 'bytes')
       const bytes = length + RECORD_OVERHEAD_BYTES
-      const isRefused = choice === 'stop' || (choice === 'take' && selector.admit?.(bytes) === false)
-      if (isRefused || (choice === 'take' && (end > cursor.end || !this.#decode(selector, end, offset, timestampMs, bytes)))) {
+      const isStopped = choice === 'stop' || (choice === 'take' && selector.admit?.(bytes) === false)
+      if (isStopped || (choice === 'take' && (end > cursor.end || !this.#decode(selector, end, offset, timestampMs, bytes)))) {
         cursor.position = start
-        return isRefused || end <= cursor.end ? 'stop' : { bufferBytes: end - start }
+        return isStopped || end <= cursor.end ? 'stop' : { bufferBytes: end - start }
       }
       this.#remainingRecords--
       this.#previousOffset = offset

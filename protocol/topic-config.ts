@@ -7,6 +7,8 @@ import { TidemarkError } from './errors.ts'
 import { parseJavaDouble, parseJavaLong, splitList } from './java-values.ts'
 import { checkKept, keptSetting } from './kept-settings.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from './units.ts'
+import { inRange, isUnlimited, parseSetting, type Range, type SettingType } from './setting-types.ts'
+import { nearestName } from './nearest-name.ts'
 
 /**
  * Where a record is stored when it is acknowledged. `fsync`: on disk on every in-sync replica. `replicated`: in memory on every in-sync
@@ -41,19 +43,6 @@ export interface TopicConfig {
   readonly timestampBeforeMaxMs: number
   readonly timestampAfterMaxMs: number
   readonly fileDeleteDelayMs: number
-}
-
-export type SettingType =
-  | { readonly kind: 'duration'; readonly min: number; readonly max: number; readonly unlimited?: boolean }
-  | { readonly kind: 'size'; readonly min: number; readonly max: number; readonly unlimited?: boolean }
-  | { readonly kind: 'integer'; readonly min: number; readonly max: number }
-  | { readonly kind: 'ratio'; readonly min: number; readonly max: number }
-  | { readonly kind: 'choice'; readonly values: readonly string[] }
-  | { readonly kind: 'boolean' }
-
-interface Range {
-  readonly min: number
-  readonly max: number
 }
 
 /** How the value of a setting is parsed. */
@@ -237,8 +226,6 @@ export function isRetentionLimited({ cleanupPolicy }: Pick<TopicConfig, 'cleanup
   return cleanupPolicy.includes('delete')
 }
 
-export const UNLIMITED = 'unlimited'
-
 type Texts = Readonly<Record<string, string>>
 
 /**
@@ -307,76 +294,4 @@ export function parseTopicSetting(key: string, rules: ValueRules, given: string)
       return Math.min(Math.max(value, type.min), type.max)
     }
   }
-}
-
-/** Parses a value in tidemark's syntax only. Throws `INVALID_CONFIG` with the key, the value and the allowed values. */
-export function parseSetting(key: string, { type }: { readonly type: SettingType }, text: string): string | number | boolean {
-  switch (type.kind) {
-    case 'boolean':
-      if (text !== 'true' && text !== 'false')
-        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected true or false`)
-      return text === 'true'
-    case 'choice':
-      if (!type.values.includes(text))
-        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected one of ${type.values.join(', ')}`)
-      return text
-    case 'integer':
-      if (!/^\d+$/.test(text)) throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a whole number`)
-      return inRange(key, Number(text), type, String)
-    case 'ratio':
-      if (!/^\d+(\.\d+)?$/.test(text))
-        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a number such as 0.5`)
-      return inRange(key, Number(text), type, String)
-    case 'duration':
-      if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
-      return inRange(key, parseDuration(text, key), type, formatDuration)
-    case 'size':
-      if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
-      return inRange(key, parseSize(text, key), type, formatSize)
-  }
-}
-
-/** Kafka writes -1 for "no limit". */
-function isUnlimited(text: string): boolean {
-  return text === UNLIMITED || text === '-1'
-}
-
-function inRange(key: string, value: number, { min, max }: Range, format: (value: number) => string): number {
-  if (value >= min && value <= max) return value
-  const allowed = max === Number.POSITIVE_INFINITY ? `${format(min)} or more` : `${format(min)} to ${format(max)}`
-  throw new TidemarkError('INVALID_CONFIG', `${key} is ${format(value)}, expected ${allowed}`)
-}
-
-/** Longer input cannot be a typo, and computing its edit distance would be expensive. */
-const SUGGESTION_INPUT_LENGTH_MAX = 100
-
-/** Suggests the closest of `names` by edit distance, or undefined if none is close. */
-export function nearestName(input: string, names: readonly string[]): string | undefined {
-  if (input.length > SUGGESTION_INPUT_LENGTH_MAX) return undefined
-  let nearest: string | undefined
-  let maxDistance = Math.max(2, Math.floor(input.length / 3))
-  for (const name of names) {
-    // The distance of two names is at least the difference of their lengths.
-    const distance = Math.abs(name.length - input.length) > maxDistance ? Number.POSITIVE_INFINITY : editDistance(input, name)
-    if (distance > maxDistance) continue
-    nearest = name
-    maxDistance = distance - 1
-  }
-  return nearest
-}
-
-/** Levenshtein distance, computed row by row in a single array. */
-function editDistance(a: string, b: string): number {
-  const row = Array.from({ length: b.length + 1 }, (_, column) => column)
-  for (let line = 1; line <= a.length; line++) {
-    let aboveLeft = line - 1
-    row[0] = line
-    for (let column = 1; column <= b.length; column++) {
-      const above = row[column] ?? 0
-      const substitution = aboveLeft + (a.charCodeAt(line - 1) === b.charCodeAt(column - 1) ? 0 : 1)
-      row[column] = Math.min(substitution, above + 1, (row[column - 1] ?? 0) + 1)
-      aboveLeft = above
-    }
-  }
-  return row[b.length] ?? 0
 }

@@ -33,7 +33,7 @@ export interface DirectStreamOptions<Out, In> {
   /** Undefined for plaintext. */
   readonly tls: TlsClient | undefined
   readonly codec: DirectCodec<Out, In>
-  readonly watch: Omit<WatchRules, 'isAwaited' | 'ask'>
+  readonly watch: Omit<WatchRules, 'isAwaited' | 'ping'>
   readonly maxBytes: number
   readonly events: StreamEvents<In>
   /** Called if the peer accepts the connection but does not support direct streams. `unsent` has all messages passed to `send`. */

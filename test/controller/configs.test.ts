@@ -126,7 +126,7 @@ describe('alterConfigs', () => {
     const { image } = applyRecords(IMAGE, {
       record: { $case: 'topic', value: { name: '__internal', topicId: idOf(99), internal: true, changedVersion: 0 } },
     })
-    expect(alter([change('__internal', { 'retention.ms': '1h' })], image).results[0]?.error?.message).toContain('kept by tidemark itself')
+    expect(alter([change('__internal', { 'retention.ms': '1h' })], image).results[0]?.error?.message).toContain('is an internal topic')
   })
 
   it('changes nothing when told to validate only, but says what is wrong', () => {

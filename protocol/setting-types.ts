@@ -1,0 +1,56 @@
+/** The value types that node, topic, group and cluster settings share, and their parser. */
+import { TidemarkError } from './errors.ts'
+import { formatDuration, formatSize, parseDuration, parseSize } from './units.ts'
+
+export type SettingType =
+  | { readonly kind: 'duration'; readonly min: number; readonly max: number; readonly unlimited?: boolean }
+  | { readonly kind: 'size'; readonly min: number; readonly max: number; readonly unlimited?: boolean }
+  | { readonly kind: 'integer'; readonly min: number; readonly max: number }
+  | { readonly kind: 'ratio'; readonly min: number; readonly max: number }
+  | { readonly kind: 'choice'; readonly values: readonly string[] }
+  | { readonly kind: 'boolean' }
+
+export interface Range {
+  readonly min: number
+  readonly max: number
+}
+
+export const UNLIMITED = 'unlimited'
+
+/** Parses a value in tidemark's syntax only. Throws `INVALID_CONFIG` with the key, the value and the allowed values. */
+export function parseSetting(key: string, { type }: { readonly type: SettingType }, text: string): string | number | boolean {
+  switch (type.kind) {
+    case 'boolean':
+      if (text !== 'true' && text !== 'false')
+        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected true or false`)
+      return text === 'true'
+    case 'choice':
+      if (!type.values.includes(text))
+        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected one of ${type.values.join(', ')}`)
+      return text
+    case 'integer':
+      if (!/^\d+$/.test(text)) throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a whole number`)
+      return inRange(key, Number(text), type, String)
+    case 'ratio':
+      if (!/^\d+(\.\d+)?$/.test(text))
+        throw new TidemarkError('INVALID_CONFIG', `${key} is ${JSON.stringify(text)}, expected a number such as 0.5`)
+      return inRange(key, Number(text), type, String)
+    case 'duration':
+      if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
+      return inRange(key, parseDuration(text, key), type, formatDuration)
+    case 'size':
+      if (type.unlimited && isUnlimited(text)) return Number.POSITIVE_INFINITY
+      return inRange(key, parseSize(text, key), type, formatSize)
+  }
+}
+
+/** Kafka writes -1 for "no limit". */
+export function isUnlimited(text: string): boolean {
+  return text === UNLIMITED || text === '-1'
+}
+
+export function inRange(key: string, value: number, { min, max }: Range, format: (value: number) => string): number {
+  if (value >= min && value <= max) return value
+  const allowed = max === Number.POSITIVE_INFINITY ? `${format(min)} or more` : `${format(min)} to ${format(max)}`
+  throw new TidemarkError('INVALID_CONFIG', `${key} is ${format(value)}, expected ${allowed}`)
+}
