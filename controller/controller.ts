@@ -23,7 +23,7 @@ import { electLeaders } from './metadata/elections.ts'
 import { raiseFeatureLevel } from './metadata/feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './metadata/image.ts'
 import { allocateProducerIds, heartbeat, isCurrentIncarnation, assignClusterId, registerNode } from './metadata/nodes.ts'
-import { alterPush } from './metadata/push.ts'
+import { alterPush } from './metadata/webhooks.ts'
 import { listReassignments, reassign } from './metadata/reassign.ts'
 import { type CreateContext, createTopics, deleteTopics, growTopics } from './metadata/topics.ts'
 import type { Leadership, MetadataLog, Unfollow } from './metadata-log.ts'
@@ -214,7 +214,7 @@ export class Controller implements requests.ControllerCalls {
     }
   }
 
-  allocateProducerIds(request: requests.NodeRun): Promise<requests.ProducerIdBlock> {
+  allocateProducerIds(request: requests.NodeIncarnation): Promise<requests.ProducerIdBlock> {
     return this.#decide((image) => allocateProducerIds(image, request))
   }
 

@@ -37,7 +37,7 @@ export function methodOf<Call extends ControllerCall>(call: Call): MethodDefinit
 }
 
 /** Wraps a handler that uses the internal types as a gRPC handler for `call`. */
-export function served<Call extends ControllerCall>(
+export function toWireHandler<Call extends ControllerCall>(
   call: Call,
   handle: (request: RequestOf<Call>) => Promise<ResponseOf<Call>>,
 ): (request: WireRequestOf<Call>) => Promise<WireResponseOf<Call>> {

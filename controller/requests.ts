@@ -17,7 +17,7 @@ export interface ControllerCalls {
   /** Removes corrupt or incomplete replicas from the ISR and ELR until they have caught up with the leader. */
   distrustReplicas(request: DistrustReplicasRequest): Promise<DistrustReplicasResponse>
   /** Allocates a block of unused producer ids. */
-  allocateProducerIds(request: NodeRun): Promise<ProducerIdBlock>
+  allocateProducerIds(request: NodeIncarnation): Promise<ProducerIdBlock>
   /** Returns a metadata version that includes every change committed before the call. */
   readMetadataVersion(request: Empty): Promise<{ readonly metadataVersion: number }>
 
@@ -72,7 +72,7 @@ interface Outcome {
 // Requests from nodes.
 
 /** Identifies one incarnation of a node. */
-export interface NodeRun {
+export interface NodeIncarnation {
   /** Empty if the node has not joined a cluster yet. */
   readonly clusterId: string
   readonly nodeId: number
@@ -107,7 +107,7 @@ export interface RegisterNodeResponse {
   readonly nodeEpoch: number
 }
 
-export interface HeartbeatRequest extends NodeRun {
+export interface HeartbeatRequest extends NodeIncarnation {
   /** The metadata version that the node has applied. The node is unfenced once this includes its own registration. */
   readonly metadataVersion: number
   /** The node cannot lead, because its partitions are not open yet or its disk has failed. */
@@ -138,7 +138,7 @@ export interface ClusterTime {
   readonly clockCount: number
 }
 
-export interface AlterPartitionsRequest extends NodeRun {
+export interface AlterPartitionsRequest extends NodeIncarnation {
   readonly partitions: readonly AlterPartition[]
 }
 
@@ -168,7 +168,7 @@ export interface AlterPartitionResult extends Outcome {
   readonly state: PartitionRecord | undefined
 }
 
-export interface DistrustReplicasRequest extends NodeRun {
+export interface DistrustReplicasRequest extends NodeIncarnation {
   readonly replicas: readonly DistrustedReplica[]
 }
 

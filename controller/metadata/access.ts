@@ -5,7 +5,7 @@ import type { AlterAccessRequest } from '../requests.ts'
 import type { AccessChange, AccessEntry } from './access-entry.ts'
 import type { Decision } from './decision.ts'
 import type { MetadataImage } from './image.ts'
-import { markOwners } from './push.ts'
+import { markOwners } from './webhooks.ts'
 
 export { AccessRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 export type { AccessToken, Acl, Quota, ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'

@@ -6,10 +6,11 @@
  */
 import type { MetadataRecord, TopicConfigRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { keptSetting } from '../../protocol/kept-settings.ts'
-import { parseSetting, parseTopicSetting, type SettingType, topicSetting, UNLIMITED } from '../../protocol/topic-config.ts'
+import { parseTopicSetting, topicSetting } from '../../protocol/topic-config.ts'
 import { checkAllNodesSupport, type Feature, levelOf, raiseFeatureLevel } from './feature-levels.ts'
 import type { MetadataImage } from './image.ts'
 import { MIN_ISR_KEY, USUAL_MIN_ISR } from './topic-defaults.ts'
+import { parseSetting, type SettingType, UNLIMITED } from '../../protocol/setting-types.ts'
 
 type Fields = Omit<TopicConfigRecord, 'topicId'>
 

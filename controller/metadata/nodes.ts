@@ -1,7 +1,7 @@
 /** Cluster id assignment, node registration, heartbeats and producer id allocation. Pure. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { isUuid } from '../../protocol/ids.ts'
-import type { HeartbeatRequest, NodeRun, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests.ts'
+import type { HeartbeatRequest, NodeIncarnation, ProducerIdBlock, RegisterNodeRequest, RegisterNodeResponse } from '../requests.ts'
 import type { Decision } from './decision.ts'
 import { BASE_FEATURE_LEVEL, checkNodeLevel } from './feature-levels.ts'
 import type { MetadataImage, NodeMetadata } from './image.ts'
@@ -49,7 +49,7 @@ export function registerNode(
   // This is a retry or a delayed duplicate. A new epoch would fence the running incarnation.
   if (before?.incarnationId === registration.incarnationId)
     return { records: [], response: { clusterId: image.clusterId, nodeEpoch: before.nodeEpoch } }
-  if (before !== undefined && isOlderDisk(before, registration))
+  if (before !== undefined && isOutdatedDirectory(before, registration))
     throw new TidemarkError(
       'DATA_DIR_OUTDATED',
       `node ${before.nodeId} started with an outdated copy of data directory ${before.directoryId}: its start count is ${registration.starts}, but the cluster has already seen start ${before.starts}`,
@@ -86,7 +86,7 @@ export interface DirectoryStart {
  * must therefore be using an older copy. A copy taken during the latest run passes this check, because it includes every start. Partition
  * leaders detect its missing records from its fetch offsets.
  */
-export function isOlderDisk(known: NodeMetadata, { directoryId, starts, incarnationId }: DirectoryStart): boolean {
+export function isOutdatedDirectory(known: NodeMetadata, { directoryId, starts, incarnationId }: DirectoryStart): boolean {
   if (starts === 0 || directoryId !== known.directoryId) return false
   return starts < known.starts || (starts === known.starts && incarnationId !== known.incarnationId)
 }
@@ -99,7 +99,7 @@ export function heartbeat(image: MetadataImage, request: HeartbeatRequest): Deci
 }
 
 /** Allocates a block of unused producer ids. */
-export function allocateProducerIds(image: MetadataImage, { clusterId, nodeId, nodeEpoch }: NodeRun): Decision<ProducerIdBlock> {
+export function allocateProducerIds(image: MetadataImage, { clusterId, nodeId, nodeEpoch }: NodeIncarnation): Decision<ProducerIdBlock> {
   checkCluster(image, clusterId)
   requireCurrentIncarnation(image, nodeId, nodeEpoch)
   const firstProducerId = image.nextProducerId
@@ -113,7 +113,7 @@ export function allocateProducerIds(image: MetadataImage, { clusterId, nodeId, n
 }
 
 /** Whether the request is from the current incarnation of a node of this cluster. */
-export function isCurrentIncarnation(image: MetadataImage, { clusterId, nodeId, nodeEpoch }: NodeRun): boolean {
+export function isCurrentIncarnation(image: MetadataImage, { clusterId, nodeId, nodeEpoch }: NodeIncarnation): boolean {
   return (clusterId === '' || clusterId === image.clusterId) && image.nodes.get(nodeId)?.nodeEpoch === nodeEpoch
 }
 

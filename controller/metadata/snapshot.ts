@@ -5,7 +5,7 @@ import { applyBatch } from './apply.ts'
 import { configRecord, implicitMinIsrRecord } from './config-records.ts'
 import { EMPTY_IMAGE, type MetadataDelta, type MetadataImage, type NodeMetadata, partitionRecord, type TopicMetadata } from './image.ts'
 import { nodeConfigRecords } from './node-configs.ts'
-import { webhookRecords } from './push.ts'
+import { webhookRecords } from './webhooks.ts'
 
 export function imageToSnapshot(image: MetadataImage): MetadataSnapshot {
   const { version, clusterId, featureLevel, nextProducerId } = image

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { applyBatch } from '../../controller/metadata/apply.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../controller/metadata/image.ts'
-import { alterPush, type StoredSubscription } from '../../controller/metadata/push.ts'
+import { alterPush, type StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { imageFromSnapshot, imageToSnapshot } from '../../controller/metadata/snapshot.ts'
 import type { AlterPushRequest } from '../../controller/requests.ts'
 

@@ -247,7 +247,10 @@ describe('a controller that comes back with an empty disk', () => {
       node.join = s.cluster.nodes.filter((one) => one !== node).map(({ nodeId }) => nodeId)
       const life = node.start()
       await s.until('it has ended', () => life.failure !== undefined)
-      expect(life.failure).toMatchObject({ code: 'DATA_DIR_INVALID', message: expect.stringContaining(`complete replica of topic ${TOPIC}`) })
+      expect(life.failure).toMatchObject({
+        code: 'DATA_DIR_INVALID',
+        message: expect.stringContaining(`complete replica of topic ${TOPIC}`),
+      })
       putBack(node, image)
       node.join = []
       node.start()
