@@ -41,7 +41,7 @@ function Nodes() {
     value: ({ draining }) => (draining ? 1 : 0),
     cell: (node) => (
       <button type="button" class="small" onClick={() => setChanging(node)}>
-        {node.draining ? 'Cancel drain …' : 'Drain …'}
+        {node.draining ? 'Undrain …' : 'Drain …'}
       </button>
     ),
   }
@@ -98,15 +98,15 @@ function DrainDialog({ node: { nodeId, draining }, onClose, onDone }: DrainProps
   }
   return (
     <Dialog
-      title={draining ? `Cancel the drain of node ${nodeId}` : `Drain node ${nodeId}`}
-      action={draining ? 'Cancel drain' : 'Drain'}
+      title={draining ? `Undrain node ${nodeId}` : `Drain node ${nodeId}`}
+      action={draining ? 'Undrain' : 'Drain'}
       onAction={change}
       onClose={onClose}
     >
       <p>
         {draining
           ? 'The node can receive replicas again when topics are created or partitions are reassigned.'
-          : 'All replicas on this node are reassigned to other nodes, and it receives no new ones. It keeps serving them until they have moved.'}
+          : 'All replicas are reassigned to other nodes, and this node gets no new ones. It serves them until they have moved.'}
       </p>
     </Dialog>
   )

@@ -34,7 +34,7 @@ export function Pause({ group, isPaused, onDone }: PauseProps) {
           <p>
             {isPaused
               ? 'The group continues from where it was paused.'
-              : 'The group receives no records until it is resumed. Members can finish the records they already have. Kafka consumers cannot be paused.'}
+              : 'The group gets no records until it is resumed. Members can finish their current records. Kafka consumers cannot be paused.'}
           </p>
         </Dialog>
       )}

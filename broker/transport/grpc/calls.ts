@@ -80,7 +80,7 @@ export class GrpcContext implements RequestContext {
 }
 
 /** Extracts the application name, which precedes the gRPC library in the user agent: `billing grpc-node-js/1.14.0`. */
-function clientIdOf(userAgent: grpc.MetadataValue | undefined): string | undefined {
+export function clientIdOf(userAgent: grpc.MetadataValue | undefined): string | undefined {
   return /^(?!grpc-)(.+?)(?: grpc-|$)/.exec(userAgent?.toString() ?? '')?.[1]
 }
 
@@ -129,15 +129,26 @@ function versionTrailer(version: number): grpc.Metadata {
 
 export type Operation<Request, Result> = (context: RequestContext, broker: Broker, request: Request) => Promise<Result>
 
-/** Returns a function that creates a unary handler from a request decoder, an operation and a result encoder. */
+/** Handles one decoded request of a unary method, whichever transport has carried it. */
+export type Invoke<Request, Response> = (context: RequestContext, request: Request) => Promise<Response>
+
+/** A grpc-js handler. The HTTP transport calls its `invoke` directly. */
+export type UnaryMethod<Request, Response> = grpc.handleUnaryCall<Request, Response> & { readonly invoke: Invoke<Request, Response> }
+
+/** Returns a function that creates a unary method from a request decoder, an operation and a result encoder. */
 export function handlersFor(broker: Broker) {
   return <Message, Request, Result, Response>(
     decode: (message: Message) => Request,
     operation: Operation<Request, Result>,
     encode: (result: Result, message: Message) => Response,
     version?: () => number,
-  ): grpc.handleUnaryCall<Message, Response> =>
-    unary(async (message, call) => encode(await operation(new GrpcContext(call, broker), broker, decode(message)), message), version)
+  ): UnaryMethod<Message, Response> => {
+    const invoke: Invoke<Message, Response> = async (context, message) => encode(await operation(context, broker, decode(message)), message)
+    return Object.assign(
+      unary<Message, Response>(async (message, call) => invoke(new GrpcContext(call, broker), message), version),
+      { invoke },
+    )
+  }
 }
 
 /** The identity function, for messages that an operation takes or returns unchanged. */

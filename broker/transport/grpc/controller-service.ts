@@ -1,6 +1,6 @@
 /** The `Controller` service, which other nodes call on a controller. */
 import { fetchMetadata } from '../../../controller/metadata-feed.ts'
-import { served } from '../../../controller/request-codec.ts'
+import { toWireHandler } from '../../../controller/request-codec.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ControllerServer } from '../../../protocol/gen/tidemark/v1/controller.ts'
 import type { ControllerNode } from '../../membership/controller-node.ts'
@@ -15,24 +15,24 @@ export function createControllerService(node: () => ControllerNode | undefined):
     return found
   }
   return {
-    registerNode: unary(served('registerNode', async (request) => existing().controller.registerNode(request))),
-    heartbeat: unary(served('heartbeat', async (request) => existing().controller.heartbeat(request))),
-    alterPartitions: unary(served('alterPartitions', async (request) => existing().controller.alterPartitions(request))),
-    distrustReplicas: unary(served('distrustReplicas', async (request) => existing().controller.distrustReplicas(request))),
-    allocateProducerIds: unary(served('allocateProducerIds', async (request) => existing().controller.allocateProducerIds(request))),
+    registerNode: unary(toWireHandler('registerNode', async (request) => existing().controller.registerNode(request))),
+    heartbeat: unary(toWireHandler('heartbeat', async (request) => existing().controller.heartbeat(request))),
+    alterPartitions: unary(toWireHandler('alterPartitions', async (request) => existing().controller.alterPartitions(request))),
+    distrustReplicas: unary(toWireHandler('distrustReplicas', async (request) => existing().controller.distrustReplicas(request))),
+    allocateProducerIds: unary(toWireHandler('allocateProducerIds', async (request) => existing().controller.allocateProducerIds(request))),
     alterAccess: unary(
-      served('alterAccess', async (request) => existing().controller.alterAccess(request)),
+      toWireHandler('alterAccess', async (request) => existing().controller.alterAccess(request)),
       () => existing().controller.image.version,
     ),
     alterPush: unary(
-      served('alterPush', async (request) => existing().controller.alterPush(request)),
+      toWireHandler('alterPush', async (request) => existing().controller.alterPush(request)),
       () => existing().controller.image.version,
     ),
     raiseFeatureLevel: unary(
-      served('raiseFeatureLevel', async (request) => existing().controller.raiseFeatureLevel(request)),
+      toWireHandler('raiseFeatureLevel', async (request) => existing().controller.raiseFeatureLevel(request)),
       () => existing().controller.image.version,
     ),
-    readMetadataVersion: unary(served('readMetadataVersion', async (request) => existing().controller.readMetadataVersion(request))),
+    readMetadataVersion: unary(toWireHandler('readMetadataVersion', async (request) => existing().controller.readMetadataVersion(request))),
     fetchMetadata: unary(async (request, call) => {
       const { log, controller } = existing()
       const { clusterId } = controller.image

@@ -36,7 +36,9 @@ import type {
   GroupResult,
   GroupStateName,
 } from '../../groups/operations/groups.ts'
-import type { AssignedPartitions, HeartbeatRequest, HeartbeatResult } from '../../groups/operations/heartbeat.ts'
+import type { AssignedPartitions } from '../../groups/assigned-partitions.ts'
+import type { HeartbeatRequest } from '../../groups/operations/heartbeat-request.ts'
+import type { HeartbeatResult } from '../../groups/operations/heartbeat-response.ts'
 import type { ResetOffsetsRequest, ResetOffsetsResult, ResetTarget } from '../../groups/operations/reset-offsets.ts'
 
 export function encodeCoordinators(coordinators: readonly GroupCoordinator[]): FindCoordinatorsResponse {
@@ -65,7 +67,7 @@ export function decodeHeartbeatRequest(message: HeartbeatRequestMessage): Heartb
     rebalanceTimeoutMs: message.rebalanceTimeoutMs || undefined,
     owned: message.owned.map(({ topicId, partitions }) => ({ topicId: decodeTopicId(topicId), partitions })),
     maxWaitMs: message.maxWaitMs,
-    knowsPaused: message.paused,
+    lastPaused: message.paused,
   }
 }
 

@@ -74,7 +74,8 @@ export function addLazyService(
   )
 }
 
-function methodOf(name: string): string {
+/** Converts a method name in a `.proto` file to its key in the generated service. */
+export function methodOf(name: string): string {
   return `${name.charAt(0).toLowerCase()}${name.slice(1)}`
 }
 

@@ -17,7 +17,7 @@ import type { PeekedJob, PurgeResult, QueueDescription } from '../../queues/oper
 import type { OffsetTarget } from '../../records/operations/logs.ts'
 import type { PartitionWorkRequest } from '../../queues/operations/queues.ts'
 import type { ResetQueueRequest } from '../../queues/operations/reset-queues.ts'
-import type { JobResponse } from '../../queues/partition-queue.ts'
+import type { JobResponse } from '../../queues/job-request.ts'
 import type { SettlementOutcome, Settlement } from '../../queues/round.ts'
 
 /** Throws `INVALID_REQUEST` for an unknown order or job outcome. */

@@ -5,10 +5,10 @@ import type {
   ListQueueStatesResponse,
   RescannedRange,
 } from '../../../protocol/gen/tidemark/v1/queue_coordinator.ts'
-import type { RoundResponse, QueueListing } from '../../queues/coordinator.ts'
+import type { QueueListing } from '../../queues/coordinator.ts'
 import type { ScannedRange } from '../../queues/intake.ts'
 import { NO_TOTALS, type QueueId } from '../../queues/queue-state.ts'
-import type { RoundRequest } from '../../queues/round.ts'
+import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
 import { decodeSettlement, encodeSettlement } from './queue-codec.ts'
 
 export interface DecideRequest {
@@ -18,7 +18,7 @@ export interface DecideRequest {
 }
 
 export function encodeDecideRequest(topic: string, place: QueueId, request: RoundRequest): DecideJobsRequest {
-  const { leader, calls, seen, rescanned, hasMixedOrdering = false, logStartOffset, round } = request
+  const { leader, calls, scanned, rescanned, hasMixedOrdering = false, logStartOffset, round } = request
   return {
     ...place,
     topic,
@@ -31,10 +31,10 @@ export function encodeDecideRequest(topic: string, place: QueueId, request: Roun
       attemptsMax: wanted.attemptsMax,
       reportsStart: wanted.reportsStart ?? false,
     })),
-    seenFrom: seen.from,
-    seenUpTo: seen.upTo,
-    offsets: seen.jobs.map(({ offset }) => offset),
-    keys: seen.jobs.some(({ key }) => key !== 0) ? seen.jobs.map(({ key }) => key) : [],
+    seenFrom: scanned.from,
+    seenUpTo: scanned.upTo,
+    offsets: scanned.jobs.map(({ offset }) => offset),
+    keys: scanned.jobs.some(({ key }) => key !== 0) ? scanned.jobs.map(({ key }) => key) : [],
     logStartOffset,
     leaderEpoch: leader?.epoch,
     inheritedEpoch: leader?.inherited?.epoch,
@@ -65,7 +65,7 @@ export function decodeDecideRequest(message: DecideJobsRequest): DecideRequest {
         settlements: settlements.map(decodeSettlement),
         wanted: { max: maxJobs, leaseMs, attemptsMax, reportsStart },
       })),
-      seen: decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys }),
+      scanned: decodeRange({ from: seenFrom, upTo: seenUpTo, offsets, keys }),
       rescanned: rescanned && decodeRange(rescanned),
       hasMixedOrdering,
       fromEnd: message.fromEnd,

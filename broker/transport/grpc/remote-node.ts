@@ -22,10 +22,10 @@ import type { ListOffsetsPartition, ListOffsetsResult } from '../../records/oper
 import type { Hop } from '../../records/remote-node.ts'
 import type { ProduceRequest } from '../../records/operations/produce.ts'
 import type { PartitionWorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
-import type { RoundResponse, TrackedJob, PeekResult, QueueListing, RetentionReport } from '../../queues/coordinator.ts'
-import type { JobResponse } from '../../queues/partition-queue.ts'
+import type { TrackedJob, PeekResult, QueueListing, RetentionReport } from '../../queues/coordinator.ts'
+import type { JobResponse } from '../../queues/job-request.ts'
 import type { QueueId } from '../../queues/queue-state.ts'
-import type { RoundRequest } from '../../queues/round.ts'
+import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
 import type { WebhookDescription } from '../../webhooks/operations/webhooks.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
@@ -103,11 +103,11 @@ export class GrpcRemoteNode implements RemoteBroker {
   }
 
   async listSubscriptions(name: string): Promise<readonly WebhookDescription[]> {
-    const [{ PushService }, { decodeSubscriptions }] = await Promise.all([
+    const [{ PushService }, { decodeWebhooks }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/push.ts'),
-      import('./push-codec.ts'),
+      import('./webhook-codec.ts'),
     ])
-    return decodeSubscriptions(await this.#call(PushService.listSubscriptions, { name }))
+    return decodeWebhooks(await this.#call(PushService.listSubscriptions, { name }))
   }
 
   async listSchedules(): Promise<readonly ScheduleDescription[]> {

@@ -8,7 +8,7 @@ import { QuorumService } from '../../../protocol/gen/tidemark/v1/quorum.ts'
 import { replicaService } from '../../../protocol/replica-codec.ts'
 import type { Guard } from '../../access/guard.ts'
 import type { Broker } from '../../broker.ts'
-import type { Limits } from '../../config/config.ts'
+import type { Limits } from '../../config/node-config.ts'
 import type { ControllerNode } from '../../membership/controller-node.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
 import { createClusterService } from './cluster-service.ts'
@@ -19,20 +19,32 @@ import { createControllerService } from './controller-service.ts'
 import { ACCESS } from './lazy-access-service.ts'
 import { DEAD_LETTERS, REDRIVE } from './lazy-dead-letter-services.ts'
 import { GROUPS } from './lazy-groups-service.ts'
-import { PUSH } from './lazy-push-service.ts'
+import { WEBHOOKS } from './lazy-webhook-service.ts'
 import { QUEUE_COORDINATOR, QUEUES } from './lazy-queue-services.ts'
 import { QUOTAS } from './lazy-quotas-service.ts'
 import { SCHEDULES } from './lazy-schedules-service.ts'
-import { addLazyService } from './lazy-service.ts'
+import { addLazyService, type LoadedService } from './lazy-service.ts'
 import { createLogService } from './log-service.ts'
 import { createQuorumService } from './quorum-service.ts'
 import { addReflection } from './reflection-service.ts'
 import { createReplicaService } from './replica-service.ts'
 import { decodable } from './requests.ts'
 import { statusOf, stillStarting } from './status.ts'
+import { invariant } from '../../../runtime/invariant.ts'
 
 /** A grpc-js server, or any other object that services can be added to. */
 export type ServiceHost = Pick<grpc.Server, 'addService'>
+
+const LAZY_SERVICES = [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, DEAD_LETTERS, REDRIVE, SCHEDULES, WEBHOOKS]
+
+/** Creates the service with the given full name, such as `tidemark.v1.Cluster`, without a gRPC server. */
+export async function loadService(broker: Broker, name: string): Promise<LoadedService> {
+  if (name === 'tidemark.v1.Log') return { definition: logService, implementation: createLogService(broker) }
+  if (name === 'tidemark.v1.Cluster') return { definition: ClusterService, implementation: createClusterService(broker) }
+  const service = LAZY_SERVICES.find((lazy) => lazy.name === name)
+  invariant(service !== undefined, `${name} is a service of the broker`)
+  return service.load(broker)
+}
 
 export function openGrpcServer(
   limits: Limits,
@@ -73,8 +85,7 @@ export function addServices(server: ServiceHost, broker: () => Broker | undefine
   add(ClusterService, createClusterService)
   add(replicaService, createReplicaService)
   add(HealthService, createHealthService)
-  for (const service of [GROUPS, QUOTAS, ACCESS, QUEUES, QUEUE_COORDINATOR, DEAD_LETTERS, REDRIVE, SCHEDULES, PUSH])
-    addLazyService(server, broker, service)
+  for (const service of LAZY_SERVICES) addLazyService(server, broker, service)
   addReflection(server)
 }
 

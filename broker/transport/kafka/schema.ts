@@ -6,7 +6,8 @@
  * ```
  *
  * A field's rule is its type, `?` if it is nullable, the versions that have it (`3+`, `0-7`), `tagN` for a tagged field, and its default.
- * An array is `[element]`, or `['? 1+', element]` with a rule. A struct is an object, with its own rule under `$`: `{ $: '12+ tag0', … }`.
+ * An array is `[element]`, or `['? 1+', element]` with a rule. A struct is an object, with its own rule under `$`:
+ * `{ $: '12+ tag0', … }`.
  *
  * In a version that lacks a field, the field is not written, and it is read as its default: the value in the schema, or else null, empty or
  * 0. A nullable field is nullable in all versions.

@@ -70,9 +70,9 @@ describe('three secured nodes', () => {
 it('cancels the drain of a node', async (context) => {
   const cluster = await deployConsole(SECURED_CLUSTER)
   const page = await open(context, cluster, '#/cluster')
-  await page.getByRole('button', { name: 'Cancel drain' }).click()
-  await page.getByRole('dialog').getByRole('button', { name: 'Cancel drain' }).click()
-  await expect.poll(() => page.getByRole('button', { name: 'Drain …' }).count()).toBe(3)
+  await page.getByRole('button', { name: 'Undrain' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Undrain' }).click()
+  await expect.poll(() => page.getByRole('button', { name: 'Drain …', exact: true }).count()).toBe(3)
 })
 
 describe.each(TOPOLOGIES)('$name', (topology) => {

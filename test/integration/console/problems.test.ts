@@ -71,11 +71,11 @@ describe('queues', () => {
 })
 
 describe('webhooks', () => {
-  const failed = (agoMs: number) => webhook({ attempts: [attempt('answered 500', agoMs)] })
+  const failed = (agoMs: number) => webhook({ attempts: [attempt('HTTP 500', agoMs)] })
 
   it('reports a failing webhook once, not also as a stalled queue', () => {
     expect(lines({ webhooks: [failed(2 * RECENT_MS)], queues: [queue({ ...OLD_BACKLOG, delayed: 1 })] })).toEqual([
-      'failing Webhook mail: the last request failed (answered 500)',
+      'failing Webhook mail: the last request failed (HTTP 500)',
     ])
   })
 
@@ -85,7 +85,7 @@ describe('webhooks', () => {
   })
 
   it('tells blocked, suspended, retrying, stalled and paused webhooks apart', () => {
-    const recovered = webhook({ attempts: [attempt('', 0), attempt('answered 500', 1)] })
+    const recovered = webhook({ attempts: [attempt('', 0), attempt('HTTP 500', 1)] })
     expect(lines({ webhooks: [recovered] })).toEqual([])
     expect([
       ...lines({ webhooks: [webhook({ trouble: 'the owner was deleted' })] }),

@@ -1,7 +1,7 @@
 /** The consumer group protocol (KIP-848): ConsumerGroupHeartbeat and ConsumerGroupDescribe. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { describeGroups, type GroupDescription, type MemberDescription } from '../../../groups/operations/describe-groups.ts'
-import type { AssignedPartitions } from '../../../groups/operations/heartbeat.ts'
+import type { AssignedPartitions } from '../../../groups/assigned-partitions.ts'
 import { kafkaHeartbeat, type KafkaHeartbeatRequest } from '../../../groups/operations/kafka-heartbeat.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { KafkaCall } from '../call.ts'

@@ -1,7 +1,7 @@
 /** Membership and offsets of share groups: ShareGroupHeartbeat, ShareGroupDescribe, and Describe-, Alter- and DeleteShareGroupOffsets. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { describeQueues, type QueueDescription } from '../../../queues/operations/describe-queues.ts'
-import type { AssignedPartitions } from '../../../groups/operations/heartbeat.ts'
+import type { AssignedPartitions } from '../../../groups/assigned-partitions.ts'
 import { alterShareOffsets, deleteShareOffsets } from '../../../queues/operations/share-admin.ts'
 import { describeShareGroups, type ShareGroupDescription, shareHeartbeat } from '../../../queues/operations/share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'

@@ -69,7 +69,7 @@ export function handleShareFetch(call: KafkaCall, request: FetchMessage): Pendin
       maxBytes: request.maxBytes,
       maxWaitMs: Math.max(0, request.maxWaitMs),
     })
-    fetched = await pending.answer
+    fetched = await pending.response
     updateSession(session, keys, settled, fetched)
     if (isClosing) await close(call, group, memberId, session)
     const reported = keys.flatMap((key, at) => {
@@ -95,7 +95,7 @@ export function handleShareFetch(call: KafkaCall, request: FetchMessage): Pendin
       if (fetched === undefined) return
       memory.release(fetched.bytes)
       // Release records that never reached the member. Otherwise they would stay locked until their leases expire.
-      if (!wasWritten) fetched.giveBack()
+      if (!wasWritten) fetched.release()
     },
   }
 }
@@ -233,7 +233,7 @@ function countOf({ firstOffset, lastOffset, acknowledgeTypes: types }: Acknowled
 async function settle(call: KafkaCall, group: string, memberId: string, settled: Settled): Promise<ShareFetchResponse> {
   const partitions = [...settled].map(([key, settlements]) => partitionFor(call, key, settlements, false))
   const request = { group, memberId, partitions, maxRecords: 0, takesRest: false, maxBytes: 0, maxWaitMs: 0 }
-  return shareFetch(call.context, call.broker, call.memory, request).answer
+  return shareFetch(call.context, call.broker, call.memory, request).response
 }
 
 /** Closes the session and releases its unacknowledged records for other members. */

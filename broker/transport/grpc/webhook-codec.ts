@@ -9,19 +9,19 @@ import type {
 import type { CreateWebhookRequest, WebhookDescription, WebhookSettings, CreatedWebhook } from '../../webhooks/operations/webhooks.ts'
 
 /** Throws `INVALID_REQUEST` if the `subscription` field is missing. */
-export function decodeCreatePush({ subscription, ...options }: CreateSubscriptionRequest): CreateWebhookRequest {
+export function decodeCreateWebhook({ subscription, ...options }: CreateSubscriptionRequest): CreateWebhookRequest {
   if (subscription === undefined) throw new TidemarkError('INVALID_REQUEST', 'the request has no subscription field', { outcome: 'failed' })
   return { ...options, subscription }
 }
 
 export function encodeCreated({ subscription, secret }: CreatedWebhook): CreateSubscriptionResponse {
-  return { subscription: encodeSubscription(subscription), secret }
+  return { subscription: encodeWebhook(subscription), secret }
 }
 
-export function encodeSubscriptions(found: readonly WebhookDescription[]): ListSubscriptionsResponse {
+export function encodeWebhooks(found: readonly WebhookDescription[]): ListSubscriptionsResponse {
   return {
     subscriptions: found.map(({ subscription, nodes, ...rest }) => ({
-      subscription: encodeSubscription(subscription),
+      subscription: encodeWebhook(subscription),
       ...rest,
       nodes: nodes.map((node) => ({ ...node, attempts: [...node.attempts] })),
     })),
@@ -29,10 +29,10 @@ export function encodeSubscriptions(found: readonly WebhookDescription[]): ListS
 }
 
 /** Decodes the response of another node. */
-export function decodeSubscriptions({ subscriptions }: ListSubscriptionsResponse): readonly WebhookDescription[] {
+export function decodeWebhooks({ subscriptions }: ListSubscriptionsResponse): readonly WebhookDescription[] {
   return subscriptions.flatMap(({ subscription, ...rest }) => (subscription === undefined ? [] : [{ ...rest, subscription }]))
 }
 
-export function encodeSubscription(subscription: WebhookSettings): PushSubscriptionMessage {
+export function encodeWebhook(subscription: WebhookSettings): PushSubscriptionMessage {
   return { ...subscription, filter: [...subscription.filter], headers: { ...subscription.headers } }
 }

@@ -1,7 +1,7 @@
 /** The `Push` service, which manages webhooks, loaded on its first call. */
 import type { LazyService } from './lazy-service.ts'
 
-export const PUSH: LazyService = {
+export const WEBHOOKS: LazyService = {
   name: 'tidemark.v1.Push',
   calls: [
     'CreateSubscription',
@@ -13,11 +13,11 @@ export const PUSH: LazyService = {
     'DeleteSubscription',
   ],
   async load(broker) {
-    const [{ PushService }, { createPushService }] = await Promise.all([
+    const [{ PushService }, { createWebhookService }] = await Promise.all([
       import('../../../protocol/gen/tidemark/v1/push.ts'),
-      import('./push-service.ts'),
+      import('./webhook-service.ts'),
       broker.lazyQueues.load(),
     ])
-    return { definition: PushService, implementation: createPushService(broker) }
+    return { definition: PushService, implementation: createWebhookService(broker) }
   },
 }

@@ -12,19 +12,19 @@ import {
   updateWebhook,
 } from '../../webhooks/operations/webhooks.ts'
 import { handlersFor } from './calls.ts'
-import { decodeCreatePush, encodeCreated, encodeSubscription, encodeSubscriptions } from './push-codec.ts'
+import { decodeCreateWebhook, encodeCreated, encodeWebhook, encodeWebhooks } from './webhook-codec.ts'
 import { webhookAction } from '../../webhooks/audit-changes.ts'
 
-export function createPushService(broker: Broker): PushServer {
+export function createWebhookService(broker: Broker): PushServer {
   const handle = handlersFor(broker)
   return {
-    createSubscription: handle(decodeCreatePush, createWebhook, encodeCreated),
+    createSubscription: handle(decodeCreateWebhook, createWebhook, encodeCreated),
     updateSubscription: handle(
       ({ filter, ...change }) => ({ ...change, filter: filter?.conditions }),
       updateWebhook,
-      (subscription) => ({ subscription: encodeSubscription(subscription) }),
+      (subscription) => ({ subscription: encodeWebhook(subscription) }),
     ),
-    listSubscriptions: handle(nameOf, listWebhooks, encodeSubscriptions),
+    listSubscriptions: handle(nameOf, listWebhooks, encodeWebhooks),
     pauseSubscription: handle(nameOf, audited(pauseWebhook, webhookAction('pause')), emptyResponse),
     resumeSubscription: handle(nameOf, audited(resumeWebhook, webhookAction('resume')), emptyResponse),
     testSubscription: handle(nameOf, audited(testWebhook, webhookAction('test')), (attempt) => ({ attempt })),
