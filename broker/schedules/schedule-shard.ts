@@ -16,15 +16,7 @@ import { Dispatcher } from './dispatcher.ts'
 import type { IndexEntry, Position } from './due-index.ts'
 import type { DueRecord, FirstRecords, MoverHost } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
-import {
-  decodeKey,
-  decodeWaiting,
-  encodeMove,
-  encodeWaiting,
-  type Move,
-  moveKey,
-  waitingKey,
-} from './schedule-records.ts'
+import { decodeKey, decodeWaiting, encodeMove, encodeWaiting, type Move, moveKey, waitingKey } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
 import { ScheduleReplay } from './schedule-replay.ts'
 import { type RunnerHost, ScheduleRunner } from './schedule-runner.ts'

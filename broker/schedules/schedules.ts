@@ -6,7 +6,6 @@
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
-import type { Timer } from '../../runtime/runtime.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
 import { replicationSettings, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -26,6 +25,7 @@ import type {
 import type { Router } from '../records/router.ts'
 import type { ScheduleShardDeps } from './schedule-shard.ts'
 import type { NodeServices } from '../membership/services.ts'
+import { type FailShard, Leadership, type OpenedShard } from '../coordinator/leadership.ts'
 
 export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller'> & ScheduleShardDeps
 
@@ -69,32 +69,33 @@ export interface ShardCall<Result> extends Pick<RetriedCall<Result>, 'kind' | 'p
 export class Schedules {
   readonly topic: InternalTopic
   readonly #broker: SchedulesDeps
-  /** Keyed by partition number. */
-  readonly #shards = new Map<number, ScheduleShard>()
-  readonly #unsubscribe: () => void
-  readonly #reloads = new Set<Timer>()
+  readonly #leadership: Leadership<ScheduleShard>
   readonly #clientBudget: ByteBudget
   /** Separate, so that two nodes whose budgets are full of requests for each other still make progress. */
   readonly #forwardedBudget: ByteBudget
   #roundRobin = 0
-  #isClosed = false
 
   constructor(broker: SchedulesDeps) {
-    const { config, view, controller, runtime } = broker
+    const { config, view, controller, runtime, partitions } = broker
     this.#broker = broker
     const budget = (label: string): ByteBudget => new ByteBudget(label, config.limits.produceInflightBytesMax, runtime.clock, runtime.log)
     this.#clientBudget = budget('bytes of delayed records in flight')
     this.#forwardedBudget = budget('bytes of forwarded delayed records in flight')
     this.topic = new InternalTopic({ name: SCHEDULED_TOPIC, view, controller, partitions: PARTITIONS, ...replicationSettings(config) })
-    this.#unsubscribe = view.subscribe((_image, { changedTopics, removedTopics }) => {
-      if ([...changedTopics, ...removedTopics].some(({ name }) => name === SCHEDULED_TOPIC)) this.#reconcileWhenOpen()
+    this.#leadership = new Leadership({
+      runtime,
+      view,
+      partitions,
+      topic: this.topic,
+      plural: 'schedules',
+      open: (partition, fail) => this.#open(partition, fail),
+      lostError: ({ name }) => new TidemarkError('NOT_COORDINATOR', `this node no longer leads ${name}`, { outcome: 'failed' }),
     })
-    this.#reconcileWhenOpen()
   }
 
   /** The numbers of undelivered records in the partitions that this node leads: not yet due, and due. */
   get counts(): { readonly waiting: number; readonly due: number } {
-    const shards = [...this.#shards.values()]
+    const shards = this.#leadership.shards()
     return {
       waiting: shards.reduce((sum, { waitingCount }) => sum + waitingCount, 0),
       due: shards.reduce((sum, { dueCount }) => sum + dueCount, 0),
@@ -118,7 +119,7 @@ export class Schedules {
     if (!budget.fits(bytes)) throw budget.refuse(bytes)
     budget.take(bytes)
     try {
-      await this.#ensureTopic()
+      await this.#leadership.ensureTopic()
       return await this.atShard(caller, this.#shardFor(request), {
         kind: 'write',
         permissions: [['write', 'topic', request.topic]],
@@ -132,7 +133,7 @@ export class Schedules {
 
   /** Resolves with the new schedule, or undefined if it was deleted. */
   async change(change: ScheduleChange, caller: Caller): Promise<ScheduleDescription | undefined> {
-    await (change.kind === 'create' ? this.#ensureTopic() : this.shardCount())
+    await (change.kind === 'create' ? this.#leadership.ensureTopic() : this.shardCount())
     const partition = this.topic.partitionOf(change.name)?.number
     if (partition === undefined) {
       authorizeChange(caller.access, change, undefined)
@@ -168,18 +169,7 @@ export class Schedules {
   }
 
   close(reason: TidemarkError): void {
-    this.#isClosed = true
-    this.#unsubscribe()
-    for (const timer of this.#reloads) timer.cancel()
-    for (const shard of this.#shards.values()) shard.close(reason)
-    this.#shards.clear()
-  }
-
-  async #ensureTopic(): Promise<void> {
-    if (!(await this.topic.ensure())) return
-    await this.#broker.partitions.opened([SCHEDULED_TOPIC])
-    this.#reconcile()
-    await Promise.all(this.#shards.values().map(({ loaded }) => loaded))
+    this.#leadership.close(reason)
   }
 
   #listLocal(): readonly ScheduleDescription[] {
@@ -225,13 +215,12 @@ export class Schedules {
     const count = this.topic.metadata?.partitions.length ?? 1
     if (producer !== undefined) return producer.id % count
     const roundRobin = this.#roundRobin++
-    const localShards = [...this.#shards.keys()]
+    const localShards = this.#leadership.partitionNumbers()
     return localShards[roundRobin % localShards.length] ?? roundRobin % count
   }
 
   #shardOf(number: number): ScheduleShard {
-    this.#reconcile()
-    const shard = this.#shards.get(number)
+    const shard = this.#leadership.find(number)
     if (shard !== undefined) return shard
     throw new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', `this node has not opened ${SCHEDULED_TOPIC}-${number} as leader yet`, {
       retryAfterMs: 50,
@@ -239,56 +228,16 @@ export class Schedules {
     })
   }
 
-  #reconcileWhenOpen(): void {
-    // Deferred, because the local partitions apply the same metadata change during the current event-loop turn.
-    this.#broker.runtime.timers.nextTurn(() => {
-      this.#reconcile()
-      void this.#broker.partitions.opened([SCHEDULED_TOPIC]).then(() => this.#reconcile())
-    })
-  }
-
-  /** Closes the shards of partitions that this node no longer leads, and opens those of partitions that it now leads. */
-  #reconcile(): void {
-    if (this.#isClosed) return
-    const { view, partitions } = this.#broker
-    const topic = view.image.topics.get(SCHEDULED_TOPIC)
-    for (const [number, shard] of this.#shards) {
-      const partition = topic && partitions.peekById(topic.topicId, number)
-      if (partition === shard.partition && isActiveLeader(partition) && partition.leaderEpoch === shard.leaderEpoch) continue
-      this.#shards.delete(number)
-      shard.close(new TidemarkError('NOT_COORDINATOR', `this node no longer leads ${shard.partition.name}`, { outcome: 'failed' }))
-    }
-    for (const number of topic?.partitions.keys() ?? []) {
-      const partition = partitions.peekById((topic as { topicId: string }).topicId, number)
-      if (partition !== undefined && isActiveLeader(partition) && !this.#shards.has(number)) this.#open(number, partition)
-    }
-  }
-
-  #open(number: number, partition: Partition): void {
-    const { log } = this.#broker.runtime
-    const onFailure = (error: TidemarkError): void => {
-      if (shard.isClosed) return
-      log[isActiveLeader(partition) ? 'warn' : 'debug']('schedules.broken', { partition: number, code: error.code, error: error.message })
-      const message = `this node has to reload its delayed records: ${error.message}`
-      shard.close(new TidemarkError('COORDINATOR_LOAD_IN_PROGRESS', message, { retryAfterMs: 100 }))
-      const timer = this.#broker.runtime.timers.after(RELOAD_AFTER_MS, () => {
-        this.#reloads.delete(timer)
-        if (this.#shards.get(number) === shard) this.#shards.delete(number)
-        this.#reconcile()
-      })
-      this.#reloads.add(timer)
-    }
+  #open(partition: Partition, fail: FailShard): OpenedShard<ScheduleShard> {
+    const onFailure = (error: TidemarkError): void => fail(error, RELOAD_AFTER_MS)
     const shard = new ScheduleShard(this.#broker, partition, () => this.nowMs(), onFailure)
-    this.#shards.set(number, shard)
-    void shard.loaded.then((error) => {
-      if (error !== undefined) onFailure(error)
-      else log.info('schedules.loaded', { partition: number, leaderEpoch: shard.leaderEpoch, waitingCount: shard.waitingCount })
+    const loaded = shard.loaded.then((error) => {
+      if (error !== undefined) return onFailure(error)
+      const { leaderEpoch, waitingCount } = shard
+      this.#broker.runtime.log.info('schedules.loaded', { partition: partition.partition, leaderEpoch, waitingCount })
     })
+    return { shard, loaded }
   }
-}
-
-function isActiveLeader({ isLeader, isRetired }: Partition): boolean {
-  return isLeader && !isRetired
 }
 
 /** Until they are committed, records are in memory twice: in the request, and in a batch. */

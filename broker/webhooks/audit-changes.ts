@@ -2,6 +2,6 @@
 import type { ChangeDescriber } from '../access/audit/audited.ts'
 
 /** For the operations whose request is the name of a webhook. */
-export function subscriptionAction(action: 'pause' | 'resume' | 'test'): ChangeDescriber<string, unknown> {
+export function webhookAction(action: 'pause' | 'resume' | 'test'): ChangeDescriber<string, unknown> {
   return { requested: (name) => ({ action, type: 'push', name }) }
 }

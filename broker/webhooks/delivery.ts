@@ -4,7 +4,7 @@
  *
  * The queue provides at-least-once delivery, per-key order, retries and dead letters. `CircuitBreaker` decides when to back off.
  */
-import { deletedOwnerOf, type StoredSubscription } from '../../controller/metadata/push.ts'
+import { deletedOwnerOf, type StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
 import { ownerAccess } from '../access/owner-access.ts'

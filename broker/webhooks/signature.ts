@@ -1,6 +1,6 @@
 /** Request signatures, with which a receiver verifies origin and integrity. The format is that of https://www.standardwebhooks.com */
 import { createHmac } from 'node:crypto'
-import type { StoredSubscription } from '../../controller/metadata/push.ts'
+import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 const PREFIX = 'whsec_'

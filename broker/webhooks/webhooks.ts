@@ -3,7 +3,7 @@
  * moves, delivery moves with it.
  */
 import type { MetadataImage } from '../../controller/metadata/image.ts'
-import type { StoredSubscription } from '../../controller/metadata/push.ts'
+import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { Delivery, type WebhookProgress } from './delivery.ts'
 import { Destinations } from './destinations.ts'

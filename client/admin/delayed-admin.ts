@@ -4,7 +4,7 @@ import type { CancelDelayedRecordsRequest, DelayedRecordFilter, PendingRecord } 
 import { type RecordJson, recordJson } from '../../protocol/record-json.ts'
 import { fromRecordMessage } from '../../protocol/record-message.ts'
 import { parseTime, type Time } from '../../protocol/times.ts'
-import type { AdminCall } from './admin.ts'
+import type { AdminCall } from './admin-call.ts'
 import { Attempts } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkKnown } from '../known-options.ts'

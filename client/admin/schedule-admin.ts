@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Schedule, ScheduleAction } from '../../protocol/gen/tidemark/v1/schedules.ts'
 import { toRecordMessage } from '../../protocol/record-message.ts'
-import type { AdminCall } from './admin.ts'
+import type { AdminCall } from './admin-call.ts'
 import { Attempts } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { encodeRecord } from '../producer/record-encoding.ts'

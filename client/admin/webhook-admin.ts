@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { PushDescription as WireDescription, PushSubscription } from '../../protocol/gen/tidemark/v1/push.ts'
 import { type Duration, parseDuration } from '../../protocol/units.ts'
-import type { AdminCall } from './admin.ts'
+import type { AdminCall } from './admin-call.ts'
 import { Attempts } from './changes.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { checkChoice, checkKnown, type KnownOptions } from '../known-options.ts'

@@ -2,27 +2,27 @@
  * Serves the unary client methods of the gRPC API over the Connect protocol, such as `POST /tidemark.v1.Cluster/DescribeTopics` with a JSON
  * or protobuf body. It uses the same handlers as the gRPC server.
  */
-import { EventEmitter } from 'node:events'
 import type http from 'node:http'
-import type * as grpc from '@grpc/grpc-js'
 import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
-import { decodeErrorDetail, encodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.ts'
+import { encodeErrorDetail } from '../../../protocol/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../../protocol/errors.ts'
 import { type CallMessages, messagesOf } from '../../../protocol/json-messages.ts'
 import { PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
-import type { Clock } from '../../../runtime/runtime.ts'
 import { GRPC_PERMISSIONS } from '../../access/required-permissions.ts'
 import type { Broker } from '../../broker.ts'
-import { setAccessOfCall } from '../grpc/call-access.ts'
-import { ARRIVED_AT_HEADER } from '../grpc/calls.ts'
-import { grpcJs } from '../grpc/grpc-js.ts'
-import { Undecodable } from '../grpc/requests.ts'
-import { addServices, type ServiceHost } from '../grpc/services.ts'
-import { accessOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
+import { accessOf, contextOf, type Exchange, pathOf, reply, replyJson, setErrorHeaders } from './exchange.ts'
 import { parseJson } from './json.ts'
 import { type BodyExchange, contentType, unsupportedContentType } from './request-body.ts'
-import { addRoutedCalls } from './routed-calls.ts'
 import { connectStatusOf, errorBody } from './status.ts'
+import { Lazy } from '../../../runtime/lazy.ts'
+import { invariant } from '../../../runtime/invariant.ts'
+import type { Access } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { clientIdOf, type UnaryMethod } from '../grpc/calls.ts'
+import { type LoadedService, methodOf } from '../grpc/lazy-service.ts'
+import { decodeRequest } from '../grpc/requests.ts'
+import { loadService } from '../grpc/services.ts'
+import { httpMethods } from './connect-methods.ts'
 
 const PREFIX = '/tidemark.v1.'
 const AUTHENTICATE = 'Access/Authenticate'
@@ -32,26 +32,17 @@ export function isForClients(name: string): boolean {
   return name === AUTHENTICATE || Object.hasOwn(GRPC_PERMISSIONS, name)
 }
 
-interface ServedMethod {
-  readonly definition: grpc.MethodDefinition<unknown, unknown>
-  readonly handler: grpc.handleUnaryCall<unknown, unknown>
-}
-
-export class ConnectCalls implements ServiceHost {
+export class ConnectCalls {
   readonly #broker: Broker
   readonly #descriptors: ApiDescriptors
-  readonly #methods = new Map<string, ServedMethod>()
+  readonly #overrides: Readonly<Record<string, unknown>>
+  /** By full service name. */
+  readonly #services = new Map<string, Lazy<LoadedService>>()
 
   constructor(broker: Broker, descriptors: ApiDescriptors) {
     this.#broker = broker
     this.#descriptors = descriptors
-    addServices(this, () => broker)
-    addRoutedCalls(this, broker)
-  }
-
-  addService(service: grpc.ServiceDefinition, implementation: grpc.UntypedServiceImplementation): void {
-    for (const [name, definition] of Object.entries(service))
-      this.#methods.set(definition.path, { definition, handler: implementation[name] as ServedMethod['handler'] })
+    this.#overrides = httpMethods(broker)
   }
 
   async handle(exchange: BodyExchange): Promise<void> {
@@ -65,82 +56,48 @@ export class ConnectCalls implements ServiceHost {
   async #invoke(exchange: BodyExchange): Promise<void> {
     const { request } = exchange
     const path = pathOf(request)
-    const { served, messages } = this.#find(path)
-    const { config, runtime } = this.#broker
+    const messages = this.#messagesOf(path)
     const access = path === `${PREFIX}${AUTHENTICATE}` ? this.#broker.accessOf(exchange.peer) : await accessOf(this.#broker, exchange)
     const isJson = isJsonCall(request)
-    const body = await exchange.body.read(bytesMaxOf(path, config.limits.requestBytesMax))
+    const body = await exchange.body.read(bytesMaxOf(path, this.#broker.config.limits.requestBytesMax))
     const bytes = isJson ? messages.encodeRequest(parseJson(body)) : body
-    const decoded = served.definition.requestDeserialize(bytes)
-    if (decoded instanceof Undecodable) throw decoded.error
-    const call = new ConnectCall(exchange, decoded, runtime.clock)
-    setAccessOfCall(call.metadata, access)
-    const response = served.definition.responseSerialize(await resultOf(served, call))
+    const context = connectContext(exchange, this.#broker, access)
+    const response = await this.#call(context, path, bytes)
     if (isJson) replyJson(exchange, 200, messages.decodeResponse(response))
     else reply(exchange, 200, 'application/proto', response)
   }
 
   /** Throws `UNSUPPORTED` unless the path is a unary client method. */
-  #find(path: string): { readonly served: ServedMethod; readonly messages: CallMessages } {
+  #messagesOf(path: string): CallMessages {
     const isKnown = path.startsWith(PREFIX) && isForClients(path.slice(PREFIX.length))
-    const served = this.#methods.get(path)
     const messages = messagesOf(this.#descriptors, path)
-    if (isKnown && served !== undefined && messages !== undefined) return { served, messages }
+    if (isKnown && messages !== undefined) return messages
     throw new TidemarkError('UNSUPPORTED', isKnown ? `${path} is a streaming method, which requires gRPC` : `unknown method ${path}`)
   }
-}
 
-/** Adapts an HTTP request to the gRPC call interface that the handlers use. */
-class ConnectCall extends EventEmitter {
-  readonly metadata: grpc.Metadata = new (grpcJs().Metadata)()
-  readonly request: unknown
-  readonly #exchange: Exchange
-  readonly #deadline: number
-
-  constructor(exchange: Exchange, request: unknown, clock: Clock) {
-    super()
-    this.request = request
-    this.#exchange = exchange
-    const { headers } = exchange.request
-    const timeoutMs = Number(headers['connect-timeout-ms'])
-    this.#deadline = timeoutMs > 0 ? clock.now() + timeoutMs : Number.POSITIVE_INFINITY
-    this.metadata.set(ARRIVED_AT_HEADER, String(exchange.listenerIndex))
-    if (headers['user-agent'] !== undefined) this.metadata.set('user-agent', headers['user-agent'])
-    exchange.response.once('close', () => {
-      if (this.cancelled) this.emit('cancelled')
-    })
-  }
-
-  get cancelled(): boolean {
-    const { response } = this.#exchange
-    return response.closed && !response.writableFinished
-  }
-
-  getPeer(): string {
-    return this.#exchange.peer
-  }
-
-  getHost(): string {
-    return this.#exchange.request.headers.host ?? ''
-  }
-
-  getDeadline(): number {
-    return this.#deadline
+  /** Takes and returns protobuf messages. */
+  async #call(context: RequestContext, path: string, request: Buffer): Promise<Buffer> {
+    const [, serviceName = '', methodName = ''] = path.split('/')
+    const service = this.#services.get(serviceName) ?? new Lazy(() => loadService(this.#broker, serviceName))
+    this.#services.set(serviceName, service)
+    const { definition, implementation } = await service.load()
+    const codec = definition[methodOf(methodName)]
+    const method = this.#overrides[path.slice(PREFIX.length)] ?? implementation[methodOf(methodName)]
+    invariant(codec !== undefined && isUnaryMethod(method), `${path} is created with handlersFor`)
+    return codec.responseSerialize(await method.invoke(context, decodeRequest(codec, request)))
   }
 }
 
-function resultOf({ handler }: ServedMethod, call: ConnectCall): Promise<unknown> {
-  return new Promise((resolve, reject) => {
-    handler(call as unknown as grpc.ServerUnaryCall<unknown, unknown>, (error, response) => {
-      if (error === null || error === undefined) resolve(response)
-      else reject(errorOf(error))
-    })
-  })
+function isUnaryMethod(method: unknown): method is UnaryMethod<unknown, unknown> {
+  return typeof method === 'function' && 'invoke' in method
 }
 
-function errorOf({ metadata, details }: Partial<grpc.StatusObject>): TidemarkError {
-  const [detail] = metadata?.get(ERROR_TRAILER) ?? []
-  return (Buffer.isBuffer(detail) ? decodeErrorDetail(detail) : undefined) ?? new TidemarkError('INTERNAL', details)
+/** As in gRPC, the request can have a deadline, and the client id is the user agent without the name of the gRPC library. */
+function connectContext(exchange: Exchange, broker: Broker, access: Access): RequestContext {
+  const { headers } = exchange.request
+  const timeoutMs = Number(headers['connect-timeout-ms'])
+  const deadlineMs = timeoutMs > 0 ? broker.runtime.clock.now() + timeoutMs : Number.POSITIVE_INFINITY
+  return Object.assign(contextOf(exchange, broker, access), { deadlineMs, clientId: clientIdOf(headers['user-agent']) })
 }
 
 /** Sends an error in the Connect format: a Connect code, with the tidemark error in `details`. */

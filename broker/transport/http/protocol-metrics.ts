@@ -35,7 +35,8 @@ function gauge(name: string, help: string, value: string): string[] {
 export function renderProtocolMetrics({ status, counters, partitions }: Broker): string {
   const connections = 'tidemark_node_protocol_connections'
   const lines = [`# HELP ${connections} Open connections by protocol`, `# TYPE ${connections} gauge`]
-  for (const [protocol, count] of Object.entries(status.portStats().protocols)) lines.push(`${connections}{protocol="${protocol}"} ${count}`)
+  for (const [protocol, count] of Object.entries(status.portStats().protocols))
+    lines.push(`${connections}{protocol="${protocol}"} ${count}`)
   const certificateStatus = status.certificate()
   if (certificateStatus !== undefined) {
     lines.push(

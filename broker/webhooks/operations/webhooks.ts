@@ -1,5 +1,5 @@
 /** Webhook administration: create, update, list, pause, resume, test and delete. `../delivery.ts` sends the records. */
-import type { StoredSubscription } from '../../../controller/metadata/push.ts'
+import type { StoredSubscription } from '../../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'

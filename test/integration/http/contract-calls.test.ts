@@ -61,7 +61,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       [{ topics: [{ name: 'a', partitions: 'many' }] }, 'CreateTopic.partitions: expected number (uint32), got "many"'],
       [{ topic: [] }, 'key "topic" is unknown'],
       ['{"topics": [', 'invalid JSON'],
-      ['[]', 'the JSON is no CreateTopicsRequest'],
+      ['[]', 'the JSON is not a valid CreateTopicsRequest'],
       [new Uint8Array([0x22, 0xff, 0x22]), 'not valid UTF-8'],
       [`[${'0,'.repeat(600_000)}0]`, 'more than 500000 values'],
     ]

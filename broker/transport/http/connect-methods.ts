@@ -1,0 +1,62 @@
+/** The gRPC methods that have a different handler over HTTP. */
+import { TidemarkError } from '../../../protocol/errors.ts'
+import type { WorkRequest } from '../../../protocol/gen/tidemark/v1/queues.ts'
+import type { Broker } from '../../broker.ts'
+import { listOffsetsAtLeaders, type PeekRequest, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { JobResponse } from '../../queues/job-request.ts'
+import { handlersFor, same } from '../grpc/calls.ts'
+import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-codec.ts'
+import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/queue-codec.ts'
+import type {
+  FetchRequestMessage,
+  FetchResponseMessage,
+  ProduceRequestMessage,
+  ProduceResponseMessage,
+} from '../../../protocol/log-codec.ts'
+import { ResponseShare } from '../../limits/response-memory.ts'
+import { handleFetch } from '../grpc/fetch-calls.ts'
+import { handleProduce } from '../grpc/produce-calls.ts'
+
+/** Keyed by the method path without `/tidemark.v1.`. */
+export function httpMethods(broker: Broker): Readonly<Record<string, unknown>> {
+  const handle = handlersFor(broker)
+  return {
+    // The gRPC handlers of these two use callbacks, because they are shared with the streams.
+    'Log/Produce': handle(same<ProduceRequestMessage>, produceOnce, same),
+    'Log/Fetch': handle(same<FetchRequestMessage>, fetchOnce, same),
+    // Over gRPC, a non-leader responds with a leader hint. An HTTP client may be unable to reach the leader, so the node routes these itself.
+    'Log/ListOffsets': handle(decodeListOffsetsRequest, listOffsetsAtLeaders, encodeListOffsetsResults),
+    'Queues/PeekJobs': handle(same<PeekRequest>, (...call) => peekJobsAtLeader(...call).catch(TidemarkError.from), encodePeekedJobs),
+    'Queues/Work': handle(
+      same<WorkRequest>,
+      (context, _, message) => runWork(context, broker, message).catch(TidemarkError.from),
+      (result, { correlationId }) => encodeWorkResponse(correlationId, result),
+    ),
+  }
+}
+
+function produceOnce(context: RequestContext, broker: Broker, message: ProduceRequestMessage): Promise<ProduceResponseMessage> {
+  return new Promise((resolve, reject) => handleProduce(context, broker, message, resolve, reject))
+}
+
+function fetchOnce(context: RequestContext, broker: Broker, message: FetchRequestMessage): Promise<FetchResponseMessage> {
+  return new Promise((resolve, reject) => {
+    const memory = new ResponseShare(broker.responseMemory, broker.config.limits.fetchBytesMax)
+    const cancel = (): void => pending?.cancel()
+    context.signal.addEventListener('abort', cancel, { once: true })
+    const pending = handleFetch(context, broker, memory, message, {
+      respond: (response, bytes) => {
+        context.signal.removeEventListener('abort', cancel)
+        resolve(response)
+        memory.release(bytes)
+      },
+      fail: reject,
+    })
+  })
+}
+
+/** Async, so that a decoding error also becomes a rejection. As over gRPC, the error is returned in the response. */
+async function runWork(context: RequestContext, broker: Broker, message: WorkRequest): Promise<JobResponse> {
+  return workAtLeader(context, broker, decodeWorkRequest(message))
+}
