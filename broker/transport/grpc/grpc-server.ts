@@ -61,7 +61,11 @@ async function shutdown(server: grpc.Server, injectors: readonly grpc.Connection
   for (const injector of injectors) injector.destroy()
 }
 
-/* The default HTTP/2 flow control window of 64 KiB per stream and per connection halves the throughput of large batches. grpc-js has an option for clients (`grpc-node.flow_control_window`) but none for servers, so the next two functions use its internals. If a new version changes them, the windows stay at their defaults and test/integration/flow-control.test.ts fails. */
+/*
+ * The default HTTP/2 flow control window of 64 KiB per stream and per connection halves the throughput of large batches. grpc-js has
+ * an option for clients (`grpc-node.flow_control_window`) but none for servers, so the next two functions use its internals. If a new
+ * version changes them, the windows stay at their defaults and test/integration/flow-control.test.ts fails.
+ */
 
 function widenStreamWindow(server: grpc.Server, windowBytes: number): void {
   const options = http2OptionsOf<http2.ServerOptions>(server)

@@ -1,8 +1,8 @@
 /**
  * The features that ApiVersions reports and `kafka-features.sh describe` prints.
  *
- * `transaction.version` is absent because clients choose their transaction protocol by it. `metadata.version` and `kraft.version` are absent
- * because they name formats of Kafka's own metadata log.
+ * `transaction.version` is absent because clients choose their transaction protocol by it. `metadata.version` and `kraft.version` are
+ * absent because they name formats of Kafka's own metadata log.
  */
 import { BASE_FEATURE_LEVEL, FEATURE_LEVEL } from '../../../controller/metadata/feature-levels.ts'
 import type { MetadataImage } from '../../../controller/metadata/image.ts'

@@ -232,7 +232,7 @@ function hasInvalidRecord({ error }: ProduceResult): boolean {
   return error?.code === 'INVALID_RECORD'
 }
 
-/** A compressed batch can hold millions of invalid records. The client fails the records that are not listed with the error of the batch. */
+/** A compressed batch can hold millions of invalid records. The client fails unlisted records with the batch's error. */
 const RECORD_ERRORS_MAX = 10_000
 
 /**
