@@ -1,39 +1,39 @@
 /**
- * Writes `dist/`, what the npm package carries: type declarations of every room, the library as ES modules, and the `tidemark` command as a
- * program of its own, each in a few large files. Finding and reading them one by one is a third of what a start takes.
+ * Builds `dist/`, the contents of the npm package: type declarations, the library as ES modules, and the `tidemark` CLI as a separate
+ * bundle. Each consists of a few large files, because resolving and reading individual modules takes a third of the start-up time.
  *
- * The program is CommonJS, because only of that can the compiled functions be kept from one start to the next (`cli/kept-code.ts`).
+ * The CLI is CommonJS, because only then can its compiled functions be cached between starts (`cli/kept-code.ts`).
  */
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { type OutputOptions, rolldown } from 'rolldown'
 import { root, runTool } from './tools.ts'
 
-/** Written by hand in JavaScript, because an older Node must be able to read it to say that it is too old. */
+/** Plain JavaScript, so that an unsupported Node.js version can parse it and report that it is too old. */
 const COMMAND = 'cli/tidemark.mjs'
 
-/** What an application imports. */
+/** The library's entry points. */
 const LIBRARY = ['client/index', 'testing/index']
 
-/** What the command loads: first the one that loads the others. */
+/** The CLI's entry points. The first one loads the rest. */
 const PROGRAM = ['cli/kept-code', 'cli/main']
 
-/** What every command loads, and the little that `serve` adds to it. */
+/** The modules that every command loads, and the few that `serve` adds. */
 const COMMANDS = ['cli/main', 'cli/node/serve', 'cli/node/run-node']
 
-/** What a node loads until it serves. */
+/** The modules that a node loads during start-up. */
 const START = ['broker/node/server', 'broker/config/config', 'broker/node/logging', 'runtime/node', 'controller/level-raft-store']
 
 /**
- * These become part of the program, because every start would wait for their files: the package that reads the command line, and the little that
- * messages need of another one. By what is imported, the package.
+ * Dependencies that are bundled into the CLI because every start needs them: the argument parser and the protobuf wire codec. Maps each
+ * import specifier to its package.
  */
 const JOINED = { commander: 'commander', '@bufbuild/protobuf/wire': '@bufbuild/protobuf' }
 
-/** These files run before everything else of the library. In a bundle they would run after the packages that the other files import. */
+/** These files must run before the rest of the library. They are not bundled, because they would then run after the bundle's imports. */
 const FIRST = /(client\/grpc-js|runtime\/node-prerequisites)\.js$/
 
-/** Files of the program whose compiled functions are kept: what a start loads. */
+/** The CLI chunks that are loaded at start-up, whose compiled functions are cached. */
 const KEPT = /^(shared|command|node)-.{8}\.cjs$/
 
 const output = join(root, 'dist')
@@ -52,7 +52,7 @@ async function bundle(): Promise<void> {
     chunkFileNames: 'library/[name]-[hash].js',
     banner: ({ name }) => (/^(client|testing)\/index$/.test(name) ? "import '../client/grpc-js.js'" : ''),
   })
-  // What is found by its place beside other files (`import.meta.url`) all belongs to `cli/`: so does every piece.
+  // All chunks go into `cli/`, because the modules that locate files relative to `import.meta.url` are all from there.
   await write(
     PROGRAM,
     {
@@ -74,7 +74,7 @@ async function bundle(): Promise<void> {
   rmSync(pieces, { recursive: true })
 }
 
-/** What its authors want to be said wherever their code is: in a file of its own, or at the heads of all files. */
+/** The license text of a bundled package, from its LICENSE file or else from the headers of its source files. */
 function licenseOf(name: string): string {
   const directory = join(root, 'node_modules', name)
   const { version, license } = JSON.parse(readFileSync(join(directory, 'package.json'), 'utf8')) as Readonly<Record<string, string>>
@@ -89,7 +89,7 @@ function noticesIn(path: string): string[] {
   return blocks.filter((block) => block.includes('Copyright')).map((block) => block.replaceAll(/^\/\/ ?/gm, ''))
 }
 
-/** The declarations that an application can come to. Those of the server and of the command are nobody's. */
+/** The declaration files that are reachable from the entry points. Those of the server and the CLI are not published. */
 function typesOf(names: readonly string[]): ReadonlySet<string> {
   const files = new Set(names.map((name) => join(output, `${name}.d.ts`)))
   for (const file of files)
@@ -98,14 +98,14 @@ function typesOf(names: readonly string[]): ReadonlySet<string> {
   return files
 }
 
-/** Packages stay packages, save those of `joined`: so what they mend reaches a node without a release of ours. */
+/** Dependencies other than `joined` stay external, so that users get their fixes without a tidemark release. */
 async function write(names: readonly string[], options: OutputOptions, joined: readonly string[] = []): Promise<void> {
   const imports = new Map<string, readonly string[]>()
   const bundled = await rolldown({
     input: Object.fromEntries(names.map((name) => [name, join(output, `${name}.js`)])),
     external: (id) => /^[^./]/.test(id) && !joined.includes(id),
     platform: 'node',
-    // In the package what is imported late may be in a file that is there already.
+    // After bundling, a dynamically imported module may be in a chunk that is already loaded.
     checks: { ineffectiveDynamicImport: false },
     plugins: [{ name: 'imports', moduleParsed: ({ id, importedIds }) => void imports.set(id, importedIds), renderChunk: takeBuiltins }],
   })
@@ -113,8 +113,8 @@ async function write(names: readonly string[], options: OutputOptions, joined: r
 }
 
 /**
- * Takes the modules of Node without `import`, which reads every property of a module. Some of them load what nobody here needs, such as
- * workers, which is a twentieth of a start.
+ * Replaces imports of Node.js built-in modules with `process.getBuiltinModule`. An `import` reads every property of the module, and some
+ * getters load unneeded code such as worker threads, which costs 5% of the start-up time.
  */
 function takeBuiltins(code: string): string {
   return code.replaceAll(
@@ -127,7 +127,8 @@ function takeBuiltins(code: string): string {
 }
 
 /**
- * Makes of a CommonJS file one that runs its code with `runKept`. V8 holds a text in twice the memory when one character of it is not ASCII.
+ * Replaces a CommonJS chunk with a stub that runs its code through `runKept`. Non-ASCII characters are escaped, because a single one makes
+ * V8 store the whole source with two bytes per character.
  */
 function makeKept(directory: string, name: string): void {
   const code = readFileSync(join(directory, name), 'utf8').replaceAll(
@@ -139,7 +140,10 @@ function makeKept(directory: string, name: string): void {
   writeFileSync(join(directory, name), `require("./kept-code.cjs").runKept("${source}", module, require);\n`)
 }
 
-/** Files that are loaded together become one file. What clients, commands and nodes share is apart, so that none loads what is of another. */
+/**
+ * Groups modules that are loaded together into one chunk. Shared modules get their own chunk, so that the client, the commands and the node
+ * do not load each other's code.
+ */
 function groupsOf(imports: ReadonlyMap<string, readonly string[]>) {
   const client = loadedBy(['client/index'], imports)
   const commands = loadedBy(COMMANDS, imports)
@@ -152,7 +156,7 @@ function groupsOf(imports: ReadonlyMap<string, readonly string[]>) {
   ]
 }
 
-/** Returns the files and all that they import, directly or not, once `imports` is complete. */
+/** Returns a function that lists the modules and their transitive imports. Call it only after `imports` is complete. */
 function loadedBy(names: readonly string[], imports: ReadonlyMap<string, readonly string[]>): () => ReadonlySet<string> {
   let all: Set<string> | undefined
   return () => {

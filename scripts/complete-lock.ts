@@ -1,9 +1,10 @@
 /**
- * Adds to package-lock.json the packages for other platforms that npm left out. `--check` fails instead when some are missing.
+ * Adds the platform-specific packages that npm omitted to package-lock.json. Run it after `npm install <package>`. With `--check`, fails if
+ * any are missing.
  *
- * npm lists an optional package only if the registry it was run against offers it, but `npm ci` refuses a lock file that lacks
- * one, and on the platform in question the tool would not run. Their versions are exact in the package that asks for them;
- * system and processor follow from their names. They carry no checksum, which npm accepts. Run it after `npm install <package>`.
+ * npm locks an optional package only if the registry in use offers it. But `npm ci` rejects a lock file that lacks one, and the tool would
+ * not run on that platform. The version comes from the dependent package, which pins it, and the OS and CPU come from the name. The added
+ * entries have no integrity hash, which npm accepts.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'

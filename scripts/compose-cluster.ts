@@ -1,10 +1,10 @@
 /**
- * Starts what docker-compose.yml describes as processes on this machine, for where there is no Docker: the same command, the same
- * environment, names of hosts mapped to loopback addresses.
+ * Runs the services of docker-compose.yml as local processes, for machines without Docker. They use the same command and environment, with
+ * host names mapped to loopback addresses.
  *
  *   node scripts/run.mjs scripts/compose-cluster.ts [--data-dir ./compose-data] [--secure]
  *
- * Prints the addresses once every health check passes, and stops all of it on Ctrl-C.
+ * Prints the addresses once all health checks pass. Ctrl-C stops the nodes.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,10 +14,10 @@ import { parseArgs } from 'node:util'
 import { type ComposeFile, processEnvironment, readComposeFile, SECURE_FILES } from './compose-file.ts'
 import { freePort, NodeProcess } from '../test/support/node-process.ts'
 
-/** From a published port to that for the other nodes, which has no name of its own here. */
+/** Offset from a node's published port to its inter-node port. Ports must differ because all nodes share one host. */
 const INSIDE_PORTS = 10_000
 
-/** As long as Compose waits, and more. */
+/** Longer than Compose waits. */
 const HEALTHY_WITHIN_MS = 120_000
 
 export class ComposeCluster {
@@ -30,8 +30,8 @@ export class ComposeCluster {
   }
 
   /**
-   * Resolves when every node is ready. `isolated`: the nodes get free ports instead of the published ones, so that several such clusters
-   * may run. `certsIn`: the nodes are those of docker-compose.secure.yml, and the directory `certs` is in this one.
+   * Resolves when every node is ready. With `isolated`, the nodes use free ports instead of the published ones, so that several clusters
+   * can run at once. `certsIn` enables docker-compose.secure.yml, and is the parent of the `certs` directory.
    */
   static async start(dataDir: string, options: { readonly isolated: boolean; readonly certsIn?: string }): Promise<ComposeCluster> {
     const file = options.certsIn === undefined ? readComposeFile() : readComposeFile(...SECURE_FILES)
@@ -104,7 +104,7 @@ async function main(): Promise<void> {
   })
   const startedMs = performance.now()
   const starting = ComposeCluster.start(resolve(values['data-dir']), { isolated: false, ...(values.secure && { certsIn: '.' }) })
-  // Also while it starts: its nodes would go on without it.
+  // Also handles a signal during start-up, which would otherwise leave the nodes running.
   const stop = (): void => {
     starting
       .then((cluster) => cluster.stop())

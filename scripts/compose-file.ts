@@ -7,13 +7,13 @@ import { root } from './tools.ts'
 export interface ComposeService {
   readonly name: string
   readonly environment: Readonly<Record<string, string>>
-  /** For other containers. */
+  /** The port that other containers connect to. */
   readonly insidePort: number
-  /** The published port on the host, and the port of the container that it leads to. */
+  /** The published port on the host, and the container port that it maps to. */
   readonly port: { readonly host: number; readonly container: number }
-  /** Where the volume is in the container. */
+  /** Mount point of the data volume in the container. */
   readonly volumePath: string
-  /** Files and directories of the host, by where they are in the container. */
+  /** Bind mounts, from container path to host path. */
   readonly mounts: ReadonlyMap<string, string>
   /** The command of the health check. */
   readonly healthcheck: readonly string[]
@@ -30,7 +30,7 @@ const isDuration: Check = (value) => typeof value === 'string' && /^(\d+(h|m|s|m
 const isTexts: Check = (value) => Array.isArray(value) && value.every(isText)
 const isMap: Check = (value) => typeof value === 'object' && value !== null && !Array.isArray(value)
 
-/** The parts of the compose specification that the file uses; anything else in it is a mistake, or has to be added here. */
+/** The subset of the Compose specification that the file uses. Any other key is an error until it is added here. */
 const SERVICE_KEYS: Readonly<Record<string, Check>> = {
   build: isText,
   image: isText,
@@ -54,10 +54,10 @@ const HEALTHCHECK_KEYS: Readonly<Record<string, Check>> = {
   start_period: isDuration,
 }
 
-/** What `docker compose -f docker-compose.yml -f docker-compose.secure.yml` runs. */
+/** The files of `docker compose -f docker-compose.yml -f docker-compose.secure.yml`. */
 export const SECURE_FILES: readonly string[] = ['docker-compose.yml', 'docker-compose.secure.yml'].map((name) => join(root, name))
 
-/** Of several files the later ones change the first. Throws an `Error` that says what is wrong. */
+/** Later files override earlier ones. Throws if the result is invalid. */
 export function readComposeFile(...paths: readonly string[]): ComposeFile {
   const [first, ...changes] = paths.length === 0 ? [join(root, 'docker-compose.yml')] : paths
   const read = (path = ''): Tree => parse(readFileSync(path, 'utf8'), { merge: true }) as Tree
@@ -78,7 +78,7 @@ export function readComposeFile(...paths: readonly string[]): ComposeFile {
 
 type Tree = Record<string, unknown>
 
-/** As Compose does it: maps grow together, lists are joined, and a command takes the place of the one before. */
+/** Merges as Compose does: maps recursively, lists by concatenation, and a health check command by replacement. */
 function changed(before: Tree, change: Tree): Tree {
   const entries = Object.entries(change).map(([key, value]): [string, unknown] => {
     const old = before[key]
@@ -135,7 +135,7 @@ export function processEnvironment(
   service: ComposeService,
   ports: PortMap,
   dataDir: string,
-  /** Where the mounted directories of the host are. */
+  /** The directory against which the host paths of bind mounts are resolved. */
   mountsDir: string = root,
 ): Record<string, string> {
   const map = (text: string): string => {

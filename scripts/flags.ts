@@ -1,6 +1,6 @@
 /**
- * Parses the flags of a script. A mistake ends the script with one sentence and the exit code 2: a run of `NaN` seeds would prove nothing
- * and still look successful.
+ * Parses the flags of a script. An invalid flag prints one line and exits with status 2, because a run of `NaN` seeds, for example, would
+ * test nothing and still succeed.
  */
 import { type ParseArgsConfig, parseArgs } from 'node:util'
 
@@ -17,7 +17,7 @@ export function countOf(flag: string, text: string, least = 0): number {
   return Number.isSafeInteger(count) && count >= least ? count : refuse(`--${flag} is a whole number, ${least} or more, not ${text}`)
 }
 
-/** Returns `words` if all of them are known. There may be none. */
+/** Returns `words`, which may be empty. Exits if one of them is not in `known`. */
 export function knownOf(what: string, words: readonly string[], known: readonly string[]): readonly string[] {
   const unknown = words.filter((word) => !known.includes(word))
   return unknown.length === 0 ? words : refuse(`no ${what} ${unknown.join(', ')}; there is ${known.join(', ')}`)

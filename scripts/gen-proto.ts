@@ -1,4 +1,4 @@
-/** Writes protocol/gen/ from protocol/proto/. `--check` fails instead when the two differ. */
+/** Generates protocol/gen/ from protocol/proto/. With `--check`, fails if the generated code is out of date. */
 import { execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -45,7 +45,7 @@ function buf(...args: readonly string[]): void {
   execFileSync(join(root, 'node_modules/.bin/buf'), args, { cwd: root, stdio: 'inherit' })
 }
 
-/** Writes what server reflection answers. It is a module with text, so that it is loaded like any other code, wherever the package is. */
+/** Writes the descriptors for server reflection. They are embedded in a module, so that no data file has to be located at run time. */
 function writeDescriptors(): void {
   const binary = join(fresh, 'descriptors.binpb')
   buf('build', 'protocol/proto', '--as-file-descriptor-set', '--exclude-source-info', '-o', binary)
@@ -57,7 +57,7 @@ function writeDescriptors(): void {
   )
 }
 
-/** What the contract says about its parts, for `/openapi.json`. Descriptors at run time have no comments. */
+/** Extracts the comments of the .proto files for `/openapi.json`, because run-time descriptors have none. */
 function writeComments(): void {
   const binary = join(fresh, 'comments.binpb')
   buf('build', 'protocol/proto', '--as-file-descriptor-set', '--path', 'protocol/proto/tidemark', '-o', binary)
@@ -69,7 +69,10 @@ function writeComments(): void {
   )
 }
 
-/** A place is a path of field numbers and indexes in the descriptor of the file: 4 are messages, 6 services, and in both 2 what they have. */
+/**
+ * A location's path alternates descriptor field numbers and indexes. Field 4 is messages and 6 is services; within those, 2 is fields or
+ * methods.
+ */
 function commentsOf({ package: prefix, messageType, service, sourceCodeInfo }: FileDescriptorProto): [name: string, comment: string][] {
   return (sourceCodeInfo?.location ?? []).flatMap(({ path, leadingComments }): [string, string][] => {
     const [kind, at = -1, partKind, part = -1] = path
@@ -99,7 +102,7 @@ function compare(): void {
   const present = generatedFiles(committed)
   const stale = [...new Set([...wanted.keys(), ...present.keys()])].filter((name) => wanted.get(name) !== present.get(name))
   if (stale.length === 0) return
-  console.error(`protocol/gen is not what protocol/proto says: ${stale.join(', ')}. Run \`npm run gen\` and commit the result.`)
+  console.error(`protocol/gen is out of date: ${stale.join(', ')}. Run \`npm run gen\` and commit the result.`)
   process.exitCode = 1
 }
 

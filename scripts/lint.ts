@@ -1,13 +1,13 @@
 /**
- * Everything about the text of the project that a tool can judge without running it. `--fix` formats first.
- * What the tools cannot express, such as the full table of imports, is a test: test/architecture/repository.test.ts.
+ * Runs the static checks: formatting, lint rules, and whether generated files are up to date. `--fix` formats first. Rules that these tools
+ * cannot express, such as the import rules, are in test/architecture/repository.test.ts.
  */
 import { runTool } from './tools.ts'
 
 const CHECKS: readonly { readonly what: string; readonly run: () => boolean; readonly advice: string }[] = [
   { what: 'format', run: () => runTool('biome', 'format', '.'), advice: 'npm run lint -- --fix' },
-  { what: 'rules', run: () => runTool('oxlint', '--type-aware', '--deny-warnings', '.'), advice: 'mend what is listed above' },
-  { what: 'contract', run: () => runTool('buf', 'lint', 'protocol/proto'), advice: 'mend the .proto files listed above' },
+  { what: 'rules', run: () => runTool('oxlint', '--type-aware', '--deny-warnings', '.'), advice: 'fix the problems listed above' },
+  { what: 'contract', run: () => runTool('buf', 'lint', 'protocol/proto'), advice: 'fix the .proto files listed above' },
   { what: 'generated code', run: () => runTool('scripts/gen-proto.ts', '--check'), advice: 'npm run gen' },
   { what: 'generated pages', run: () => runTool('scripts/gen-docs.ts', '--check'), advice: 'node scripts/run.mjs scripts/gen-docs.ts' },
   {

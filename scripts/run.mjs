@@ -1,10 +1,11 @@
 /**
- * Runs a file of this project, or a tool it depends on, under the Node it needs, installing what is missing:
+ * Runs a project file or a dependency's tool with the required Node.js version, and installs what is missing:
+ *
  *     node scripts/run.mjs <file.ts|file.mjs|tool> [arguments]
  *
- * Works from Node 18 on, has no dependencies, and is the first thing a fresh clone runs. It (1) compares the lists of packages
- * with the stamp of the last installation and runs `npm ci` where they differ, one process at a time; (2) finds a Node that runs
- * TypeScript; (3) starts it, passes signals on and ends as it ends. What fails ends in one sentence: what, why, what to do.
+ * This is the first thing that a fresh clone runs, so it works on Node.js 18 and has no dependencies. It runs `npm ci`, under a lock, if
+ * package.json or package-lock.json changed since the last installation. It then finds a Node.js that runs TypeScript, starts it, forwards
+ * signals and exits with its status. A failure is reported in one line that gives the cause and the fix.
  */
 import { spawn, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -21,14 +22,14 @@ const lockFile = join(root, '.install-lock')
 const installing = 'TIDEMARK_INSTALLING'
 const lockWaitMs = 15 * 60_000
 const stuckMs = 20_000
-const runningScripts = 'all packages are there, some prepare themselves'
+const runningScripts = 'all packages unpacked, running install scripts'
 const isWindows = process.platform === 'win32'
 const nodeInPackage = join('bin', isWindows ? 'node.exe' : 'node')
 
 class Failure extends Error {}
 
 try {
-  // The `npm ci` below runs the script `prepare` of the project: it would wait for the installation that it is part of.
+  // The `npm ci` below runs the project's `prepare` script, which would deadlock waiting for the installation that started it.
   if (process.env[installing] !== undefined) process.exit()
   const [target = '', ...rest] = process.argv.slice(2)
   const lists = ['package.json', 'package-lock.json'].map((name) => readFileSync(join(root, name)))
@@ -46,17 +47,19 @@ function readJson(...path) {
   return existsSync(file) ? JSON.parse(readFileSync(file, 'utf8')) : undefined
 }
 
-/** The Node of the last installation, if that installation is still what the lists of packages ask for. */
+/** The Node.js executable of the last installation, or undefined if that installation is out of date. */
 function readyNode(fingerprint) {
   try {
     const stamp = readJson(stampFile)
     return stamp?.fingerprint === fingerprint && statSync(stamp.node).mtimeMs === stamp.nodeMtimeMs ? stamp.node : undefined
   } catch {
-    return undefined // a stamp that cannot be read, or a Node that is gone: install again
+    return undefined // the stamp is unreadable or the executable is missing, so reinstall
   }
 }
 
-/** Installs and returns the Node to use. Of several that start at once one installs and the others wait for it. */
+/**
+ * Installs the dependencies and returns the Node.js executable to use. Of several concurrent processes, one installs and the others wait.
+ */
 async function install(fingerprint) {
   await takeLock()
   try {
@@ -72,7 +75,7 @@ async function install(fingerprint) {
   }
 }
 
-/** True when node_modules already holds what the lock file lists, as after an `npm install` by hand. */
+/** True if node_modules already matches the lock file, as after a manual `npm install`. */
 function isInStep() {
   const listed = readJson(root, 'package.json')
   const wanted = readJson(root, 'package-lock.json')?.packages
@@ -84,7 +87,7 @@ function isInStep() {
   return ['dependencies', 'devDependencies', 'optionalDependencies'].every(isSame) && Object.keys(wanted).every(isRight)
 }
 
-/** The lock is a file outside node_modules, which `npm ci` empties. It holds a process id, so that one left by a dead process does not count. */
+/** The lock file is outside node_modules, which `npm ci` empties. It contains the holder's pid, so that a stale lock can be detected. */
 async function takeLock() {
   for (const deadlineMs = Date.now() + lockWaitMs; ; await new Promise((resolve) => setTimeout(resolve, 200))) {
     try {
@@ -94,21 +97,21 @@ async function takeLock() {
     }
     if (!isHeld()) rmSync(lockFile, { force: true })
     if (Date.now() > deadlineMs)
-      throw new Failure(`another process holds ${lockFile} for too long; end it, or remove the file if there is none`)
+      throw new Failure(`timed out waiting for the process that holds ${lockFile}; stop it, or remove the file if no such process exists`)
   }
 }
 
 function isHeld() {
   try {
     const holder = readFileSync(lockFile, 'utf8')
-    if (holder === '') return Date.now() - statSync(lockFile).mtimeMs < 10_000 // made a moment ago, the id comes next
+    if (holder === '') return Date.now() - statSync(lockFile).mtimeMs < 10_000 // just created; the pid is not written yet
     return Number(holder) !== process.pid && process.kill(Number(holder), 0)
   } catch (error) {
-    return error.code !== 'ESRCH' // released this moment, or it runs as another user
+    return error.code !== 'ESRCH' // just released, or the holder runs as another user
   }
 }
 
-/** Runs npm, says how far it is, and shows its own words only when it fails. */
+/** Runs npm and reports its progress. npm's own output is shown only on failure. */
 async function npm(args, doing, failure, unpacked) {
   const { npm_execpath: script = '', npm_node_execpath: node = process.execPath } = process.env
   const [command, ...first] = /npm-cli\.[cm]?js$/.test(script) ? [node, script] : ['npm']
@@ -119,15 +122,15 @@ async function npm(args, doing, failure, unpacked) {
     stdio: ['ignore', 'pipe', 'pipe'],
   })
   const words = []
-  let answers = 0
-  const progress = startProgress(doing, () => unpacked() ?? `${answers} answers from the registry`)
-  const hear = (line) => {
-    if (/^npm http fetch \S+ [23]\d\d /.test(line)) return answers++
+  let responses = 0
+  const progress = startProgress(doing, () => unpacked() ?? `${responses} responses from the registry`)
+  const onLine = (line) => {
+    if (/^npm http fetch \S+ [23]\d\d /.test(line)) return responses++
     words.push(line)
     const [, url, reason] = /^npm http fetch \S+ (\S+) attempt \d+ failed with (\S+)/.exec(line) ?? []
     if (url) progress.say(`${new URL(url).host} fails (${reason}); npm tries again`)
   }
-  for (const input of [child.stdout, child.stderr]) createInterface({ input }).on('line', hear)
+  for (const input of [child.stdout, child.stderr]) createInterface({ input }).on('line', onLine)
   const { error, code } = await new Promise((resolve) => {
     child.on('error', (error) => resolve({ error }))
     child.on('close', (code) => resolve({ code }))
@@ -136,10 +139,10 @@ async function npm(args, doing, failure, unpacked) {
   if (error) throw new Failure(`${failure}, because npm does not start (${error.code}); install Node.js with npm, then try again`)
   if (code === 0) return
   process.stderr.write(words.map((line) => `${line}\n`).join(''))
-  throw new Failure(`${failure}, because \`npm ${args[0]}\` failed as it says above; mend that, then try again`)
+  throw new Failure(`${failure}, because \`npm ${args[0]}\` failed as it says above; fix that, then try again`)
 }
 
-/** Tells what goes on and for how long: on a terminal in a line that changes, in a log in a line now and then. */
+/** Reports the current stage and elapsed time: on one updating line on a terminal, and otherwise as periodic log lines. */
 function startProgress(doing, stage) {
   const isTerminal = process.stderr.isTTY === true
   const clear = isTerminal ? '\r\x1b[K' : ''
@@ -147,7 +150,7 @@ function startProgress(doing, stage) {
   const begunMs = Date.now()
   let last
   let changedMs = begunMs
-  const tell = () => {
+  const reportProgress = () => {
     const now = stage()
     if (now !== last) changedMs = Date.now()
     last = now
@@ -158,7 +161,7 @@ function startProgress(doing, stage) {
     else say(text)
   }
   say(`${doing} ...`)
-  const timer = setInterval(tell, isTerminal ? 1000 : 10_000)
+  const timer = setInterval(reportProgress, isTerminal ? 1000 : 10_000)
   const end = () => {
     clearInterval(timer)
     process.stderr.write(clear)
@@ -166,7 +169,7 @@ function startProgress(doing, stage) {
   return { say, end }
 }
 
-/** How many packages are there. npm makes the directories of all of them first, fills them, and then runs their install scripts. */
+/** Reports how many packages are unpacked. npm first creates all package directories, then fills them, then runs the install scripts. */
 function unpackedOf(project) {
   const paths = Object.keys(readJson(project, 'package-lock.json').packages ?? {}).filter((path) => path !== '')
   return () => {
@@ -177,7 +180,10 @@ function unpackedOf(project) {
   }
 }
 
-/** The package `node` where its install script ran; else the Node that runs this; else the binary that package would have fetched. */
+/**
+ * Prefers the executable of the `node` package, if its install script ran, and then the current one. Otherwise installs the platform's
+ * binary package.
+ */
 async function suitableNode() {
   for (const node of [join(modules, 'node', nodeInPackage), process.execPath]) if (isNewEnough(node)) return node
   const version = readJson(root, 'package.json').devDependencies.node
@@ -202,7 +208,7 @@ function isNewEnough(node) {
   return major > 24 || (major === 24 && minor >= 12)
 }
 
-/** A file of the project by its path, or the JavaScript behind a tool of node_modules/.bin. */
+/** Resolves a project file by its path, or a tool in node_modules/.bin to its JavaScript entry point. */
 function entryOf(target) {
   if (/\.[cm]?[jt]s$/.test(target) && existsSync(join(root, target))) return join(root, target)
   const { dependencies, devDependencies } = readJson(root, 'package.json')
@@ -217,19 +223,19 @@ function start(node, args) {
   const env = { ...process.env }
   const pathKey = Object.keys(env).find((key) => key.toLowerCase() === 'path') ?? 'PATH'
   env[pathKey] = [dirname(node), join(modules, '.bin'), env[pathKey]].filter(Boolean).join(delimiter)
-  // Tests start hundreds of processes from the same source: each of them would take its types out and compile it again.
+  // Tests start hundreds of processes from the same source. Without the cache, each would strip types and compile it again.
   env.NODE_COMPILE_CACHE ??= join(modules, '.cache', 'compiled')
   const child = spawn(node, args, { stdio: 'inherit', env })
-  let isTold = false
+  let isSignalled = false
   const pass = (signal) => {
-    isTold = true
-    // A terminal sends its interrupt to every process in the foreground: passed on, it would arrive twice.
+    isSignalled = true
+    // A terminal sends SIGINT to the whole foreground process group, so forwarding it would deliver it twice.
     if (signal !== 'SIGINT' || !process.stdin.isTTY) child.kill(signal)
   }
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, pass)
-  // npm puts a shell between itself and us, which dies of a signal without passing it on.
+  // npm starts this script through a shell, which exits on a signal without forwarding it.
   const parent = process.ppid
-  if (env.npm_lifecycle_event) setInterval(() => process.ppid === parent || isTold || pass('SIGTERM'), 500)
+  if (env.npm_lifecycle_event) setInterval(() => process.ppid === parent || isSignalled || pass('SIGTERM'), 500)
   child.on('error', (error) =>
     process.stderr.write(`tidemark: cannot start ${node} (${error.code}); remove node_modules, then try again\n`),
   )

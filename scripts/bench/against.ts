@@ -1,11 +1,10 @@
 /**
- * This checkout beside another one, such as that of an earlier commit, in turns: has a change made something slower?
+ * Detects performance regressions by benchmarking this checkout and another one, such as an earlier commit, in alternation.
  *
  *   git worktree add ../before 7fc2bec && (cd ../before && npm run typecheck)
  *   node scripts/run.mjs scripts/bench/against.ts ../before [--rounds 5]
  *
- * Each round is a new node and a new client of either checkout, and the best round counts: what other work on the machine costs is no
- * difference between the two.
+ * Each round starts a new node and client from each checkout. The best round is reported, which filters out other load on the machine.
  */
 import { execFileSync } from 'node:child_process'
 import { join, resolve } from 'node:path'
@@ -31,7 +30,7 @@ function compare(before: string, rounds: number): void {
   const checkouts = [before, process.cwd()] as const
   const figures: [Figures[], Figures[]] = [[], []]
   for (let round = 0; round < rounds; round++) {
-    // Whoever comes first in one round comes last in the next.
+    // Alternate the order between rounds.
     for (const at of round % 2 === 0 ? ([0, 1] as const) : ([1, 0] as const)) figures[at].push(measureApart(checkouts[at]))
     process.stderr.write(`round ${round + 1} of ${rounds}\n`)
   }
@@ -44,7 +43,7 @@ function compare(before: string, rounds: number): void {
   console.log(markdown(['best round', 'there', 'here', 'change'], rows))
 }
 
-/** In a process of its own: both checkouts begin cold, and with their own modules. */
+/** Measures in a child process, so that both checkouts start cold and load their own modules. */
 function measureApart(checkout: string): Figures {
   const node = join(checkout, 'node_modules/node/bin/node')
   return JSON.parse(
@@ -56,7 +55,7 @@ function measureApart(checkout: string): Figures {
   )
 }
 
-/** Drives node and client of `checkout` by its own benchmarks' tools, which have been the same since 0.1.0. */
+/** Benchmarks the node and client of `checkout` with that checkout's own harness, whose interface is unchanged since 0.1.0. */
 async function measure(checkout: string): Promise<Figures> {
   const load = async <Module>(path: string): Promise<Module> => import(pathToFileURL(join(checkout, path)).href)
   const { withNode, withCost, timed } = await load<typeof Harness>('scripts/bench/harness.ts')

@@ -1,4 +1,4 @@
-/** The limits our numbers are held against: what the disk, TCP and grpc-js do on this machine, in this run, with nothing of ours in the way. */
+/** Baselines: the performance of the bare disk, TCP and grpc-js on this machine, measured in the same run as tidemark. */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { open } from 'node:fs/promises'
@@ -9,7 +9,7 @@ import { CHANNEL_OPTIONS } from '../../protocol/grpc-dial.ts'
 import { inDirectory, medianOf, timed } from './harness.ts'
 import { receiveBytes, sendBytes } from './tcp-peer.ts'
 
-/** Megabytes a second of writing `totalBytes` in pieces, each followed by a sync (`isSynced`), one after the other. */
+/** Throughput in MB/s of sequential writes of `pieceBytes` each. With `isSynced`, every write is followed by an fsync. */
 export function diskWriteMbs(pieceBytes: number, totalBytes: number, isSynced: boolean): Promise<number> {
   return inDirectory(async (directory) => {
     const handle = await open(join(directory, 'baseline'), 'w')
@@ -25,7 +25,7 @@ export function diskWriteMbs(pieceBytes: number, totalBytes: number, isSynced: b
   })
 }
 
-/** Runs `work` with an append of `bytes` and its sync. */
+/** Runs `work` with a function that appends `bytes` bytes to a file and fsyncs it. */
 export function withSync<T>(bytes: number, work: (sync: () => Promise<void>) => Promise<T>): Promise<T> {
   return inDirectory(async (directory) => {
     const handle = await open(join(directory, 'baseline'), 'w')
@@ -39,12 +39,12 @@ export function withSync<T>(bytes: number, work: (sync: () => Promise<void>) => 
   })
 }
 
-/** Milliseconds of one append of `bytes` with its sync, median. */
+/** Median latency in ms of an append of `bytes` bytes and its fsync. */
 export function syncMs(bytes: number, count: number): Promise<number> {
   return withSync(bytes, (sync) => medianOf(count, () => timed(sync)))
 }
 
-/** Megabytes a second of `totalBytes` from this process to another through a socket, or the other way, in pieces of 256 KiB. */
+/** TCP throughput in MB/s to (`up`) or from (`down`) another process, in writes of 256 KiB. */
 export async function tcpCopyMbs(direction: 'up' | 'down', totalBytes: number): Promise<number> {
   const other = fork(new URL('./tcp-peer.ts', import.meta.url), [direction, String(totalBytes)])
   try {
@@ -84,7 +84,7 @@ export async function withEcho<T>(work: (client: grpc.Client) => Promise<T>): Pr
   }
 }
 
-/** Megabytes a second through one bidirectional stream, `inFlight` messages at a time, small answers. */
+/** Upload throughput in MB/s of one bidirectional gRPC stream, with `inFlight` outstanding requests and small responses. */
 export function streamUpMbs(messageBytes: number, totalBytes: number, inFlight: number): Promise<number> {
   return withEcho(async (client) => {
     const message = Buffer.alloc(messageBytes, 0)
@@ -94,7 +94,7 @@ export function streamUpMbs(messageBytes: number, totalBytes: number, inFlight: 
   })
 }
 
-/** Megabytes a second of answers of `messageBytes` through one stream. */
+/** Download throughput in MB/s of one gRPC stream, with responses of `messageBytes`. */
 export function streamDownMbs(messageBytes: number, totalBytes: number, inFlight: number): Promise<number> {
   return withEcho(async (client) => {
     const message = Buffer.alloc(16)
@@ -104,7 +104,7 @@ export function streamDownMbs(messageBytes: number, totalBytes: number, inFlight
   })
 }
 
-/** Runs `work` with a small message there and back. */
+/** Runs `work` with a function that makes one gRPC round trip with a small message. */
 export function withRoundTrip<T>(work: (roundTrip: () => Promise<void>) => Promise<T>): Promise<T> {
   return withEcho(async (client) => {
     const message = Buffer.alloc(100)
@@ -120,7 +120,7 @@ export function withRoundTrip<T>(work: (roundTrip: () => Promise<void>) => Promi
   })
 }
 
-/** Milliseconds of one small message there and back, median. */
+/** Median round-trip time in ms of a small gRPC message. */
 export function roundTripMs(count: number): Promise<number> {
   return withRoundTrip((roundTrip) => medianOf(count, () => timed(roundTrip)))
 }

@@ -1,8 +1,8 @@
 /**
- * What the codecs cost, one core, nothing else running: `node scripts/bench/codec.ts`.
+ * Single-core microbenchmarks of the codecs. Run on an idle machine: `node scripts/bench/codec.ts`.
  *
- * Each line has a baseline of the same round beside it, mostly a copy of the same bytes: machines differ and are
- * noisy, ratios less so.
+ * Each result is printed with a baseline from the same run, usually a copy of the same bytes, because ratios vary less between machines
+ * than absolute values.
  */
 import { partitionForKey } from '../../protocol/partitioner.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
@@ -23,7 +23,7 @@ const COMPRESSED: readonly CompressionName[] = ['gzip', 'snappy', 'lz4', 'zstd']
 /** Keeps results alive, so that no work is optimised away. */
 let sink = 0
 
-/** Seconds one call of `work` takes: the median of several rounds. */
+/** Seconds per call of `work`, as the median of several rounds. */
 async function secondsOf(work: () => unknown): Promise<number> {
   const seconds: number[] = []
   for (let round = 0; round <= ROUNDS; round++) {
@@ -36,7 +36,7 @@ async function secondsOf(work: () => unknown): Promise<number> {
       count++
       elapsedMs = performance.now() - startedMs
     } while (elapsedMs < ROUND_MS)
-    // The first round warms up.
+    // The first round is a warm-up.
     if (round > 0) seconds.push(elapsedMs / 1000 / count)
   }
   return median(seconds)
@@ -142,7 +142,7 @@ async function validation(): Promise<void> {
   }
 }
 
-/** What a transport does with a message: copies it behind the five bytes of its frame header. */
+/** Frames a message as a transport does, by copying it after a five-byte header. */
 function frame(message: Buffer): Buffer {
   const output = Buffer.allocUnsafe(message.length + 5)
   message.copy(output, 5)

@@ -1,11 +1,11 @@
 /**
- * Measures compaction of one log beside a plain copy of the same bytes, and what it does to the event loop and to memory.
+ * Measures the compaction of one log: throughput compared with a plain copy, event loop delay, and memory.
  *
  *   node [--expose-gc] scripts/bench/compaction.ts [--dir /tmp] [--mib 128] [--memory-mib 32]
  *
- * Each log has batches of 64 KiB of records of one size; half of the records are superseded. `MB/s` counts the bytes of the log once, though they are read
- * twice (keys, copy) and half of them are written. Memory is what is in use beyond what was before: with
- * `--expose-gc` without garbage, and then the times are not to be relied on.
+ * Each log has 64 KiB batches of equally sized records, half of which are superseded. `MB/s` counts the log's bytes once, although they are
+ * read twice (to index the keys, then to copy) and half of them are written. Memory is the peak increase during compaction. With
+ * `--expose-gc` it excludes garbage, but the timings are then unreliable.
  */
 import { randomBytes } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -37,7 +37,7 @@ interface Case {
   readonly name: string
   readonly valueBytes: number
   readonly compression: CompressionName
-  /** For the offsets of keys. */
+  /** Memory limit of the map from keys to offsets. */
   readonly memoryBytes: number
 }
 
@@ -71,7 +71,7 @@ async function fill(log: PartitionLog, { valueBytes, compression }: Case): Promi
   return count
 }
 
-/** Reads what there is and writes half of it, with as many syncs. */
+/** Baseline in MB/s: reads the data twice and writes half of it, with as many fsyncs as compaction. */
 async function copyPlainly(path: string, bytes: number): Promise<number> {
   const { files } = nodeRuntime()
   const handle = await files.open(join(path, 'plain'), 'create')
@@ -97,7 +97,7 @@ async function copyPlainly(path: string, bytes: number): Promise<number> {
   return bytes / 1e3 / tookMs
 }
 
-/** How long the event loop is held up: the time this thread works from one turn that compaction gives to others to the next. Other processes do not count. */
+/** Measures how long compaction blocks the event loop, as this thread's CPU time between yields. Other processes do not affect it. */
 class Turns {
   readonly runtime: Pick<Runtime, 'clock' | 'timers'>
   readonly #lengthsMs: number[] = []
@@ -127,7 +127,7 @@ class Turns {
 async function collectGarbage(): Promise<void> {
   for (let round = 0; round < 3; round++) {
     globalThis.gc?.()
-    // Memory outside the heap is given back a little later.
+    // Off-heap memory is released shortly after the collection.
     await new Promise((resolve) => setTimeout(resolve, 50))
   }
 }

@@ -1,9 +1,9 @@
 /**
- * Sets two results side by side.
+ * Compares two benchmark reports.
  *
  *   node scripts/run.mjs scripts/bench/compare.ts before.json after.json
  *
- * The ratio to the baseline of the same run says more than the number: it changes less when the machine does.
+ * Prefer each result's ratio to its baseline over the absolute value, because the ratio depends less on the machine.
  */
 import type { Result } from './harness.ts'
 import { compared, markdown, readReport, type Report, show } from './report.ts'

@@ -1,4 +1,4 @@
-/** Consume: megabytes a second of values from memory, from the page cache and from the disk, against the wire and against reading the files. */
+/** Consume throughput from the tail cache, the page cache and the disk, compared with a bare gRPC stream and with plain file reads. */
 import { execFileSync } from 'node:child_process'
 import { createReadStream } from 'node:fs'
 import { open, readdir } from 'node:fs/promises'
@@ -11,11 +11,11 @@ import { drainMbs, fill, type Load, sizeOf } from './workload.ts'
 
 const RUNS = 5
 const TOTAL_BYTES = 256 * MIB
-/** How often the tail cache had not what was asked for. */
+/** Counts tail cache misses. */
 const COLD_READS = 'tidemark_fetch_cold_reads_total'
 const BATCH_BYTES = 256 * 1024
 
-/** What a consumer that keeps up reads: batches still in the node's memory. */
+/** A consumer without lag, which reads batches from the node's memory. */
 export const consumeTail: Case = {
   name: 'consume at the tail',
   run: async () => {
@@ -55,7 +55,7 @@ function fromMemory(recordBytes: number, compression: CompressionName): Promise<
   )
 }
 
-/** What a consumer far behind reads: files, in the page cache or not. */
+/** A lagging consumer, which reads segment files from the page cache or the disk. */
 export const consumeCold: Case = {
   name: 'consume cold',
   run: async () => [...(await fromFiles(1024)), ...(await fromFiles(100))],
@@ -119,7 +119,7 @@ async function readMbs(files: readonly string[]): Promise<number> {
   return TOTAL_BYTES / 1e6 / (elapsedMs / 1000)
 }
 
-/** Takes the files out of the page cache; pages that are not on disk yet would stay. */
+/** Evicts the files from the page cache. They are fsynced first, because dirty pages cannot be evicted. */
 async function evict(files: readonly string[]): Promise<void> {
   for (const file of files) {
     const handle = await open(file, 'r')

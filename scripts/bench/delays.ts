@@ -1,4 +1,4 @@
-/** Delayed records: what a million of them cost a node while they wait, and how late others come meanwhile. */
+/** Measures the memory and CPU cost of a million pending delayed records, and how late other delayed records are delivered meanwhile. */
 import type { Tidemark } from '../../client/index.ts'
 import type { NodeProcess } from '../../test/support/node-process.ts'
 import { type Case, cpuSeconds, differenceResult, median, ratioResult, residentMib, withNode } from './harness.ts'
@@ -7,21 +7,21 @@ import { valuesOf } from './workload.ts'
 const WAITING = 1_000_000
 const RECORD_BYTES = 100
 
-/** Records that become due while the others wait, and within which time. */
+/** The number of records that become due during the measurement, and the period over which they are spread. */
 const DUE = 5000
 const DUE_WITHIN_MS = 10_000
 
-/** A node that has been idle for so long has given back what starting took. */
+/** Idle time after which a node has released the memory that it needed for start-up. */
 const SETTLED_MS = 25_000
 const WATCH_MS = 5000
-const LOOKS = 3
+const SAMPLE_COUNT = 3
 
 export const delays: Case = {
   name: 'delayed records',
   run: () =>
     withNode(async (tm, node) => {
       await tm.admin.createTopic('t', { partitions: 4 })
-      // The code for delays is loaded from here on.
+      // Loads the delay code, so that the baseline includes it.
       await tm.producer().send('t', { value: 'x', delay: '1d' })
       const without = await idle(node)
       await sendAll(tm, WAITING, () => ({ delay: 86_400_000 + Math.random() * 86_400_000 }))
@@ -60,21 +60,21 @@ export const delays: Case = {
     }),
 }
 
-/** After a restart: what sending the records took would otherwise fall into what is measured. */
+/** Measures the idle node after a restart, to exclude the cost of producing the records. */
 async function idle(node: NodeProcess): Promise<{ readonly mib: number; readonly cpuPercent: number }> {
   await node.stop()
   await node.start()
   await pause(SETTLED_MS)
-  const looks: number[] = []
-  for (let look = 0; look < LOOKS; look++) {
+  const samples: number[] = []
+  for (let sample = 0; sample < SAMPLE_COUNT; sample++) {
     const before = cpuSeconds(node.pid)
     await pause(WATCH_MS)
-    looks.push(((cpuSeconds(node.pid) - before) / WATCH_MS) * 100_000)
+    samples.push(((cpuSeconds(node.pid) - before) / WATCH_MS) * 100_000)
   }
-  return { mib: residentMib(node.pid), cpuPercent: median(looks) }
+  return { mib: residentMib(node.pid), cpuPercent: median(samples) }
 }
 
-/** From the time at which each is due to its arrival at a consumer, sorted. */
+/** The time from each record's due time to its arrival at a consumer, sorted. */
 async function lateness(tm: Tidemark): Promise<number[]> {
   const firstMs = Date.now() + 3000
   const dueMs = Array.from({ length: DUE }, (_, at) => Math.floor(firstMs + (at * DUE_WITHIN_MS) / DUE))

@@ -1,6 +1,6 @@
 /**
- * The other side of `baselines.ts`, a process of its own: a bare grpc-js server that stores nothing. The first four bytes of a message say how long
- * the answer is to be. Its windows are those of a node: with the defaults of HTTP/2 it would be half as fast, and no limit.
+ * The server process for `baselines.ts`: a bare grpc-js server that stores nothing. The first four bytes of a request give the size of the
+ * response. It uses the same flow control windows as a node; with HTTP/2's defaults it would be half as fast, and no upper bound.
  */
 import type http2 from 'node:http2'
 import * as grpc from '@grpc/grpc-js'
@@ -10,7 +10,7 @@ const WINDOW_BYTES = Number(process.argv[2])
 const pass = (value: Buffer): Buffer => value
 
 const server = new grpc.Server({ 'grpc.max_receive_message_length': -1, 'grpc.max_send_message_length': -1 })
-/** As broker/transport/grpc/grpc-server.ts reaches into it: grpc-js has an option for clients only. */
+/** Accesses grpc-js internals as broker/transport/grpc/grpc-server.ts does, because only clients have an option for the window size. */
 const inside = server as unknown as { commonServerOptions: http2.ServerOptions; http2Servers: Map<http2.Http2Server, unknown> }
 inside.commonServerOptions.settings = { ...inside.commonServerOptions.settings, initialWindowSize: WINDOW_BYTES }
 server.addService(

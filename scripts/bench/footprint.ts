@@ -1,4 +1,4 @@
-/** What a node costs while it does nothing: time to start, memory, CPU with parked consumers, many partitions. */
+/** The cost of an idle node: start-up time, memory, and the overhead of parked consumers and many partitions. */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import net from 'node:net'
@@ -31,7 +31,7 @@ import {
 const root = dirname(dirname(dirname(fileURLToPath(import.meta.url))))
 const RUNS = 7
 
-/** From starting the process to the first acknowledged record of a topic that exists: of a clone, and of the package that is built from it. */
+/** Time from process start to the first acknowledged record in an existing topic, for a clone and for the built package. */
 export const startUp: Case = {
   name: 'start-up',
   run: () =>
@@ -81,7 +81,7 @@ async function startOnce(program: string, dataDir: string): Promise<number> {
   return elapsedMs
 }
 
-/** Looks for the port, then offers a record until the node takes it; on one connection, because a node that starts should not be kept busy with others. */
+/** Waits for the port, then retries a record until it is acknowledged. Uses one connection, to avoid slowing down the starting node. */
 async function firstAcknowledgement(port: number): Promise<void> {
   while (!(await isListening(port))) await new Promise((resolve) => setTimeout(resolve, 2))
   const connection = createGrpcTransport(nodeClock)
@@ -114,8 +114,8 @@ function isListening(port: number): Promise<boolean> {
   })
 }
 
-/** How often something is looked at that takes seconds to settle. */
-const LOOKS = 5
+/** Number of samples for measurements that take seconds to settle. */
+const SAMPLE_COUNT = 5
 
 export const idleMemory: Case = {
   name: 'idle memory',
@@ -123,15 +123,15 @@ export const idleMemory: Case = {
     if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
     const results: Result[] = []
     for (const [name, sources] of Object.entries({ '': root, ', package': join(root, 'dist') })) {
-      const looks: (readonly [number, number])[] = []
-      for (let look = 0; look < LOOKS; look++) looks.push(await idleMib(sources))
+      const samples: (readonly [number, number])[] = []
+      for (let sample = 0; sample < SAMPLE_COUNT; sample++) samples.push(await idleMib(sources))
       results.push(
-        differenceOfLooks(looks, {
+        differenceOfSamples(samples, {
           name: `resident memory, idle${name}`,
           unit: 'MiB',
           against: 'node with grpc-js loaded',
           budget: '≤ 30 MiB above, < 90',
-          atMost: Math.min(30, 90 - median(looks.map(([, bare]) => bare))),
+          atMost: Math.min(30, 90 - median(samples.map(([, bare]) => bare))),
         }),
       )
     }
@@ -139,7 +139,7 @@ export const idleMemory: Case = {
   },
 }
 
-/** Of a node that has one record, and of a bare process beside it. */
+/** Resident memory of a node with one record, and of a bare Node.js process with grpc-js loaded. */
 function idleMib(sources: string): Promise<readonly [number, number]> {
   return withNode(async (tm, node) => {
     await node.stop()
@@ -160,12 +160,12 @@ function idleMib(sources: string): Promise<readonly [number, number]> {
   })
 }
 
-/** What two things took, looked at in turns. */
-function differenceOfLooks(
-  looks: readonly (readonly number[])[],
+/** Builds a result from pairs of samples, each `[ours, baseline]`. */
+function differenceOfSamples(
+  samples: readonly (readonly number[])[],
   parts: Omit<Parameters<typeof differenceResult>[0], 'ours' | 'baseline' | 'range'>,
 ): Result {
-  const [ours, baselines] = [0, 1].map((at) => looks.map((look) => look[at] as number)) as [number[], number[]]
+  const [ours, baselines] = [0, 1].map((at) => samples.map((sample) => sample[at] as number)) as [number[], number[]]
   return differenceResult({ ...parts, ours: median(ours), range: [Math.min(...ours), Math.max(...ours)], baseline: median(baselines) })
 }
 
@@ -177,10 +177,12 @@ export const idleCpu: Case = {
       await tm.producer().send('t', { value: 'x' })
       await settled()
       const bare = spawn(process.execPath, ['-e', 'setInterval(() => {}, 100)'])
-      const looks: number[][] = []
-      for (let look = 0; look < LOOKS; look++) looks.push(await cpuPercent(node.pid, bare.pid as number))
+      const samples: number[][] = []
+      for (let sample = 0; sample < SAMPLE_COUNT; sample++) samples.push(await cpuPercent(node.pid, bare.pid as number))
       bare.kill()
-      return [differenceOfLooks(looks, { name: 'CPU of an idle node', unit: '% of a core', against: 'bare node with a timer of 100 ms' })]
+      return [
+        differenceOfSamples(samples, { name: 'CPU of an idle node', unit: '% of a core', against: 'bare node with a timer of 100 ms' }),
+      ]
     }),
 }
 
@@ -194,8 +196,8 @@ export const parkedConsumers: Case = {
       await settled()
       const memoryBefore = residentMib(node.pid)
       let grownMib: number | undefined
-      const looks: number[][] = []
-      for (let look = 0; look < LOOKS; look++) {
+      const samples: number[][] = []
+      for (let sample = 0; sample < SAMPLE_COUNT; sample++) {
         const [without] = await cpuPercent(node.pid)
         const release = park(node.address, 't', PARKED, 1)
         await settled()
@@ -203,10 +205,10 @@ export const parkedConsumers: Case = {
         const [beside] = await cpuPercent(node.pid)
         release()
         await settled()
-        looks.push([beside as number, without as number])
+        samples.push([beside as number, without as number])
       }
       return [
-        differenceOfLooks(looks, {
+        differenceOfSamples(samples, {
           name: `CPU with ${PARKED} parked consumers, each a stream of its own`,
           unit: '% of a core',
           against: 'the same node without them',
@@ -229,12 +231,12 @@ export const manyPartitions: Case = {
       await tm.admin.createTopic('many', { partitions: MANY })
       await tm.close()
       await node.stop()
-      const seconds = await measured(LOOKS, async () => {
+      const seconds = await measured(SAMPLE_COUNT, async () => {
         const readyMs = await timed(() => node.start())
         await node.stop()
         return readyMs / 1000
       })
-      const partition = await measured(LOOKS, () => heapOfEach(MANY, (one) => one.admin.createTopic('many', { partitions: MANY })))
+      const partition = await measured(SAMPLE_COUNT, () => heapOfEach(MANY, (one) => one.admin.createTopic('many', { partitions: MANY })))
       return [
         withinBudget({ name: `clean restart with ${MANY.toLocaleString('en')} partitions`, ...seconds, baseline: 5, unit: 's' }),
         withinBudget({ name: 'heap of an idle partition', ...partition, baseline: 8, unit: 'KiB' }),
@@ -245,7 +247,7 @@ export const manyPartitions: Case = {
 export const parkedFetches: Case = {
   name: 'parked fetches',
   run: async () => {
-    const kib = await measured(LOOKS, () => heapOfEach(MANY, (tm, node) => parkMany(tm, node, MANY)))
+    const kib = await measured(SAMPLE_COUNT, () => heapOfEach(MANY, (tm, node) => parkMany(tm, node, MANY)))
     return [withinBudget({ name: 'heap of a parked fetch, 1,000 to a stream', ...kib, baseline: 2, unit: 'KiB' })]
   },
 }

@@ -1,6 +1,6 @@
 /**
- * Measures what it costs a group of many members to change: how many partitions move, whom it stops, how long it takes. First the decision alone, then through a
- * node in a process of its own.
+ * Measures rebalances of a large consumer group: how many partitions move, how many members are affected, and how long it takes. Runs the
+ * assignor alone first, then a full rebalance on a node process.
  *
  *   node scripts/run.mjs scripts/bench/groups.ts [--members 100] [--topics 10] [--partitions 100]
  */
@@ -24,7 +24,7 @@ const MEMBERS = Number(values.members)
 const TOPICS = Array.from({ length: Number(values.topics) }, (_, index) => `topic-${String(index).padStart(3, '0')}`)
 const PARTITIONS = Number(values.partitions)
 
-/** One member more, one less, a topic that doubles: the assignor alone. */
+/** Times the assignor alone when a member joins, a member leaves, and a topic doubles its partitions. */
 function decideAlone(): void {
   const ids = TOPICS.map((_, index) => Buffer.from(String(index).padStart(16, '0')).toString('base64url'))
   const counts = new Map(ids.map((id) => [id, PARTITIONS]))
@@ -61,14 +61,14 @@ function isComplete(assignment: Assignment, total: number): boolean {
   return keys.length === total && new Set(keys).size === total
 }
 
-/** A member that does as it is told, at once. */
+/** A group member that applies each assignment immediately. */
 class BenchMember {
   readonly held = new Map<PartitionKey, number>()
   readonly #memberId: string
   readonly #send: (request: HeartbeatRequest) => Promise<HeartbeatResponse>
   epoch = 0
   beatCount = 0
-  /** Partitions it had to let go of, or begin anew. */
+  /** Number of partitions that were revoked, or reassigned with a new epoch. */
   disturbedCount = 0
   pending = 1
 
@@ -139,7 +139,7 @@ async function throughNode(): Promise<void> {
   })
 }
 
-/** Everybody beats, parked where there is nothing new, until all have what is meant for them. */
+/** Sends long-polling heartbeats from all members until each has its target assignment, and prints the cost. */
 async function report(what: string, members: readonly BenchMember[], kept: readonly BenchMember[]): Promise<void> {
   for (const member of members) {
     member.disturbedCount = 0

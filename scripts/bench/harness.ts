@@ -1,4 +1,4 @@
-/** What the benchmarks share: repeated runs, medians, the price of a process, and what a result is. */
+/** Shared benchmark code: the result type, repeated runs, medians, and the CPU time and memory of a process. */
 import { readdirSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -6,26 +6,26 @@ import { join } from 'node:path'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { NodeProcess } from '../../test/support/node-process.ts'
 
-/** One line of the report: ours beside a baseline of the same run. */
+/** One row of the report: tidemark's measurement and a baseline from the same run. */
 export interface Result {
   readonly name: string
   readonly ours: number
   readonly baseline: number
   readonly unit: string
-  /** What the baseline is. */
+  /** Describes the baseline. */
   readonly against: string
-  /** What design asks for, such as `≥ 0.60` or `≤ 2 ×`. Undefined: nothing, the number is for those who want to know. */
+  /** The performance target, such as `≥ 0.60` or `≤ 2 ×`. Undefined if the result is informational. */
   readonly budget?: string
-  /** `ours ÷ baseline` unless the difference is what counts. */
+  /** Whether the result is reported as `ours ÷ baseline` or as `ours − baseline`. */
   readonly compare: 'ratio' | 'difference'
   /** Undefined without a budget. */
   readonly isMet?: boolean
-  /** Lowest and highest of the runs whose median `ours` is. */
+  /** Minimum and maximum of the runs. `ours` is their median. */
   readonly range?: readonly [number, number]
-  /** What else the run showed, each with its unit in the name. */
+  /** Additional measurements. Each name includes the unit. */
   readonly figures?: Readonly<Record<string, number>>
   readonly note?: string
-  /** The commit that was measured, where the rest of a file is of another one. */
+  /** The commit that was measured, if it differs from that of the report. */
   readonly code?: string
 }
 
@@ -41,14 +41,14 @@ export async function medianOf(count: number, run: () => Promise<number>): Promi
   return (await measured(count, run)).ours
 }
 
-/** `count` runs as a result shows them. */
+/** The median and the range of `count` runs. */
 export async function measured(count: number, run: () => Promise<number>): Promise<Pick<Result, 'ours'> & Required<Pick<Result, 'range'>>> {
   const values: number[] = []
   for (let round = 0; round < count; round++) values.push(await run())
   return { ours: median(values), range: [Math.min(...values), Math.max(...values)] }
 }
 
-/** Of an even number of values: the mean of the middle two. */
+/** For an even number of values, returns the mean of the middle two. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b)
   const [below, above] = [sorted[(sorted.length - 1) >> 1], sorted[sorted.length >> 1]] as [number, number]
@@ -71,7 +71,7 @@ export async function inDirectory<T>(work: (directory: string) => Promise<T>): P
   }
 }
 
-/** Runs `work` with a node in a process of its own and a client in this one. */
+/** Runs `work` with a node in a child process and a client in this process. */
 export function withNode<T>(
   work: (tm: Tidemark, node: NodeProcess) => Promise<T>,
   flags: readonly string[] = [],
@@ -89,13 +89,16 @@ export function withNode<T>(
   })
 }
 
-/** CPU seconds the threads of a process have used so far (Linux). To the nanosecond: a process that wakes with the clock would be counted wrongly by its ticks. */
+/**
+ * CPU seconds used so far by all threads of a process (Linux only). Reads the nanosecond counters, because tick-based accounting miscounts
+ * a process that wakes up in step with the clock.
+ */
 export function cpuSeconds(pid: number): number {
   const threads = readdirSync(`/proc/${pid}/task`)
   return threads.reduce((sum, thread) => sum + Number(readFileSync(`/proc/${pid}/task/${thread}/schedstat`, 'utf8').split(' ')[0]), 0) / 1e9
 }
 
-/** A node that has been idle for this long has given back what starting took, which would otherwise fall into what is measured. */
+/** Idle time after which a node has released its start-up memory, which would otherwise distort measurements. */
 const SETTLED_MS = 4000
 
 export function settled(): Promise<void> {
@@ -104,7 +107,7 @@ export function settled(): Promise<void> {
 
 const WATCH_SECONDS = 5
 
-/** Percent of a core that each process takes over the next seconds. */
+/** The CPU usage of each process over the next `WATCH_SECONDS`, in percent of a core. */
 export async function cpuPercent(...pids: readonly number[]): Promise<number[]> {
   const before = pids.map(cpuSeconds)
   await new Promise((resolve) => setTimeout(resolve, WATCH_SECONDS * 1000))
@@ -119,7 +122,7 @@ export function residentMib(pid: number): number {
 
 type Parts = Omit<Result, 'compare' | 'isMet'>
 
-/** Without a budget there is neither `atLeast` nor `atMost`. */
+/** `atLeast` and `atMost` bound the ratio. Omit both if there is no budget. */
 export function ratioResult(parts: Parts & { readonly atLeast?: number; readonly atMost?: number }): Result {
   const { atLeast, atMost, ...rest } = parts
   const ratio = parts.ours / parts.baseline
@@ -131,7 +134,7 @@ export function differenceResult(parts: Parts & { readonly atMost?: number }): R
   return { ...rest, compare: 'difference', ...verdict(parts, parts.ours - parts.baseline <= (atMost ?? Number.POSITIVE_INFINITY)) }
 }
 
-/** What has no baseline but the budget itself. */
+/** A result that has no measured baseline, and is compared with its budget instead. */
 export function withinBudget(parts: Pick<Result, 'name' | 'ours' | 'range' | 'baseline' | 'unit'>): Result {
   return ratioResult({ ...parts, against: 'the budget', budget: `≤ ${parts.baseline} ${parts.unit}`, atMost: 1 })
 }
@@ -140,7 +143,7 @@ function verdict({ budget }: Parts, isMet: boolean): Pick<Result, 'isMet'> {
   return budget === undefined ? {} : { isMet }
 }
 
-/** What `work` costs the processes with these ids: processor seconds for a gigabyte of values, and for a million records. */
+/** Measures the CPU time that the node processes `pids` and this client spend on `work`, per GB of values and per million records. */
 export async function withCost<T>(
   pids: readonly number[],
   records: { readonly count: number; readonly bytes: number },

@@ -1,13 +1,13 @@
-/** What a node keeps on its heap, to the byte: its garbage is collected first, through the inspector of Node. */
+/** Measures the live heap of a node exactly, by forcing a garbage collection through the Node.js inspector. */
 import { once } from 'node:events'
 import type { Tidemark } from '../../client/index.ts'
 import type { NodeProcess } from '../../test/support/node-process.ts'
 import { withNode } from './harness.ts'
 
-/** Environment of a node that can be asked. */
+/** Environment that enables a node's inspector. */
 export const INSPECTED = { NODE_OPTIONS: '--inspect=127.0.0.1:0' }
 
-/** KiB that each of `count` things adds. */
+/** Heap growth in KiB for each of the `count` objects that `make` creates. */
 export function heapOfEach(count: number, make: (tm: Tidemark, node: NodeProcess) => Promise<unknown>): Promise<number> {
   const work = async (tm: Tidemark, node: NodeProcess): Promise<number> => {
     const before = await heapKib(node)
@@ -19,7 +19,7 @@ export function heapOfEach(count: number, make: (tm: Tidemark, node: NodeProcess
 
 interface HeapUsage {
   readonly usedSize: number
-  /** Of buffers. */
+  /** Bytes held by buffers. */
   readonly backingStorageSize: number
 }
 
@@ -30,15 +30,15 @@ export async function heapKib(node: NodeProcess): Promise<number> {
   const socket = new WebSocket(url)
   await once(socket, 'open')
   let id = 0
-  const ask = async (method: string): Promise<unknown> => {
-    const answered = once(socket, 'message')
+  const call = async (method: string): Promise<unknown> => {
+    const responded = once(socket, 'message')
     socket.send(JSON.stringify({ id: ++id, method }))
-    const [{ data }] = (await answered) as [{ readonly data: string }]
+    const [{ data }] = (await responded) as [{ readonly data: string }]
     return (JSON.parse(data) as { readonly result: unknown }).result
   }
-  // What a first collection lets go of may have held something else.
-  for (let round = 0; round < 3; round++) await ask('HeapProfiler.collectGarbage')
-  const { usedSize, backingStorageSize } = (await ask('Runtime.getHeapUsage')) as HeapUsage
+  // One collection can make further objects collectable.
+  for (let round = 0; round < 3; round++) await call('HeapProfiler.collectGarbage')
+  const { usedSize, backingStorageSize } = (await call('Runtime.getHeapUsage')) as HeapUsage
   socket.close()
   return (usedSize + backingStorageSize) / 1024
 }

@@ -1,4 +1,4 @@
-/** A histogram of times, and the percentiles of it that are reported. */
+/** A latency histogram and the percentiles that are reported. */
 import { build, type Histogram } from 'hdr-histogram-js'
 
 const MAX_US = 60_000_000
@@ -11,7 +11,7 @@ export interface Percentiles {
   readonly max: number
 }
 
-/** Counts from the time something was due: a sender that falls behind shows in the numbers. */
+/** Measures from the scheduled send time, so that a sender that falls behind is included in the latency (no coordinated omission). */
 export class Latencies {
   readonly #histogram: Histogram = build({ lowestDiscernibleValue: 1, highestTrackableValue: MAX_US, numberOfSignificantValueDigits: 3 })
 
@@ -25,7 +25,7 @@ export class Latencies {
   }
 }
 
-/** The times of `count` calls, one after the other. */
+/** The latency percentiles of `count` sequential calls. */
 export async function latenciesOf(count: number, call: () => Promise<unknown>): Promise<Percentiles> {
   const latencies = new Latencies()
   for (let round = 0; round < count; round++) {

@@ -1,4 +1,4 @@
-/** One record at a time, and a fixed rate of them. */
+/** Latency benchmarks: one record at a time, and end to end at a fixed rate. */
 import type { CompressionName, Producer, Tidemark } from '../../client/index.ts'
 import { roundTripMs, syncMs, withRoundTrip, withSync } from './baselines.ts'
 import { type Case, type Result, ratioResult, withNode } from './harness.ts'
@@ -12,7 +12,7 @@ const RATE = 1000
 const TURNS = 5
 const TURN_RECORDS = 2 * RATE
 
-/** Records of one kind, and who sends them. */
+/** A record size and codec, with the client and producer to use. */
 interface Sending {
   readonly bytes: number
   readonly compression: CompressionName
@@ -27,13 +27,13 @@ const KINDS: readonly Pick<Sending, 'bytes' | 'compression'>[] = [
   { bytes: 100, compression: 'zstd' },
 ]
 
-/** A durable send awaited before the next: one stream round trip and one sync. */
+/** Each send is awaited before the next, and costs one round trip and one fsync. */
 export const unpipelined: Case = { name: 'durable send, one at a time', run: () => ofEachKind(oneAtATime) }
 
-/** A thousand records a second, from the time each was due to the time it was received. */
+/** Latency at 1,000 records/s, from the scheduled send time to receipt by a consumer. */
 export const endToEnd: Case = { name: 'end to end at 1,000 records/s', run: () => ofEachKind(atFixedRate) }
 
-/** Each kind has a node of its own. */
+/** Measures each kind on a new node. */
 async function ofEachKind(measure: (sending: Sending) => Promise<Result[]>): Promise<Result[]> {
   const results: Result[] = []
   for (const kind of KINDS)
@@ -55,7 +55,7 @@ async function oneAtATime(sending: Sending): Promise<Result[]> {
   return [resultOf(`durable send of ${kindOf(sending)}`, { sending, times, percentile: 'p50', baseline, atMost: 2 })]
 }
 
-/** The baselines take turns with it: a disk of many may have a limit, and remembers. */
+/** Alternates with the baseline, because a shared disk may be throttled according to its recent use. */
 async function atFixedRate(sending: Sending): Promise<Result[]> {
   await oneTurn(sending, { acknowledged: new Latencies(), received: new Latencies() })
   const [bare, acknowledged, received] = [new Latencies(), new Latencies(), new Latencies()]
@@ -65,7 +65,7 @@ async function atFixedRate(sending: Sending): Promise<Result[]> {
   }
   const what = `end to end at ${RATE.toLocaleString('en')} records/s of ${kindOf(sending)}`
   const times = received.percentiles
-  // Like with like: threads that were idle for a millisecond wake up later, and the disk has its slow moments, with and without a node.
+  // Compare equal percentiles. The baseline also suffers from slow wake-ups of idle threads and from disk latency spikes.
   return (['p50', 'p99'] as const).map((percentile) =>
     resultOf(what, {
       sending,
@@ -83,7 +83,7 @@ function kindOf({ bytes, compression }: Sending): string {
   return compression === 'none' ? sizeOf(bytes) : `${sizeOf(bytes)}, ${compression}`
 }
 
-/** What a durable record takes at least, while nothing else is under way. */
+/** The lower bound for a durable send on an idle system: one fsync and one round trip. */
 async function atLeastMs({ bytes }: Sending): Promise<number> {
   return (await syncMs(bytes, COUNT)) + (await roundTripMs(COUNT))
 }
@@ -94,12 +94,12 @@ interface Measured {
   readonly percentile: 'p50' | 'p99'
   readonly baseline: number
   readonly atMost: number
-  /** What the baseline is, unless it is what a record takes at least. */
+  /** Describes the baseline, if it is not the lower bound from `atLeastMs`. */
   readonly against?: string
   readonly note?: string
 }
 
-/** The budgets are for records of 1 KiB as they are. */
+/** Budgets apply only to uncompressed 1 KiB records. */
 function resultOf(name: string, { sending, times, percentile, baseline, atMost, against, note }: Measured): Result {
   const isLimited = sending.bytes === 1024 && sending.compression === 'none'
   return ratioResult({
@@ -114,7 +114,7 @@ function resultOf(name: string, { sending, times, percentile, baseline, atMost, 
   })
 }
 
-/** Two seconds. */
+/** Produces and consumes at the fixed rate for two seconds. */
 async function oneTurn(
   { bytes, tm, producer }: Sending,
   { acknowledged, received }: Readonly<Record<'acknowledged' | 'received', Latencies>>,
@@ -142,7 +142,7 @@ async function oneTurn(
   await allReceived
 }
 
-/** The same without a node: written, synced, and there and back through grpc-js, one record after the other. */
+/** The baseline for `oneTurn`, without a node: a write, an fsync and a gRPC round trip for each record in sequence. */
 function bareTurn({ bytes }: Sending, latencies: Latencies): Promise<void> {
   return withSync(bytes, (sync) =>
     withRoundTrip(async (roundTrip) => {

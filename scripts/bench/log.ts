@@ -1,11 +1,11 @@
 /**
- * Measures the log against what the disk gives without it, in one run on one directory.
+ * Compares the log with raw file I/O in the same run and directory.
  *
  *   node scripts/bench/log.ts [--dir /tmp] [--mib 256] [--runs 3]
  *
- * Append: the same batches, validated and stored by a `PartitionLog`, beside a loop that writes the same bytes to a bare file with the
- * same calls. `fsync`: a sync after every write, overlapping the next; `replicated`: a sync per 1 MiB in the
- * background; `none`: writes only. Read: the log beside plain reads of the same file.
+ * Appends to a `PartitionLog`, including validation, are compared with a loop that writes the same bytes to a plain file with the same
+ * system calls. With `fsync`, each write is followed by an fsync that overlaps the next write; with `replicated`, there is a background
+ * fsync per MiB; with `none`, there are no fsyncs. Reads are compared with plain reads of the same file.
  */
 import { closeSync, fdatasync, fdatasyncSync, mkdtempSync, openSync, readdirSync, readSync, rmSync, writev } from 'node:fs'
 import { join } from 'node:path'
@@ -27,9 +27,9 @@ const { values } = parseArgs({
 })
 const TOTAL_BYTES = Number(values.mib) * 1024 * 1024
 const RUNS = Number(values.runs)
-/** Appends in flight: what one producer keeps unacknowledged. */
+/** Bytes in flight, as for one producer. */
 const WINDOW_BYTES = 4 * 1024 * 1024
-/** What arrives in one turn of the event loop. */
+/** Bytes appended per turn of the event loop. */
 const TURN_BYTES = 1024 * 1024
 const FLUSH_BYTES = 1024 * 1024
 const READ_BYTES = 1024 * 1024
@@ -38,7 +38,6 @@ const TOPIC_ID = 'AAAAAAAAAAAAAAAAAAAAAA'
 interface Measured {
   readonly mbPerSecond: number
   readonly cpuSecondsPerGb: number
-  /** Syncs it took. */
   readonly syncCount: number
 }
 
@@ -90,7 +89,7 @@ const acknowledgedOffset: Record<Durability, (log: PartitionLog) => number> = {
   none: (log) => log.writtenOffset,
 }
 
-/** Keeps the window full until all is acknowledged, as a pipelined producer does. */
+/** Keeps the window full until all batches are acknowledged, as a pipelined producer does. */
 function appendAll(log: PartitionLog, batches: readonly Buffer[], durability: Durability): Promise<void> {
   const acknowledged = acknowledgedOffset[durability]
   const ends: { offset: number; bytes: number }[] = []
@@ -128,7 +127,7 @@ async function benchAppend(batches: readonly Buffer[], bytes: number, durability
   })
 }
 
-/** Writes of the same size as the log makes with this window, and a sync that follows each write; the next write overlaps the sync. */
+/** Baseline: writes of the size that the log makes with this window. Each fsync overlaps the next write. */
 async function benchRawAppend(batches: readonly Buffer[], bytes: number, durability: Durability): Promise<Measured> {
   return inDirectory(async (path) => {
     const fd = openSync(join(path, 'raw'), 'w')
@@ -151,7 +150,7 @@ async function benchRawAppend(batches: readonly Buffer[], bytes: number, durabil
         dirtyBytes += groupBytes
         const isDue = durability === 'fsync' || (durability === 'replicated' && dirtyBytes > FLUSH_BYTES)
         if (!isDue) continue
-        // In the background a sync that is due waits for the one under way, and writes go on.
+        // A background fsync is postponed while another is in progress, and writes continue.
         if (durability === 'replicated' && isSyncing) continue
         await syncing
         dirtyBytes = 0
@@ -240,7 +239,7 @@ for (const batchBytes of [64 * 1024, 1024 * 1024]) {
     const raw: Measured[] = []
     for (let run = 0; run <= RUNS; run++) {
       const results = [await benchAppend(batches, bytes, durability), await benchRawAppend(batches, bytes, durability)] as const
-      // The first warms up.
+      // The first run is a warm-up.
       if (run > 0) {
         log.push(results[0])
         raw.push(results[1])

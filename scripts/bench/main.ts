@@ -1,13 +1,13 @@
 /**
- * The benchmarks of one node, and of three.
+ * Runs the benchmarks of a single node and of a three-node cluster.
  *
- *   npm run bench                    all of them, half an hour
- *   npm run bench -- produce         those whose name has the word
+ *   npm run bench                    all benchmarks, about half an hour
+ *   npm run bench -- produce         only those with this word in their name
  *   npm run bench -- --json out.json
- *   npm run bench -- --publish       all of them, into docs/benchmarks/nodes.json; with a word, those in the place of the old ones
+ *   npm run bench -- --publish       write docs/benchmarks/nodes.json; with a word, replace only those results
  *
- * Each measures its baseline in the same run and prints the ratio: machines differ and are noisy, ratios less so. `compare.ts` sets two
- * files of results side by side.
+ * Each benchmark measures a baseline in the same run and prints the ratio, which varies less between machines than absolute values.
+ * `compare.ts` compares two result files.
  */
 import { flagsOf, refuse } from '../flags.ts'
 import { consumeCold, consumeTail } from './consume.ts'
@@ -45,7 +45,7 @@ const CASES: readonly Case[] = [
 
 const { values, positionals } = flagsOf({ options: { json: { type: 'string' }, publish: { type: 'boolean' } }, allowPositionals: true })
 const chosen = CASES.filter(({ name }) => positionals.length === 0 || positionals.some((word) => name.includes(word)))
-if (chosen.length === 0) refuse(`none of these has a word of that: ${CASES.map(({ name }) => name).join('; ')}`)
+if (chosen.length === 0) refuse(`no benchmark matches; the benchmarks are: ${CASES.map(({ name }) => name).join('; ')}`)
 const report = beginReport()
 const results: Result[] = []
 console.log(`${report.heading}\n`)

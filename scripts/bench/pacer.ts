@@ -1,10 +1,10 @@
 /**
- * Ticks at a fixed rate, from a thread that sleeps in between. A timer of Node is a millisecond late, which would count as latency of
- * what is measured; a loop that looks at the clock takes a core away from it, and leaves garbage.
+ * Ticks at a fixed rate from a worker thread that sleeps between ticks. A Node.js timer fires about a millisecond late, which would count
+ * as latency. A busy loop would take a core from the system under test and create garbage.
  */
 import { isMainThread, parentPort, Worker, workerData } from 'node:worker_threads'
 
-/** A sleep ends this much late; the rest is waited for by looking. */
+/** A sleep overshoots by about this much, so the thread wakes early and spins for the remainder. */
 const EARLY_MS = 0.06
 
 interface Schedule {

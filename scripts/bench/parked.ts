@@ -1,4 +1,4 @@
-/** Fetches that wait for records which do not come. */
+/** Creates parked fetches: long polls on a topic that receives no records. */
 import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
 import type { Tidemark } from '../../client/index.ts'
 import { nodeClock } from '../../runtime/node.ts'
@@ -15,7 +15,7 @@ const PARTITION = {
   maxBytes: 0,
 }
 
-/** Sends `count` of them for the first partition of an empty topic, `perStream` on a stream. What it returns lets go of them. */
+/** Sends `count` fetches for partition 0 of an empty topic, `perStream` on each stream. Returns a function that cancels them. */
 export function park(address: string, topic: string, count: number, perStream: number): () => void {
   const request = { maxWaitMs: 300_000, minBytes: 1, maxBytes: 0, partitions: [{ topic, ...PARTITION }] }
   const streamCount = Math.ceil(count / perStream)
@@ -30,16 +30,19 @@ export function park(address: string, topic: string, count: number, perStream: n
 }
 
 const MANY_PER_STREAM = 1000
-const LOOKS_MAX = 600
-const LOOK_MS = 100
+const POLLS_MAX = 600
+const POLL_INTERVAL_MS = 100
 
-/** On few streams, so that what they cost is theirs; resolves when the node has them all. What it returns lets go of them. */
+/**
+ * Parks fetches on few streams, so that per-stream overhead is negligible. Resolves, once all are parked, with a function that cancels
+ * them.
+ */
 export async function parkMany(tm: Tidemark, node: NodeProcess, count: number): Promise<() => void> {
   await tm.admin.createTopic('parked', { partitions: 1 })
   const release = park(node.address, 'parked', count, MANY_PER_STREAM)
-  for (let looks = 0; (await node.metric('tidemark_fetch_parked')) < count; looks++) {
-    if (looks === LOOKS_MAX) throw new Error(`${count} fetches were sent, fewer are parked`)
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS))
+  for (let polls = 0; (await node.metric('tidemark_fetch_parked')) < count; polls++) {
+    if (polls === POLLS_MAX) throw new Error(`${count} fetches were sent, fewer are parked`)
+    await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS))
   }
   return release
 }

@@ -1,5 +1,5 @@
 /**
- * Measures what many partitions cost: heap of each when idle, time to open them all after a clean stop and after a kill.
+ * Measures the cost of many partitions: heap per idle partition, and the time to open them after a clean shutdown and after a crash.
  *
  *   node --expose-gc scripts/bench/partitions.ts [--dir /tmp] [--count 10000]
  */
@@ -14,7 +14,7 @@ import { nodeRuntime } from '../../runtime/node.ts'
 
 const { values } = parseArgs({ options: { dir: { type: 'string', default: '/tmp' }, count: { type: 'string', default: '10000' } } })
 const COUNT = Number(values.count)
-/** As many as the broker opens at once. */
+/** The number of logs that the broker opens concurrently. */
 const CONCURRENCY = 32
 
 function heapBytes(): number {
@@ -71,7 +71,7 @@ try {
   )
   await fill(clean.logs)
   console.log(`${'heap after one append each'.padEnd(28)} ${((heapBytes() - before) / COUNT).toFixed(0)} bytes`)
-  // A copy of the directory in use is what a kill leaves.
+  // A copy of the open directory has the state that `kill -9` would leave.
   cpSync(path, `${path}-killed`, { recursive: true, filter: (from) => !/\/lock\.\d+$/.test(from) })
   await clean.dir.close()
   const killed = await openAll(`${path}-killed`)

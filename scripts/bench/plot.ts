@@ -1,4 +1,4 @@
-/** A line through measured points as SVG, on a logarithmic x axis. Zero stands a decade below the smallest other value. */
+/** Draws a line chart as SVG, with a logarithmic x axis. Zero is placed one decade below the smallest other value. */
 
 export interface Plot {
   readonly title: string

@@ -1,4 +1,4 @@
-/** Produce: megabytes a second of values, acknowledged, against the disk and the wire. */
+/** Produce throughput in MB/s of acknowledged values, compared with plain file writes and with a bare gRPC stream. */
 import type { CompressionName, Durability, Tidemark } from '../../client/index.ts'
 import { loadCodec } from '../../protocol/compression.ts'
 import type { NodeProcess } from '../../test/support/node-process.ts'
@@ -8,7 +8,7 @@ import { type Load, nameOf, produceMbs, valuesOf } from './workload.ts'
 
 const RUNS = 5
 const TOTAL_BYTES = 256 * MIB
-/** How often the node has made data durable so far. */
+/** Counts the node's fsyncs. */
 const SYNCS = 'tidemark_storage_syncs_total'
 const COMPRESSED_BYTES = 64 * MIB
 
@@ -28,7 +28,7 @@ function loadOf(recordBytes: number, batchBytes: number, totalBytes = TOTAL_BYTE
   return { recordBytes, batchBytes, recordCount: Math.floor(totalBytes / recordBytes) }
 }
 
-/** Against the disk alone, with as many bytes to a sync as the node had: it gathers what came while the last one ran. */
+/** The baseline is plain file writes with as many bytes per fsync as the node achieved through group commit. */
 async function durable(tm: Tidemark, node: NodeProcess, load: Load): Promise<Result> {
   const bytes = load.recordBytes * load.recordCount
   await warmUp(tm, load, 'fsync')
@@ -40,7 +40,7 @@ async function durable(tm: Tidemark, node: NodeProcess, load: Load): Promise<Res
   return ratioResult({ name: `produce ${nameOf('fsync', load)}`, ...done, baseline, unit: 'MB/s', against, ...budgetOf(load), figures })
 }
 
-/** Against the same batches through grpc-js, nothing stored. */
+/** The baseline sends the same batches through grpc-js without storing them. */
 async function stored(tm: Tidemark, node: NodeProcess, load: Load): Promise<Result> {
   const bytes = load.recordBytes * load.recordCount
   await warmUp(tm, load, 'replicated')
@@ -59,7 +59,7 @@ async function stored(tm: Tidemark, node: NodeProcess, load: Load): Promise<Resu
   })
 }
 
-/** There is none for small records, whose cost is their number. */
+/** Small records have no budget, because per-record overhead dominates their cost. */
 function budgetOf({ recordBytes }: Load): Partial<Pick<Parameters<typeof ratioResult>[0], 'budget' | 'atLeast'>> {
   return recordBytes === 1024 ? { budget: '≥ 0.60', atLeast: 0.6 } : {}
 }
@@ -79,7 +79,7 @@ function produceRuns(
   )
 }
 
-/** Megabytes count before compression. The limit is the codec alone, on one core. */
+/** Throughput counts uncompressed bytes. The baseline is the codec alone, on one core. */
 async function compressedCases(): Promise<Result[]> {
   const results: Result[] = []
   for (const compression of ['zstd', 'lz4'] as const)

@@ -1,4 +1,4 @@
-/** Queues: records a second that are sent, handed out and acknowledged, all durable, by workers that know only the contract. */
+/** Queue throughput: records sent, leased and acknowledged per second, with fsync. The workers use the gRPC API directly. */
 import * as grpc from '@grpc/grpc-js'
 import type { Tidemark } from '../../client/index.ts'
 import { JobOutcome, QueuesService, WorkRequest, type WorkResponse } from '../../protocol/gen/tidemark/v1/queues.ts'

@@ -1,4 +1,4 @@
-/** How long a node takes until it serves again after `kill -9`, against how much it holds. */
+/** Recovery time after `kill -9`, as a function of the amount of stored data. */
 import { join } from 'node:path'
 import { connect } from '../../client/index.ts'
 import { NodeProcess } from '../../test/support/node-process.ts'
@@ -9,11 +9,11 @@ const RUNS = 5
 const RECORD_BYTES = 1024
 
 export interface Recovery {
-  /** From the start of the process until it is ready, when everything was written since it was last started. */
+  /** Time from process start to ready after the first kill, when all data was written since the previous start. */
   readonly firstMs: number
-  /** The same when only the newest mebibyte was. */
+  /** Median time to ready after a kill. In all runs but the first, only 1 MiB was written since the previous start. */
   readonly killedMs: number
-  /** The same after a clean stop. */
+  /** Median time to ready after a clean shutdown. */
   readonly stoppedMs: number
 }
 
@@ -26,7 +26,7 @@ export function recoveryTimes(totalBytes: number, runs: number): Promise<Recover
       const recordCount = Math.ceil(totalBytes / RECORD_BYTES)
       await send(node, recordCount, true)
       for (let run = 0; run < runs; run++) {
-        // Between two kills something is written: a node that has nothing new has nothing to look at.
+        // Write before each kill, because a node without new data has nothing to recover.
         await send(node, MIB / RECORD_BYTES, false)
         await node.stop('SIGKILL')
         killed.push(await timed(() => node.start()))
@@ -47,7 +47,7 @@ async function send(node: NodeProcess, recordCount: number, isNew: boolean): Pro
   await fill(tm, 't', { recordBytes: RECORD_BYTES, recordCount, batchBytes: MIB - 2048 })
 }
 
-/** A quick recovery that lost something would be no recovery. */
+/** Verifies that recovery lost no records. */
 async function checkEnd(node: NodeProcess, recordCount: number): Promise<void> {
   await using tm = await connect(node.address)
   const [offsets] = await tm.admin.offsets('t')

@@ -1,6 +1,6 @@
 /**
- * Three nodes on this machine, acks=all, against one node: three copies share the same cores and the same disk. The one node runs while the three do
- * not, before them and after them.
+ * Compares three replicas with acks=all, which share this machine's cores and disk, with a single node. The single node is measured before
+ * and after the cluster, while the cluster is not running.
  */
 import { connect, type Durability, type Tidemark } from '../../client/index.ts'
 import { ClusterProcess } from '../../test/support/cluster-process.ts'
@@ -18,7 +18,7 @@ interface Workload {
   readonly name: string
   readonly durability: Durability
   readonly load: Load
-  /** There is none for small records, whose cost is their number. */
+  /** Small records have no budget, because per-record overhead dominates their cost. */
   readonly hasBudget: boolean
 }
 
@@ -42,7 +42,7 @@ function workload(durability: Durability, load: Omit<Load, 'recordCount'>): Work
   }
 }
 
-/** What one node did alone: MB/s of each workload, and the median of a send in milliseconds. */
+/** The single-node baseline: the MB/s of each run of each workload, and the median send latency. */
 interface Alone {
   readonly mbs: readonly (readonly number[])[]
   readonly sendMs: number
@@ -88,7 +88,7 @@ function alone(): Promise<Alone> {
     for (const { load, durability } of WORKLOADS) {
       const runs: number[] = []
       for (let run = 0; run <= RUNS / 2; run++) runs.push(await produceMbs(tm, TOPIC, load, { durability }))
-      // The first one warms up.
+      // The first run is a warm-up.
       mbs.push(runs.slice(1))
     }
     return { mbs, sendMs: (await oneAtATime(tm, 1)).p50 }
@@ -120,7 +120,7 @@ async function copied(tm: Tidemark, pids: readonly number[], { load, durability 
   return { ...done, figures }
 }
 
-/** Every replica that counts has the record on disk before the send resolves. */
+/** Latency of sequential sends. Each resolves when all in-sync replicas have fsynced the record. */
 async function oneAtATime(tm: Tidemark, replicas: number): Promise<Percentiles> {
   await tm.admin.createTopic('one', { partitions: 1, replicas })
   const value = Buffer.alloc(KIB)

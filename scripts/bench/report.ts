@@ -1,4 +1,4 @@
-/** Results as text, as a table, and as a file that `compare.ts` reads. */
+/** Formats benchmark results as text and tables, and stores them in the JSON files that `compare.ts` reads. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism, type CpuInfo, cpus, loadavg, platform } from 'node:os'
 import { join } from 'node:path'
@@ -7,14 +7,14 @@ import type { Result } from './harness.ts'
 
 export interface Machine {
   readonly at: string
-  /** The commit, and whether anything was changed since. */
+  /** The commit, and whether the working tree had changes. */
   readonly code: string
   readonly node: string
   readonly platform: string
-  /** Its name says little on a virtual machine, its clock more. */
+  /** Model and clock speed. On a virtual machine, the model alone is not informative. */
   readonly processor: string
   readonly cores: number
-  /** Load of the machine over the last minute, before and after. Ours is in the second. */
+  /** One-minute load average before and after the run. `after` includes the benchmark's own load. */
   readonly load: { readonly before: number; readonly after: number }
 }
 
@@ -22,7 +22,7 @@ export interface Report extends Machine {
   readonly results: readonly Result[]
 }
 
-/** Begins a report; `finish` takes what was measured meanwhile. */
+/** Starts a report. `finish` adds the measurements and the final load average. */
 export function beginReport(): { readonly heading: string; finish<T>(found: T): Machine & T } {
   const before = loadavg()[0] ?? 0
   const machine = {
@@ -45,7 +45,7 @@ function processorName(): string {
   return mhz > 0 ? `${first.model.trim()} at ${(mhz / 1000).toFixed(1)} GHz` : first.model.trim()
 }
 
-/** 0: not known. On many a virtual machine Node does not know it, and Linux does. */
+/** Returns 0 if unknown. Falls back to /proc/cpuinfo, because Node.js reports no speed on many virtual machines. */
 function clockMhz({ speed }: CpuInfo): number {
   if (speed > 0 || platform() !== 'linux') return speed
   return Number(/^cpu MHz\s*:\s*([\d.]+)/m.exec(readFileSync('/proc/cpuinfo', 'utf8'))?.[1] ?? 0)
@@ -59,13 +59,13 @@ export function readReport(path: string): Report {
   return JSON.parse(readFileSync(path, 'utf8')) as Report
 }
 
-/** Keeps a whole run in docs/benchmarks/, from which `gen-docs.ts` makes the tables of docs/performance.md. */
+/** Stores a complete run in docs/benchmarks/, from which `gen-docs.ts` generates the tables of docs/performance.md. */
 export function publish(name: 'nodes' | 'scale' | 'peers' | 'queues', report: Machine): void {
   writeReport(publishedPath(name), report)
-  console.log('\nnode scripts/run.mjs scripts/gen-docs.ts takes it over into docs/performance.md')
+  console.log('\nRun `node scripts/run.mjs scripts/gen-docs.ts` to update docs/performance.md.')
 }
 
-/** Puts some results in the place of those that are published by the same names, and new ones behind them. Each names its commit. */
+/** Replaces the published results of the same names, and appends new ones. Each records the commit that it measured. */
 export function publishPart({ code, results }: Report): void {
   const published = readReport(publishedPath('nodes'))
   const fresh = new Map(results.map((result) => [result.name, { ...result, code }]))
@@ -81,7 +81,7 @@ function publishedPath(name: string): string {
   return join(import.meta.dirname, '../../docs/benchmarks', `${name}.json`)
 }
 
-/** As soon as it is known. */
+/** Formats one result for progress output. */
 export function line(result: Result): string {
   const { name, baseline, unit, against, budget, note } = result
   const parts = [
@@ -112,7 +112,7 @@ export function show(value: number): string {
   return Math.abs(value) >= 100 ? value.toFixed(0) : Math.abs(value) >= 10 ? value.toFixed(1) : value.toFixed(2)
 }
 
-/** With the lowest and the highest of its runs. */
+/** Formats tidemark's measurement with the range of its runs. */
 function oursOf({ ours, unit, range }: Result): string {
   return `${show(ours)} ${unit}${range === undefined ? '' : textOfRange(range)}`
 }

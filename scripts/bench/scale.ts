@@ -1,10 +1,10 @@
 /**
- * How cost grows with partitions, clients, batches, parked fetches, connections and data.
+ * Measures how cost scales with partitions, clients, batch size, parked fetches, connections and stored data.
  *
  *   node scripts/run.mjs scripts/bench/scale.ts [study] [--json out.json] [--svg directory]
- *   node scripts/run.mjs scripts/bench/scale.ts --publish             all of them, into docs/benchmarks/scale.json
+ *   node scripts/run.mjs scripts/bench/scale.ts --publish             run all studies and write docs/benchmarks/scale.json
  *
- * A point is the median of three runs where it is a rate. Whatever grows faster than its cause is a defect.
+ * Each throughput is the median of three runs. Superlinear growth is a bug.
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -139,7 +139,7 @@ async function each(values: readonly number[], measure: (value: number) => Promi
   return points
 }
 
-/** Records without keys fill one partition's batch after the other's: so many that each has a batch. The topic is there before the clock starts. */
+/** Records without keys fill one batch per partition in turn, so enough are sent to reach every partition. Topic creation is not timed. */
 async function acrossPartitions(node: NodeProcess, partitions: number): Promise<number> {
   await using tm = await connect(node.address, CALL_TIMEOUT)
   await tm.admin.createTopic('t', { partitions, durability: 'replicated' })
@@ -147,7 +147,7 @@ async function acrossPartitions(node: NodeProcess, partitions: number): Promise<
   const load = { recordBytes: RECORD_BYTES, recordCount: totalBytes / RECORD_BYTES, batchBytes: BATCH_BYTES }
   const send = (): Promise<void> => fill(tm, 't', load)
   await send()
-  // The client closes at the end of the block, not before the last run.
+  // The `await` keeps the client open until the last run has finished.
   return await medianOf(RUNS, async () => totalBytes / 1e3 / (await timed(send)))
 }
 
@@ -156,7 +156,7 @@ interface Restart {
   readonly start: number
 }
 
-/** Two studies are made of the same restarts. */
+/** Cached, because two studies use the same restarts. */
 const restarts = new Map<number, Restart>()
 
 async function restartMs(partitions: number): Promise<Restart> {
@@ -165,7 +165,7 @@ async function restartMs(partitions: number): Promise<Restart> {
   return known
 }
 
-/** One record into each partition, and then how long the node takes to stop, and to be ready again. */
+/** Writes one record to each partition, then times the node's shutdown and start-up. */
 function restart(partitions: number): Promise<Restart> {
   return withNode(async (tm, node) => {
     await tm.admin.createTopic('t', { partitions })
@@ -181,7 +181,7 @@ function restart(partitions: number): Promise<Restart> {
   })
 }
 
-/** One record at a time, each to another partition, that has had one already. */
+/** Median end-to-end latency of single records, spread over partitions that have already received a record. */
 async function deliveryMs(tm: Tidemark, partitions: number): Promise<number> {
   await tm.admin.createTopic('t', { partitions, durability: 'replicated' })
   await using producer = tm.producer()

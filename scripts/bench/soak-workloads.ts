@@ -17,7 +17,7 @@ export interface SoakContext {
   /** The addresses of the partition's leader, and of a follower. */
   readonly leader: string
   readonly follower: string
-  /** Registers what to do after the measurement. The last one runs first. */
+  /** Registers a cleanup function. They run after the measurement, in reverse order. */
   defer(cleanup: () => unknown): void
 }
 

@@ -32,7 +32,7 @@ const SETTINGS = {
   TIDEMARK_PUSH_ALLOW: '127.0.0.1',
 }
 
-/** Bytes retained per event. `followers`: the one that retains more. */
+/** Bytes retained per event. `followers` is the maximum of the two followers. */
 interface Growth {
   readonly leader: number
   readonly followers: number

@@ -1,17 +1,17 @@
-/** Bytes through a socket as fast as Node moves them. Run by itself it is the process at the other end: `tcp-peer.ts up|down <bytes>`. */
+/** Transfers bytes over a TCP socket as fast as Node.js can. As a child process, it is the remote end: `tcp-peer.ts up|down <bytes>`. */
 import { once } from 'node:events'
 import net from 'node:net'
 
 const PIECE = Buffer.alloc(256 * 1024, 7)
 
-/** Resolves when the other side says that it has them all. */
+/** Resolves when the receiver has confirmed all bytes. */
 export async function sendBytes(socket: net.Socket, totalBytes: number): Promise<void> {
   const isThere = once(socket, 'data')
   for (let sent = 0; sent < totalBytes; sent += PIECE.length) if (!socket.write(PIECE)) await once(socket, 'drain')
   await isThere
 }
 
-/** Resolves when all are here, and tells the other side. */
+/** Receives `totalBytes`, then sends a confirmation. */
 export async function receiveBytes(socket: net.Socket, totalBytes: number): Promise<void> {
   const isThere = Promise.withResolvers<void>()
   let bytes = 0

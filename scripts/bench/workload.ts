@@ -1,4 +1,4 @@
-/** The records that the benchmarks send, and sending and reading them as fast as the client can. */
+/** Generates the benchmark records, and produces and consumes them as fast as the client can. */
 import type { CompressionName, Durability, Tidemark } from '../../client/index.ts'
 import { MIB, timed } from './harness.ts'
 
@@ -9,7 +9,7 @@ export interface Load {
   readonly compression?: CompressionName
 }
 
-/** As results name it: `fsync, 1 KiB records, 64 KiB batches, zstd`. */
+/** The workload's name in results, such as `fsync, 1 KiB records, 64 KiB batches, zstd`. */
 export function nameOf(durability: Durability, { recordBytes, batchBytes, compression }: Omit<Load, 'recordCount'>): string {
   const parts = [durability, `${sizeOf(recordBytes)} records`, `${Math.round(batchBytes / 1024)} KiB batches`]
   return [...parts, ...(compression === undefined ? [] : [compression])].join(', ')
@@ -19,12 +19,12 @@ export function sizeOf(recordBytes: number): string {
   return recordBytes === 1024 ? '1 KiB' : `${recordBytes} B`
 }
 
-/** Values before the first comes again: more than a batch, which would else compress to nothing. */
+/** Bytes of distinct values before they repeat. Repetition within a batch would compress unrealistically well. */
 const DISTINCT_BYTES = MIB
 
 const made = new Map<number, readonly Buffer[]>()
 
-/** Values of words and numbers, as events of an application have: zstd makes a fifth to a quarter of them. The same in every run, and made once. */
+/** Deterministic, cached values that resemble application events. zstd compresses them to 20 to 25%. */
 export function valuesOf(bytes: number): readonly Buffer[] {
   const known = made.get(bytes) ?? makeValues(bytes)
   made.set(bytes, known)
@@ -74,7 +74,7 @@ export async function fill(
   await producer.flush()
 }
 
-/** Megabytes of values a second into a fresh topic, until the last is acknowledged. */
+/** Produce throughput to a new topic, in MB/s of values, measured until the last acknowledgement. */
 export async function produceMbs(
   tm: Tidemark,
   topic: string,
@@ -87,7 +87,7 @@ export async function produceMbs(
   return (load.recordBytes * load.recordCount) / 1e6 / (elapsedMs / 1000)
 }
 
-/** Megabytes of values a second, read from the start to the end. */
+/** Consume throughput of a whole topic, in MB/s of values. */
 export async function drainMbs(tm: Tidemark, topic: string): Promise<number> {
   let bytes = 0
   const elapsedMs = await timed(async () => {

@@ -1,6 +1,6 @@
 /**
- * Writes the console as browsers load it: `build.ts DIRECTORY`. Each file is compressed as far as it goes, because that happens once and the files
- * are loaded often. Plain files are not kept: whoever takes no compression gets them unpacked.
+ * Builds the console's static files: `build.ts DIRECTORY`. Files get maximum compression, because they are built once and served often.
+ * Uncompressed files are not kept; the node decompresses them for clients that do not accept compression.
  */
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -10,17 +10,17 @@ import { root } from '../tools.ts'
 
 const output = resolve(process.argv[2] ?? 'dist/console')
 
-/** Several nodes may be looked at for the first time in the same moment: each builds for itself, and the first that is done counts. */
+/** Several nodes may build the console concurrently. Each uses its own directory, and the first to finish renames it to `output`. */
 const draft = `${output}-${process.pid}`
 
-// Whoever starts the node may have set another one, with which the pages would be a third larger.
+// Overrides the value inherited from the node. A development build would be a third larger.
 process.env['NODE_ENV'] = 'production'
 await build({
   root: join(root, 'console'),
   base: './',
   configFile: false,
   logLevel: 'error',
-  // How JSX is compiled is said here: what the type checker is told does not count.
+  // JSX is configured here, because the build ignores the settings in tsconfig.json.
   oxc: { jsx: { runtime: 'automatic', importSource: 'preact' } },
   build: {
     outDir: draft,

@@ -1,4 +1,4 @@
-/** Makes the picture of the console in the README, from a real node with a few topics: `node scripts/run.mjs scripts/console/pictures.ts`. */
+/** Takes the README's screenshot of the console, on a real node with sample data: `node scripts/run.mjs scripts/console/pictures.ts`. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

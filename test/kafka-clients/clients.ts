@@ -1,4 +1,4 @@
-/** The clients that are driven, at these versions. What a row means stands in `contract.ts`. */
+/** The Kafka clients under test and their versions. `contract.ts` documents the fields. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { COMPILED_CLIENTS } from './compiled-clients.ts'
@@ -9,7 +9,7 @@ const here = import.meta.dirname
 
 export const kcat: KafkaClient = {
   name: 'kcat',
-  // The last there is, and what systems have.
+  // The latest release, which distributions also ship.
   version: '1.7.1',
   can: ['group'],
   isIdempotent: true,
@@ -22,7 +22,7 @@ export const kcat: KafkaClient = {
   program: () => ['sh', join(here, 'kcat.sh')],
 }
 
-/** `name` is that of the package, `program` that of its file in `python/`. */
+/** `name` is the PyPI package, and `program` its test program in `python/`. */
 function python(name: string, version: string, program: string, can: KafkaClient['can'] = ['group', 'admin']): KafkaClient {
   return {
     name,
@@ -37,14 +37,14 @@ function python(name: string, version: string, program: string, can: KafkaClient
       'env',
       `PYTHONPATH=${directory}`,
       `PYTHONPYCACHEPREFIX=${join(directory, 'compiled')}`,
-      // What `python3` stands for: a version manager looks that up at each start, which takes longer than the start.
+      // Resolve the real interpreter once. A version manager's shim takes longer than starting Python itself.
       outputOf('python3', '-c', 'import sys; print(sys.executable)')?.trim() ?? 'python3',
       join(here, 'python', program),
     ],
   }
 }
 
-/** A package that the tests of the project use too: `npm ci` installs it. */
+/** A client that is a dev dependency of the project, so `npm ci` installs it. */
 function node(name: string, program: string): KafkaClient {
   const { version } = JSON.parse(readFileSync(join(here, '../../node_modules', name, 'package.json'), 'utf8')) as { version: string }
   return {

@@ -22,7 +22,10 @@ const GUEST = { user: 'guest', password: 'no permissions' }
 
 type Credentials = typeof GUEST
 
-/** Returns what was expected and not seen. `java` starts a class; `started` gets the nodes, to end them if this process is interrupted. */
+/**
+ * Returns a description of the first failure, if any. `java` is the command that runs a class. `started` receives the nodes, so that the
+ * caller can kill them if this process is interrupted.
+ */
 export async function driveClusterTools(
   java: readonly string[],
   directory: string,
@@ -66,7 +69,7 @@ class Tools {
     return join(this.#directory, name)
   }
 
-  /** Runs a tool through the next node in turn, prints its output, and throws unless that matches. */
+  /** Runs a tool against the next node in rotation, prints its output, and throws unless the output matches `expected`. */
   async expect(tool: string, words: readonly string[], expected: RegExp, { user, password } = this.#admin): Promise<void> {
     const jaas = `org.apache.kafka.common.security.scram.ScramLoginModule required username="${user}" password="${password}";`
     const config = this.file(
@@ -78,7 +81,7 @@ class Tools {
       [...this.#java, `org.apache.kafka.tools.${tool}`, '--bootstrap-server', address, '--command-config', config],
       ...words,
     )
-    // A refusal is an expected output too.
+    // Some steps expect the tool to fail.
     await program.done().catch(() => {})
     const seen = [...program.lines, program.errors].join('\n').replace(/^\s+(at |\.\.\. ).*\n/gm, '')
     console.error(`$ ${tool} ${words.join(' ')} (as ${user})\n${seen.trim()}\n`)
@@ -140,7 +143,7 @@ async function reassign(tools: Tools, tm: Tidemark): Promise<void> {
   await tools.expect('ConfigCommand', ['--describe', '--entity-type', 'topics'], /^(?!.*throttled).*Dynamic configs for topic second/s)
 }
 
-/** Fills a topic with one replica, and returns the arguments for moving it to another node. */
+/** Creates and fills a topic with one replica, and returns the arguments that reassign it to another node. */
 async function planMove(tools: Tools, tm: Tidemark, topic: string, mebibytes: number): Promise<string[]> {
   await tm.admin.createTopic(topic, { partitions: 1, replicas: 1 })
   const producer = tm.producer()

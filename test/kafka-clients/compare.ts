@@ -1,10 +1,12 @@
 /**
- * The same requests to Apache Kafka's own broker and to a node, in every version that a node serves, and what they answer side by side:
+ * Differential test: sends the same requests to Apache Kafka and to a node, in every API version that the node supports, and compares the
+ * responses.
+ *
  *     node scripts/run.mjs test/kafka-clients/compare.ts [--only SCENE] [--all] [--libraries DIR]
  *
- * Both are started afresh on 127.0.0.1. A difference is a fault, or stands with its reason in `compare/explained.ts`; the exit code is 1
- * when one does neither. Needs Java; Kafka's jars come with Maven if they are not there. `--keep FILE` writes what Kafka has answered, and
- * `--kept FILE` compares with that, without Java.
+ * Both servers start empty on 127.0.0.1. Exits with status 1 if a difference is not listed in `compare/explained.ts`. Requires Java, and
+ * installs Kafka's jars with Maven if they are missing. `--keep FILE` saves Kafka's responses, and `--kept FILE` compares with saved
+ * responses, without Java.
  */
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -63,7 +65,7 @@ const { values } = flagsOf({
   },
 })
 
-/** As tests want them: nothing waits for more members, and whoever writes to a topic makes it. */
+/** No initial rebalance delay, and internal topics with one partition and one replica. */
 const KAFKA_SETTINGS = [
   'group.initial.rebalance.delay.ms=0',
   'offsets.topic.num.partitions=1',
@@ -80,10 +82,10 @@ const NODE_SETTINGS = {
   TIDEMARK_AUTO_CREATE_TOPICS: 'true',
 }
 
-/** They end with this process, however it ends. */
+/** Killed when this process exits. */
 const servers: StartedProcess[] = []
 
-/** What a server was asked and answered, by scene. */
+/** A server's requests and responses, by scene. */
 type Answers = Readonly<Record<string, readonly Exchange[]>>
 
 async function answersOfKafka(directory: string): Promise<Answers> {
@@ -116,7 +118,7 @@ async function answersOf(who: string, server: CommandProcess | NodeProcess, port
     for (const name of names) {
       side.exchanges.length = 0
       await SCENES[name]?.(side).catch(({ stack }: Error) => {
-        console.log(`${name} broke off with ${who}: ${stack}`)
+        console.log(`scene ${name} was aborted on ${who}: ${stack}`)
         process.exitCode = 1
       })
       answers[name] = comparable(side)
@@ -142,7 +144,7 @@ for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => 
 const directory = mkdtempSync(join(tmpdir(), 'tidemark-compare-'))
 process.once('exit', () => {
   for (const server of servers) if (server.isRunning) process.kill(server.pid, 'SIGKILL')
-  // What they were writing may still appear.
+  // Retry, because the killed servers may still be creating files.
   rmSync(directory, { recursive: true, force: true, maxRetries: 10 })
 })
 for (const name of ['kafka', 'node']) mkdirSync(join(directory, name))
@@ -152,7 +154,7 @@ const differences = names.flatMap((name) => differencesOf(kafka[name] ?? [], our
 const unexplained = differences.filter((one) => explanationOf(one) === undefined)
 for (const one of values.all ? differences : unexplained) print(one)
 const unused = values.only.length > 0 ? [] : EXPLAINED.filter((one) => !differences.some((found) => explanationOf(found) === one))
-for (const { api, reason } of unused) console.log(`explains nothing any more, ${String(api ?? 'any API')}: ${reason}`)
+for (const { api, reason } of unused) console.log(`unused row in explained.ts, ${String(api ?? 'any API')}: ${reason}`)
 const count = names.reduce((sum, name) => sum + (ours[name]?.length ?? 0), 0)
 console.log(`${count} requests, ${differences.length - unexplained.length} explained and ${unexplained.length} unexplained differences`)
 if (unexplained.length + unused.length > 0) process.exitCode = 1

@@ -6,7 +6,7 @@ import { run } from './install.ts'
 
 const here = import.meta.dirname
 
-/** The program is the folder of the client's name in `go/`. */
+/** The test program is in `go/<name>/`. */
 function goClient(name: string, version: string, module: string, isIdempotent: boolean): KafkaClient {
   return {
     name,

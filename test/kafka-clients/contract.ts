@@ -1,36 +1,36 @@
 /**
- * How a client of Kafka's protocol is plugged in: a row in `clients.ts` and a program, which is started as
+ * The interface between the test driver and a Kafka client. To add a client, add a row to `clients.ts` and a program that is started as
  *
- *     WORDS… BOOTSTRAP COMMAND ARGUMENTS…
+ *     PROGRAM… BOOTSTRAP COMMAND ARGUMENTS…
  *
- * BOOTSTRAP is `host:port`, or several with commas; some of them may be dead. One tab separates fields, a line ends with `\n`, text is UTF-8.
+ * BOOTSTRAP is a comma-separated list of `host:port`, some of which may be down. Input and output are UTF-8 lines of tab-separated fields.
  *
- * | command | what the program does |
- * |---|---|
- * | `produce TOPIC` | sends each line `key value` of its input when it comes, those of a key to one partition, and retries as somebody who wants to lose nothing; ends when all are acknowledged by all replicas in sync |
- * | `fetch TOPIC COUNT` | reads all partitions from the beginning, without a group; prints `partition offset key value` for COUNT records |
- * | `group TOPIC GROUP COUNT` | the same as a member of a group: goes on where the group is, prints COUNT records, commits exactly what it printed, leaves |
- * | `share TOPIC GROUP` | takes records as a member of a share group, prints them as above and accepts each, until its input ends; leaves |
- * | `create TOPIC PARTITIONS`, `delete TOPIC` | ends when that is done |
- * | `topics` | prints `name partitions` for each topic |
+ * - `produce TOPIC` sends each input line `key value` as it arrives, partitioned by key, and retries on errors. It exits when all in-sync
+ *   replicas have acknowledged all records.
+ * - `fetch TOPIC COUNT` reads all partitions from the beginning without a group, and prints `partition offset key value` for COUNT records.
+ * - `group TOPIC GROUP COUNT` joins the group, prints COUNT records from its committed offsets, commits exactly those records, and leaves.
+ * - `share TOPIC GROUP` joins the share group, prints and accepts each record until its input ends, and leaves.
+ * - `create TOPIC PARTITIONS` and `delete TOPIC` exit when the operation is complete.
+ * - `topics` prints `name partitions` for each topic.
  *
- * The variable `KAFKA_SETTINGS` has settings of its client library, such as how to log in, in the form that `log-ins.ts` gives them.
+ * The environment variable `KAFKA_SETTINGS` holds settings for the client library, such as credentials, in the format given in
+ * `log-ins.ts`.
  *
- * It ends with 0 when it has done so, and else with a reason on standard error. It waits as long as it takes, writes each line at once, and
- * compares nothing: all that is the business of `drive.ts`.
+ * The program exits with status 0 on success, and otherwise prints the reason to standard error. It flushes each line immediately. Timeouts
+ * and verification are left to `drive.ts`.
  */
 export interface KafkaClient {
   readonly name: string
-  /** The version that `install` installs. It stands nowhere else. */
+  /** The version that `install` installs. This is the only place that pins it. */
   readonly version: string
-  /** What it can do beside `produce` and `fetch`. */
+  /** The features that it supports in addition to `produce` and `fetch`. */
   readonly can: readonly ('group' | 'share' | 'admin')[]
-  /** Its producer writes each record once and in order, also when a leader dies. Others may write copies then. */
+  /** True if its producer writes each record once and in order across a failover. Other producers may write duplicates. */
   readonly isIdempotent: boolean
-  /** Files and folders beside this file that `install` builds from. When they change it is done again. */
+  /** The files and folders, relative to this file, that `install` builds from. A change triggers a reinstall. */
   readonly sources?: readonly string[]
-  /** Puts into an empty directory what the program needs. Rejects with `MissingTool` where the machine cannot. */
+  /** Installs the program and its dependencies in an empty directory. Rejects with `MissingTool` if a required toolchain is missing. */
   install(directory: string): Promise<void>
-  /** The words that start the program. */
+  /** The command that starts the program. */
   program(directory: string): readonly string[]
 }

@@ -1,17 +1,17 @@
-/** Compares lines that should be the same, and says in words how they differ. */
+/** Compares expected and actual lines, and describes the differences. */
 
 const SHOWN = 80
 
 export interface Comparison {
   readonly expected: readonly string[]
   readonly seen: readonly string[]
-  /** Lines of the same sequence are to be in order; others may mix. */
+  /** Lines of the same sequence must be in order. Different sequences may interleave. */
   readonly sequenceOf: (line: string) => string
-  /** Whether a line may be there more than once, and so out of order. */
+  /** Whether duplicates are allowed. If so, order is not checked. */
   readonly mayRepeat: boolean
 }
 
-/** Undefined: they do not differ. */
+/** Returns undefined if there is no difference. */
 export function differenceOf({ expected, seen, sequenceOf, mayRepeat }: Comparison): string | undefined {
   const wanted = new Set(expected)
   const found = new Set(seen)

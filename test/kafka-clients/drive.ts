@@ -1,6 +1,6 @@
 /**
- * Drives one client: a member of a group reads while a producer writes. Where there are three nodes, the one that coordinates the group and
- * leads one of the partitions is killed meanwhile, and stays dead until the client is done.
+ * Tests one client: a group member consumes while a producer writes. In a three-node cluster, the group's coordinator, which also leads a
+ * partition, is killed midway and stays down until the client has finished.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type ConnectOptions, type Message, type Tidemark } from '../../client/index.ts'
@@ -11,17 +11,17 @@ import { Program } from './program.ts'
 
 export const STAGES = ['produce', 'fetch', 'group', 'share', 'admin'] as const
 export type Stage = (typeof STAGES)[number]
-/** What was expected and what was seen. Undefined: all is as it should be. Stages that a client does not have are not there. */
+/** The failure message of each stage, or undefined if it passed. Stages that the client does not support are absent. */
 export type Outcomes = ReadonlyMap<Stage, string | undefined>
 
-/** As many as nodes: each of them leads one. */
+/** One per node, so that each node is a leader. */
 const PARTITIONS = 3
 const LINES = 600
-/** What the first member reads; its successor reads the rest. */
+/** The number of records that the first member reads. A second member reads the rest. */
 const FIRST_MEMBER_READS = 450
 const KEYS = 20
 const LONG_VALUE = 100_000
-/** Lines go out in portions, so that some are on their way when a node dies. */
+/** Lines are sent in chunks, so that some are in flight when a node is killed. */
 const PORTION = 20
 const PAUSE_MS = 10
 
@@ -40,7 +40,7 @@ export class Drive {
     this.#topic = client.name.replace(/\W+/g, '-')
   }
 
-  /** `words` start the program of the client. `options`: of our own client, which looks on. */
+  /** `words` is the command that starts the client's program. `options` are for the tidemark client that verifies the results. */
   static async run(
     client: KafkaClient,
     words: readonly string[],
@@ -54,7 +54,7 @@ export class Drive {
     )
     try {
       await drive.#readAndWrite(tm)
-      if (client.can.includes('admin')) await drive.#judge('admin', () => drive.#administer())
+      if (client.can.includes('admin')) await drive.#runStage('admin', () => drive.#administer())
       return drive.#outcomes
     } finally {
       for (const program of drive.#programs) program.stop()
@@ -69,8 +69,8 @@ export class Drive {
     return program
   }
 
-  /** Notes how a stage went. */
-  async #judge(stage: Stage, run: () => Promise<string | undefined>): Promise<void> {
+  /** Runs a stage and records its outcome. */
+  async #runStage(stage: Stage, run: () => Promise<string | undefined>): Promise<void> {
     this.#outcomes.set(stage, await run().catch((error: unknown) => (error instanceof Error ? error.message : String(error))))
   }
 
@@ -79,13 +79,13 @@ export class Drive {
     await tm.admin.createTopic(topic, { partitions: PARTITIONS })
     const hasGroups = this.#client.can.includes('group')
     const member = hasGroups ? this.#start('group', topic, group, `${FIRST_MEMBER_READS}`) : undefined
-    await this.#judge('produce', () => this.#produce(tm, member))
-    // What the client could not write is written for it: its other halves are to be seen too.
+    await this.#runStage('produce', () => this.#produce(tm, member))
+    // If producing failed, write the records with tidemark's client, so that the other stages can still be tested.
     if (this.#outcomes.get('produce') !== undefined) await writeAll(tm, topic, linesOf(topic))
     const log = await logOf(tm, topic)
-    await this.#judge('fetch', async () => readingOf(log, await this.#start('fetch', topic, `${log.length}`).done()))
-    if (member !== undefined) await this.#judge('group', () => this.#goOn(tm, group, log, member))
-    if (this.#client.can.includes('share')) await this.#judge('share', () => this.#share(tm, log))
+    await this.#runStage('fetch', async () => readingOf(log, await this.#start('fetch', topic, `${log.length}`).done()))
+    if (member !== undefined) await this.#runStage('group', () => this.#resumeGroup(tm, group, log, member))
+    if (this.#client.can.includes('share')) await this.#runStage('share', () => this.#share(tm, log))
     await tm.admin.deleteTopic(topic)
   }
 
@@ -106,7 +106,7 @@ export class Drive {
     })
   }
 
-  /** Kills the coordinator of the group, or the leader of a partition where there is no group. */
+  /** Kills the group's coordinator, or a partition leader if there is no group. */
   async #kill(tm: Tidemark, producer: Program, member: Program | undefined): Promise<void> {
     await Promise.race([member?.printed(1) ?? firstRecordOf(tm, this.#topic), producer.printed(1)])
     const { partitions } = await tm.admin.describeTopic(this.#topic)
@@ -115,8 +115,8 @@ export class Drive {
     void this.#nodes[victim - 1]?.stop('SIGKILL')
   }
 
-  /** The first member has committed what it printed and left; the next one goes on from there. */
-  async #goOn(tm: Tidemark, group: string, log: readonly string[], member: Program): Promise<string | undefined> {
+  /** Checks that the first member committed what it printed and left, and that a second member resumes from there. */
+  async #resumeGroup(tm: Tidemark, group: string, log: readonly string[], member: Program): Promise<string | undefined> {
     const first = await member.done()
     const printed = new Map(first.map((line) => [partitionOf(line), offsetOf(line) + 1]))
     const committed = new Map((await tm.admin.groups.offsets(group)).map(({ partition, offset }) => [`${partition}`, Number(offset)]))
@@ -127,11 +127,13 @@ export class Drive {
     if (members.length > 0) return `expected no members after the first has left, saw ${members.length}`
     const rest = log.filter((line) => offsetOf(line) >= (committed.get(partitionOf(line)) ?? 0))
     const second = await this.#start('group', this.#topic, group, `${rest.length}`).done()
-    // A member that had to join again starts at the last commit, which is the beginning.
+    // A member that had to rejoin restarts at the last commit, which is the beginning, so duplicates are allowed after a failover.
     return readingOf(rest, second) ?? readingOf(log, [...first, ...second], this.#nodes.length > 1)
   }
 
-  /** The client and a worker of ours do the jobs of one group. The worker keeps its first ones until the client has some as well. */
+  /**
+   * The client and a tidemark worker share the jobs of one group. The worker holds its first jobs until the client has received some too.
+   */
   async #share(tm: Tidemark, log: readonly string[]): Promise<string | undefined> {
     const group = `${this.#topic}-sharers`
     const stop = new AbortController()
@@ -187,7 +189,7 @@ async function writeAll(tm: Tidemark, topic: string, lines: readonly string[]): 
   )
 }
 
-/** All records of a topic as programs print them, by partition and offset. */
+/** All records of a topic in the programs' output format, sorted by partition and offset. */
 async function logOf(tm: Tidemark, topic: string): Promise<string[]> {
   const records = await Array.fromAsync(tm.consumer(topic, { start: 'earliest', end: 'now' }))
   return records.sort((a, b) => a.partition - b.partition || Number(a.offset - b.offset)).map(lineOf)

@@ -1,4 +1,4 @@
-/** Installs clients below `node_modules/.cache/`, each once, until its version or its sources change. */
+/** Installs clients in `node_modules/.cache/`, and reinstalls one when its version or sources change. */
 import { spawn, spawnSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
@@ -8,12 +8,12 @@ import type { KafkaClient } from './contract.ts'
 const CACHE = join(import.meta.dirname, '../../node_modules/.cache/kafka-clients')
 const LINES_OF_FAILURE = 15
 
-/** The machine lacks a tool, and nobody can install it from here. */
+/** A required tool is missing and cannot be installed automatically. */
 export class MissingTool extends Error {}
 
 export type Installable = Pick<KafkaClient, 'name' | 'version' | 'sources' | 'install'>
 
-/** Returns the directory of the client. */
+/** Installs the client if necessary, and returns its directory. */
 export async function installed(client: Installable): Promise<string> {
   const directory = join(CACHE, client.name.replace(/\W+/g, '-'))
   const stamp = join(directory, '.installed')
@@ -40,7 +40,7 @@ function filesOf(path: string): string[] {
     .sort()
 }
 
-/** Runs a command of an installation. Resolves with what it printed, and rejects with the last of it. */
+/** Runs an installation command. Resolves with its output, or rejects with the last lines of it. */
 export async function run(directory: string, command: string, ...words: readonly string[]): Promise<string> {
   const child = spawn(command, words, { cwd: directory, stdio: ['ignore', 'pipe', 'pipe'] })
   let output = ''
@@ -56,7 +56,7 @@ export async function run(directory: string, command: string, ...words: readonly
   throw new Error(`\`${[command, ...words].join(' ')}\` failed:\n${last}`)
 }
 
-/** What a command prints that is quick. Undefined: it is not there or fails. */
+/** Runs a short command synchronously and returns its output, or undefined if it is missing or fails. */
 export function outputOf(command: string, ...words: readonly string[]): string | undefined {
   const { status, stdout } = spawnSync(command, words, { encoding: 'utf8' })
   return status === 0 ? stdout : undefined

@@ -1,4 +1,4 @@
-/** Kafka's own tools, as an administrator uses them: one of them makes a user, one gives it a right, and then the user writes. */
+/** Tests Kafka's CLI tools in an administrator's workflow: create a user, grant ACLs, then produce and consume as that user. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { settingsOfJava } from './log-ins.ts'
@@ -9,22 +9,22 @@ const TOOL_USER = 'written-by-tools'
 const TOOL_PASSWORD = 'another password'
 const TOPIC = 'written-by-tools'
 
-/** Lines that the tools read from their input, by the name of the tool. */
+/** One invocation of a tool. `input` is the lines for its standard input. */
 interface Step {
   readonly tool: string
   readonly words: readonly string[]
   readonly input?: readonly string[]
-  /** What it has to print, and that it has to fail. */
+  /** Must match the tool's output, including its error output. */
   readonly expected: RegExp
 }
 
-/** `java`: the words that start a class. Returns what was expected and not seen. */
+/** `java` is the command that runs a class. Returns a description of the first failure, if any. */
 export async function driveJavaTools(java: readonly string[], secure: SecureNode, directory: string): Promise<string | undefined> {
   const file = (name: string, text: string): string => {
     writeFileSync(join(directory, name), text, { mode: 0o600 })
     return join(directory, name)
   }
-  // By certificate, from one file.
+  // The administrator authenticates with a client certificate, stored in one file with its key.
   const keys = `ssl.keystore.type=PEM\nssl.keystore.location=${secure.administrator}\n`
   const trust = `ssl.truststore.type=PEM\nssl.truststore.location=${secure.authority}\n`
   const admin = file('admin.properties', `security.protocol=SSL\n${keys}${trust}`)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# kcat by the contract of contract.ts.
+# Test program for kcat; see contract.ts.
 bootstrap=$1 command=$2 topic=$3
 tab=$(printf '\t')
 record='%p\t%o\t%k\t%s\n'

@@ -1,10 +1,10 @@
-/** How clients are told to log in over TLS: in their own words, as `KAFKA_SETTINGS` of their program. */
+/** The SASL_SSL settings of each client, in its own format. Most programs receive them in `KAFKA_SETTINGS`. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { PASSWORD, type SecureNode, USER } from './secure-node.ts'
 
 export interface LogIn {
   readonly mechanism: string
-  /** Variables of the program. */
+  /** Environment variables for the client's program. */
   environment(node: SecureNode): Readonly<Record<string, string>>
 }
 
@@ -18,7 +18,7 @@ function logIn(mechanism: string, settingsOf: (node: SecureNode) => object | str
   }
 }
 
-/** Of librdkafka, and of whoever took over its names. */
+/** Settings for librdkafka and the clients that use its property names. */
 function settingsOfRdkafka(mechanism: string, { authority }: SecureNode): Record<string, string> {
   return {
     'security.protocol': 'SASL_SSL',
@@ -35,7 +35,7 @@ function linesOf(settings: Readonly<Record<string, string>>): string {
     .join('')
 }
 
-/** Kafka's own, for its client and its tools. */
+/** Properties for Kafka's Java client and tools. */
 export function settingsOfJava(mechanism: string, user: string, password: string, { authority }: SecureNode): string {
   const module = mechanism === 'PLAIN' ? 'plain.PlainLoginModule' : 'scram.ScramLoginModule'
   return linesOf({
@@ -47,7 +47,7 @@ export function settingsOfJava(mechanism: string, user: string, password: string
   })
 }
 
-/** By the name of the client. Those without a row are driven without a log-in alone. */
+/** By client name. Clients without an entry are tested only without authentication. */
 export const LOG_INS: Readonly<Record<string, LogIn>> = {
   kcat: {
     mechanism: 'SCRAM-SHA-256',

@@ -1,12 +1,12 @@
 /**
- * Unmodified Kafka clients against real nodes.
+ * Tests unmodified Kafka clients against real nodes.
  *
  *   node scripts/run.mjs test/kafka-clients/main.ts [client…] [--one] [--secure] [--three] [--tools] [--quick]
  *
- * Installs the clients, drives each against one node, against one where they have to log in over TLS, then against three of which one is
- * killed, and prints a table. With the Java client, it also runs Kafka's cluster tools against three nodes. `--one`, `--secure`, `--three`
- * and `--tools` select these parts; `--quick` is what `.ci/run` does. Exits with status 1 when anything is not as expected. A client whose
- * toolchain is not installed is reported and skipped.
+ * Installs the clients and tests each against one node (`--one`), one node with TLS and authentication (`--secure`), and three nodes during
+ * a failover (`--three`). With the Java client, it also runs Kafka's cluster tools against three nodes (`--tools`). By default all parts
+ * run; `--quick` is the subset for `.ci/run`. Prints a table, and exits with status 1 on a failure. A client whose toolchain is not
+ * installed is reported and skipped.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -36,18 +36,18 @@ const { values: flags, positionals } = flagsOf({
   },
 })
 
-/** What `--quick` drives, and which of them with a log-in, and while a node is killed. */
+/** The clients that `--quick` tests on one node, with authentication, and during a failover. */
 const QUICK = ['kcat', 'confluent-kafka', 'kafka-python', 'aiokafka']
 const QUICK_SECURE = ['kcat']
 const QUICK_KILLED = ['kcat']
 
 const ONE = 'one node'
-const SECURE = 'one, log-in over TLS'
+const SECURE = 'one, TLS and SASL'
 const THREE = 'three, one killed'
 
 interface Client {
   readonly client: KafkaClient
-  /** The words that start its program, or why there is none. */
+  /** The command that starts its program, or the installation error. */
   readonly program: readonly string[] | Error
 }
 
@@ -97,7 +97,7 @@ async function prepare(client: KafkaClient): Promise<Client> {
   }
 }
 
-/** The command that starts a class of Kafka's jars: that of the Java client without its main class. */
+/** The command that runs a class from Kafka's jars: the Java client's command without its main class. */
 function javaCommand(driven: readonly Client[]): readonly string[] | undefined {
   const program = driven.find(({ client }) => client.name === 'java')?.program
   return program === undefined || program instanceof Error ? undefined : program.slice(0, -1)
@@ -108,7 +108,7 @@ async function driveTools(): Promise<void> {
   if (java === undefined) return
   const difference = await driveClusterTools(java, join(directory, 'tools'), (started) => nodes.push(...started))
   if (difference === undefined) console.error("Kafka's cluster tools, three nodes: ok")
-  else tellDifference(`Kafka's cluster tools, three nodes: ${difference}`)
+  else reportDifference(`Kafka's cluster tools, three nodes: ${difference}`)
 }
 
 async function driveSecure(driven: readonly Client[]): Promise<void> {
@@ -119,7 +119,7 @@ async function driveSecure(driven: readonly Client[]): Promise<void> {
   const java = javaCommand(driven)
   if (java !== undefined) {
     const difference = await driveJavaTools(java, secure, own)
-    if (difference !== undefined) tellDifference(`Kafka's tools, ${SECURE}: ${difference}`)
+    if (difference !== undefined) reportDifference(`Kafka's tools, ${SECURE}: ${difference}`)
   }
   const withLogIn = driven.map(({ client, program }) => {
     const variables = Object.entries(LOG_INS[client.name]?.environment(secure) ?? {}).map(([name, value]) => `${name}=${value}`)
@@ -147,15 +147,16 @@ function note(client: KafkaClient, how: string, result: Outcomes | Error): void 
   const about = [client.name, client.version, how]
   if (result instanceof MissingTool) return void table.push([...about, { colSpan: STAGES.length, content: result.message }])
   if (result instanceof Error) {
-    tellDifference(`${client.name} cannot be installed: ${result.message}`)
+    reportDifference(`${client.name} cannot be installed: ${result.message}`)
     return void table.push([...about, { colSpan: STAGES.length, content: 'not installed' }])
   }
   table.push([...about, ...STAGES.map((stage) => cellOf(result, stage))])
-  for (const [stage, difference] of result) if (difference !== undefined) tellDifference(`${client.name}, ${how}, ${stage}: ${difference}`)
+  for (const [stage, difference] of result)
+    if (difference !== undefined) reportDifference(`${client.name}, ${how}, ${stage}: ${difference}`)
 }
 
-/** At once, for whoever waits, and again below the table. */
-function tellDifference(text: string): void {
+/** Prints a failure immediately, and keeps it for the summary below the table. */
+function reportDifference(text: string): void {
   console.error(text)
   differences.push(text)
 }

@@ -1,13 +1,13 @@
-/** The program of a client at one of its commands: what it was told, what it prints, how it ends. */
+/** Runs one command of a client's test program, and captures its output and exit status. */
 import { type ChildProcess, type ChildProcessByStdio, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import type { Readable, Writable } from 'node:stream'
 
-/** How long a program may take. Those that work end in seconds, but on a machine that is busy with other things in minutes. */
-const PATIENCE_MS = 600_000
+/** A working program finishes in seconds, but can take minutes on a busy machine. */
+const TIMEOUT_MS = 600_000
 const LINES_OF_ERRORS = 5
 
-/** Programs at work. They end with this process, whatever ends it. */
+/** Running programs, which are killed when this process exits. */
 const running = new Set<ChildProcess>()
 process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL')
@@ -28,7 +28,7 @@ export class Program {
     const [program = '', ...first] = words
     this.#command = command.join(' ')
     this.#child = spawn(program, [...first, ...command], { stdio: ['pipe', 'pipe', 'pipe'] })
-    this.#child.stdin.on('error', () => {}) // it has ended, and `ended` says how
+    this.#child.stdin.on('error', () => {}) // the program has exited, which `done` reports
     this.#child.stdout.setEncoding('utf8').on('data', (text: string) => this.#read(text))
     this.#child.stderr.setEncoding('utf8').on('data', (text: string) => (this.#errors += text))
     running.add(this.#child)
@@ -40,7 +40,7 @@ export class Program {
     this.#timer = setTimeout(() => {
       this.#isLate = true
       this.#child.kill('SIGKILL')
-    }, PATIENCE_MS)
+    }, TIMEOUT_MS)
   }
 
   #read(text: string): void {
@@ -50,41 +50,41 @@ export class Program {
     this.#notify()
   }
 
-  /** Everybody who waits looks again. */
+  /** Wakes the callers of `printed`. */
   #notify(): void {
     this.#changed.resolve()
     this.#changed = Promise.withResolvers()
   }
 
-  /** What it wrote to standard error. Tools end with 0 however they fare. */
+  /** The program's standard error. Kafka's tools can exit with status 0 after a failure. */
   get errors(): string {
     return this.#errors
   }
 
-  /** Gives it lines to read. Resolves when it takes more. */
+  /** Writes lines to the program's standard input. Resolves when it can accept more. */
   async write(lines: readonly string[]): Promise<void> {
     const isRoom = this.#child.stdin.write(lines.map((line) => `${line}\n`).join(''))
     if (!isRoom && !this.#isEnded) await Promise.race([once(this.#child.stdin, 'drain'), once(this.#child, 'close')])
   }
 
-  /** Resolves when it has printed that many lines, or has ended. */
+  /** Resolves when the program has printed `count` lines or has exited. */
   async printed(count: number): Promise<void> {
     while (this.lines.length < count && !this.#isEnded) await this.#changed.promise
   }
 
-  /** Ends its input. Resolves with what it printed when it has done its work, else rejects with its reason. */
+  /** Closes standard input and waits for the program to exit. Resolves with its output on success, and otherwise rejects with its error. */
   async done(): Promise<readonly string[]> {
     this.#child.stdin.end()
     await this.printed(Number.POSITIVE_INFINITY)
     clearTimeout(this.#timer)
     const { exitCode, signalCode } = this.#child
     if (exitCode === 0) return this.lines
-    const how = this.#isLate ? `was not done after ${PATIENCE_MS / 1000} s` : `ended with ${exitCode ?? signalCode}`
+    const how = this.#isLate ? `was not done after ${TIMEOUT_MS / 1000} s` : `ended with ${exitCode ?? signalCode}`
     const errors = this.#errors.trimEnd().split('\n').slice(-LINES_OF_ERRORS).join('\n')
     throw new Error(`\`${this.#command}\` ${how} after ${this.lines.length} lines: ${errors || 'it gives no reason'}`)
   }
 
-  /** Ends it, however far it is. */
+  /** Kills the program. */
   stop(): void {
     clearTimeout(this.#timer)
     this.#child.kill('SIGKILL')

@@ -1,4 +1,4 @@
-/** A node with TLS that lets in only who may: with an administrator who shows a certificate, and a user who has a password and some rights. */
+/** A node with TLS and required authentication, an administrator with a client certificate, and a user with a password and ACLs. */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import tls from 'node:tls'
@@ -10,15 +10,15 @@ import { saltPassword } from '../../protocol/scram.ts'
 import { NodeProcess } from '../support/node-process.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 
-/** The rights of the user are about topics and groups, and not about the cluster. */
+/** This user has all permissions on topics and groups, and none on the cluster. */
 export const USER = 'app'
 export const PASSWORD = 'a password, with = and ,'
 
 export interface SecureNode {
   readonly node: NodeProcess
-  /** Of the administrator, for our own client. */
+  /** Connects tidemark's client as the administrator. */
   readonly options: ConnectOptions
-  /** Files: the authority of the node, and certificate and key of the administrator in one. */
+  /** Paths of the CA certificate, and of a file with the administrator's key and certificate. */
   readonly authority: string
   readonly administrator: string
 }
@@ -38,7 +38,7 @@ export async function startSecureNode(directory: string): Promise<SecureNode> {
     TIDEMARK_TLS_CERT: file('node.pem', own.cert),
     TIDEMARK_TLS_KEY: file('node.key', own.key),
     TIDEMARK_TLS_CA: ca,
-    // Whether it is ready is asked without TLS.
+    // The readiness check does not use TLS.
     TIDEMARK_TLS_MODE: 'optional',
     TIDEMARK_TLS_CLIENT_AUTH: 'want',
     TIDEMARK_AUTH_MODE: 'required',

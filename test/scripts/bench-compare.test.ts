@@ -16,7 +16,7 @@ function produced(ours: number, name = 'produce'): Result {
   return ratioResult({ name, ours, baseline: 200, unit: 'MB/s', against: 'the disk', budget: '≥ 0.60', atLeast: 0.6 })
 }
 
-it('sets two results side by side, with the change and what is only in one of them', () => {
+it('compares two reports, showing the change and the results that only one of them has', () => {
   const paths = ['a.json', 'b.json'].map((name) => join(directory, name)) as [string, string]
   writeReport(paths[0], beginReport().finish({ results: [produced(100), produced(1, 'gone')] }))
   writeReport(paths[1], beginReport().finish({ results: [produced(150), produced(1, 'new')] }))
@@ -26,7 +26,7 @@ it('sets two results side by side, with the change and what is only in one of th
   expect(text).toContain('| new | only in b |')
 })
 
-it('says whether a budget was met, and nothing where there is none', () => {
+it('reports whether a budget was met, and no verdict for a result without a budget', () => {
   const { budget: _, isMet: __, ...without } = produced(100)
   expect(line(produced(100))).toMatch(/^MISSED produce: 100 MB\/s; the disk: 200 MB\/s; 0\.50 × \(budget ≥ 0\.60\)$/)
   expect(line(produced(120))).toMatch(/^met {4}produce/)

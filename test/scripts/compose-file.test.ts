@@ -14,29 +14,29 @@ const file = readComposeFile()
 const dockerfile = readFileSync(join(root, 'Dockerfile'), 'utf8')
 
 describe('docker-compose.yml', () => {
-  it('is what the compose specification says such a file is', () => {
+  it('conforms to the Compose specification', () => {
     const ajv = new Ajv2019({ strict: false, allErrors: true, logger: false })
     ajv.addFormat('duration', /^(\d+(h|m|s|ms|us))+$/)
-    // Ids are in it in a form of an older draft, and are not needed.
+    // The schema's ids use the syntax of an older JSON Schema draft, and are not needed.
     const text = JSON.stringify(composeSchema, (key, value: unknown) =>
       /^(id|[$]schema)$/.test(key) && typeof value === 'string' ? undefined : value,
     )
     const isComposeFile = ajv.compile(JSON.parse(text) as object)
     const content = parse(readFileSync(join(root, 'docker-compose.yml'), 'utf8'), { merge: true }) as Record<string, unknown>
-    // The specification got the name of a project after this schema was made.
+    // The top-level `name` was added to the specification after this version of the schema.
     delete content.name
     isComposeFile(content)
     expect(isComposeFile.errors).toBeNull()
     expect(isComposeFile({ services: { a: { image: 'x', port: ['1:1'] } } })).toBe(false)
   })
 
-  it('has three nodes with an id, a name, a port and a volume of their own', () => {
+  it('defines three nodes with distinct ids, names and ports', () => {
     expect(file.services.map(({ name }) => name)).toEqual(['tidemark-1', 'tidemark-2', 'tidemark-3'])
     expect(file.services.map(({ environment }) => environment.TIDEMARK_NODE_ID)).toEqual(['1', '2', '3'])
     expect(new Set(file.services.map(({ port }) => port.host)).size).toBe(3)
   })
 
-  it('sets nothing but settings that nodes have, to values they take', () => {
+  it('uses only known node settings, with valid values', () => {
     const known = new Set(Object.keys(NODE_SETTINGS).map(environmentName))
     for (const { environment } of file.services) {
       expect(Object.keys(environment).filter((name) => !known.has(name))).toEqual([])
@@ -46,14 +46,14 @@ describe('docker-compose.yml', () => {
     }
   })
 
-  it('advertises each node where it is: first inside the network, then at its published port', () => {
+  it('advertises the internal address of each node first, then its published port', () => {
     for (const { name, port, insidePort, environment } of file.services) {
       expect(environment.TIDEMARK_ADVERTISE).toBe(`${name}:${insidePort},localhost:${port.host}`)
       expect(environment.TIDEMARK_VOTERS).toContain(`${environment.TIDEMARK_NODE_ID}@${name}:${insidePort}`)
     }
   })
 
-  it('agrees with the Dockerfile on port, data directory and health', () => {
+  it('matches the port, data directory and health check of the Dockerfile', () => {
     for (const { insidePort, volumePath, environment, healthcheck } of file.services) {
       expect(dockerfile).toContain(`EXPOSE ${insidePort}`)
       expect(dockerfile).toContain(`VOLUME ${volumePath}`)
@@ -64,13 +64,13 @@ describe('docker-compose.yml', () => {
     expect(dockerfile).toContain('ENTRYPOINT ["tidemark"]')
   })
 
-  it('has an image with the dependencies of the lock file, which takes --insecure from whoever runs it', () => {
+  it('builds an image from the lock file that does not enable --insecure by default', () => {
     expect(dockerfile).toContain('cp package-lock.json')
     expect(dockerfile).toContain('npm ci --omit=dev')
     expect(dockerfile).not.toMatch(/npm install|ENV.*INSECURE/)
   })
 
-  it('becomes processes on loopback addresses that know each other', () => {
+  it('maps the services to local processes with loopback addresses', () => {
     const ports = new Map([
       ['tidemark-1', { inside: 4001, published: 5001 }],
       ['tidemark-2', { inside: 4002, published: 5002 }],
@@ -89,14 +89,14 @@ describe('docker-compose.yml', () => {
   it.each([
     ['an unknown key', 'services:', 'servces:', /unknown key servces/],
     ['an unknown key of a service', 'hostname: tidemark-1', 'host_name: tidemark-1', /unknown key host_name/],
-    ['a value that is none', 'restart: unless-stopped', 'restart: sometimes', /restart cannot be "sometimes"/],
+    ['an invalid value', 'restart: unless-stopped', 'restart: sometimes', /restart cannot be "sometimes"/],
     ['a duration without a unit', 'interval: 2s', 'interval: 2', /interval cannot be 2/],
     ['a port published twice', '127.0.0.1:19093:19092', '127.0.0.1:19092:19092', /a port of its own/],
-    ['a published port that nobody listens on', '127.0.0.1:19093:19092', '127.0.0.1:19093:9092', /then on the published one/],
-    ['an image that is built once more', 'pull_policy: never', 'build: .', /one service builds the image/],
-    ['a service with an image of its own', 'hostname: tidemark-2', 'image: other', /runs the same image/],
+    ['a published port without a listener', '127.0.0.1:19093:19092', '127.0.0.1:19093:9092', /then on the published one/],
+    ['an image that is built twice', 'pull_policy: never', 'build: .', /one service builds the image/],
+    ['a service with a different image', 'hostname: tidemark-2', 'image: other', /runs the same image/],
     ['a volume that is not declared', 'tidemark-3:/data', 'elsewhere:/data', /named volume/],
-  ])('is refused with %s', (_what, from, to, message) => {
+  ])('is rejected with %s', (_what, from, to, message) => {
     const directory = mkdtempSync(join(tmpdir(), 'tidemark-compose-'))
     try {
       const path = join(directory, 'docker-compose.yml')

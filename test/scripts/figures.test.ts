@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { sumOfFigures, textOfFigures } from '../support/figures.ts'
 
-it('figures of the parts of a run are added up suite by suite', () => {
+it('sums the results of the parts of a run by suite', () => {
   const parts = [
     new Map([
       ['simulation', { seeds: 6, failed: 0, events: 1000 }],

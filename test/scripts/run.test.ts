@@ -1,4 +1,4 @@
-/** scripts/run.mjs in a small project with an npm that only pretends, so that each case is quick. */
+/** Tests scripts/run.mjs in a small project with a fake npm, so that each case is fast. */
 import { execFile, spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { chmod, copyFile, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
@@ -15,8 +15,8 @@ interface Finished {
   readonly stderr: string
 }
 
-/** Notes each call, takes a moment, and leaves behind what the real one would. */
-const PRETENDED_NPM = `#!/bin/sh
+/** Records each call, sleeps briefly, and creates the files that npm would. */
+const FAKE_NPM = `#!/bin/sh
 echo "$@" >> ../npm-calls
 sleep 0.3
 rm -rf node_modules
@@ -39,7 +39,7 @@ describe('scripts/run.mjs', () => {
         resolve({ code: error === null ? 0 : error.code, stdout, stderr })
       })
     })
-  const npmSays = async (script: string): Promise<void> => {
+  const installFakeNpm = async (script: string): Promise<void> => {
     await mkdir(join(directory, 'bin'), { recursive: true })
     await writeFile(join(directory, 'bin/npm'), script)
     await chmod(join(directory, 'bin/npm'), 0o755)
@@ -53,24 +53,24 @@ describe('scripts/run.mjs', () => {
     await write('package.json', JSON.stringify({ devDependencies: { tool: '1.0.0', node: '24.21.0' } }))
     await write('package-lock.json', JSON.stringify({ packages: { '': { devDependencies: { tool: '1.0.0', node: '24.21.0' } } } }))
     await write('show.ts', 'const shown: string = process.cwd()\nconsole.log(shown, process.argv.slice(2).join())\nprocess.exit(7)\n')
-    await npmSays(PRETENDED_NPM)
+    await installFakeNpm(FAKE_NPM)
   })
 
   afterEach(() => rm(directory, { recursive: true, force: true, maxRetries: 5 }))
 
-  it('installs, then runs a TypeScript file with its arguments in the directory of the caller, and ends as it ends', async () => {
+  it('installs, runs a TypeScript file with its arguments in the working directory, and exits with its status', async () => {
     const { code, stdout, stderr } = await run(['show.ts', 'a', '--b'])
     expect({ code, stdout }).toEqual({ code: 7, stdout: `${directory} a,--b\n` })
     expect(stderr).toBe('tidemark: installing its packages, once ...\n')
     expect(await calls()).toHaveLength(1)
   })
 
-  it('shows on a terminal how many packages are there while it installs', async (context) => {
+  it('shows the number of installed packages on a terminal', async (context) => {
     if (!existsSync('/usr/bin/script')) return context.skip('needs script, which gives a program a terminal')
     const packages = { 'node_modules/tool': { version: '1.0.0' }, 'node_modules/other': { version: '1.0.0' } }
     await write('package-lock.json', JSON.stringify({ packages }))
     const half = 'mkdir -p node_modules/other node_modules/tool; echo "{}" > node_modules/tool/package.json'
-    await npmSays(`#!/bin/sh\n${half}\nwhile [ ! -e ../go-on ]; do sleep 0.1; done\n`)
+    await installFakeNpm(`#!/bin/sh\n${half}\nwhile [ ! -e ../go-on ]; do sleep 0.1; done\n`)
     const child = spawn('/usr/bin/script', ['-qec', `"${process.execPath}" "${join(project, 'scripts/run.mjs')}" show.ts`, '/dev/null'], {
       env: environment(),
       stdio: ['ignore', 'pipe', 'ignore'],
@@ -89,24 +89,24 @@ describe('scripts/run.mjs', () => {
     expect(shown.split('\r\x1b[K').length, 'the line is written anew, then goes').toBeGreaterThan(2)
   })
 
-  it('names a registry that fails while npm tries again, and keeps what went well to itself', async () => {
+  it('reports a failing registry while npm retries, and hides successful requests', async () => {
     const line = 'npm http fetch GET'
     const answer = `echo "${line} 200 https://registry.test/a 12ms (cache miss)" >&2`
     const failure = `echo "${line} https://registry.test/tool attempt 1 failed with ECONNREFUSED" >&2`
-    await npmSays(PRETENDED_NPM.replace('sleep 0.3', `${answer}\n${failure}`))
+    await installFakeNpm(FAKE_NPM.replace('sleep 0.3', `${answer}\n${failure}`))
     const { code, stderr } = await run(['show.ts'])
     expect(code).toBe(7)
     expect(stderr).toBe('tidemark: installing its packages, once ...\ntidemark: registry.test fails (ECONNREFUSED); npm tries again\n')
   })
 
-  it('leaves the script `prepare` alone that its own npm runs', async () => {
+  it('skips the `prepare` script during its own installation', async () => {
     const prepare = `"${process.execPath}" scripts/run.mjs show.ts && echo prepared > ../prepared`
-    await npmSays(PRETENDED_NPM.replace('sleep 0.3', prepare))
+    await installFakeNpm(FAKE_NPM.replace('sleep 0.3', prepare))
     expect((await run(['show.ts'])).code).toBe(7)
     expect(await readFile(join(directory, 'prepared'), 'utf8')).toBe('prepared\n')
   })
 
-  it('installs no second time while the lists of packages stay the same, and again when they change', async () => {
+  it('reinstalls only when the package files change', async () => {
     await run(['show.ts'])
     expect((await run(['show.ts'])).stderr).toBe('')
     expect(await calls()).toHaveLength(1)
@@ -115,7 +115,7 @@ describe('scripts/run.mjs', () => {
     expect(await calls()).toHaveLength(2)
   })
 
-  it('does not install what an npm install by hand has already put there', async () => {
+  it('does not reinstall after a manual npm install', async () => {
     await run(['show.ts'])
     const packages = {
       '': { devDependencies: { tool: '1.1.0' } },
@@ -129,7 +129,7 @@ describe('scripts/run.mjs', () => {
     expect(await calls()).toHaveLength(1)
   })
 
-  it('installs once when several start at once', async () => {
+  it('installs once when several processes start concurrently', async () => {
     const runs = await Promise.all([1, 2, 3].map(() => run(['show.ts'])))
     expect(runs.map(({ code }) => code)).toEqual([7, 7, 7])
     expect(await calls()).toHaveLength(1)
@@ -144,17 +144,17 @@ describe('scripts/run.mjs', () => {
     expect((await run(['show.ts'])).code).toBe(7)
   })
 
-  it('runs the JavaScript behind a tool of its packages', async () => {
+  it('runs the JavaScript entry point of a tool from a dependency', async () => {
     expect((await run(['hammer', 'nail'])).stdout).toBe('hammer nail\n')
   })
 
-  it('lets children find its Node and its tools first', async () => {
+  it('puts its Node.js and node_modules/.bin first on the PATH of the child', async () => {
     await write('path.ts', 'console.log(process.env.PATH)')
     const { stdout } = await run(['path.ts'])
     expect(stdout.split(':').slice(0, 2)).toEqual([dirname(process.execPath), join(project, 'node_modules/.bin')])
   })
 
-  it('passes a signal on and ends with what the child makes of it', async () => {
+  it('forwards a signal and exits with the status of the child', async () => {
     await write('wait.ts', "process.on('SIGTERM', () => process.exit(42))\nsetInterval(() => {}, 1000)\nconsole.log('ready')\n")
     const child = spawn(process.execPath, [join(project, 'scripts/run.mjs'), 'wait.ts'], {
       env: environment(),
@@ -166,7 +166,7 @@ describe('scripts/run.mjs', () => {
     expect(await ended).toBe(42)
   })
 
-  it('ends its child when the shell of npm died of a signal', async () => {
+  it('terminates the child when the shell that npm started is killed by a signal', async () => {
     await write('wait.ts', "process.on('SIGTERM', () => process.exit(0))\nsetInterval(() => {}, 1000)\nconsole.log('ready')\n")
     const command = `"${process.execPath}" "${join(project, 'scripts/run.mjs')}" wait.ts; true`
     const shell = spawn('sh', ['-c', command], {
@@ -179,7 +179,7 @@ describe('scripts/run.mjs', () => {
     await outputClosed
   })
 
-  it('says in one sentence that there is no npm', async () => {
+  it('reports a missing npm in one line', async () => {
     const { code, stderr } = await run(['show.ts'], environment('/nonexistent'))
     expect(code).toBe(1)
     expect(stderr).toMatch(
@@ -187,22 +187,22 @@ describe('scripts/run.mjs', () => {
     )
   })
 
-  it('shows what npm said when it failed, and one sentence', async () => {
-    await npmSays('#!/bin/sh\necho "npm error network is gone" >&2\nexit 1\n')
+  it('shows the output of a failed npm, followed by a one-line summary', async () => {
+    await installFakeNpm('#!/bin/sh\necho "npm error network is gone" >&2\nexit 1\n')
     const { code, stderr } = await run(['show.ts'])
     expect(code).toBe(1)
     expect(stderr).toMatch(
       /npm error network is gone\ntidemark: cannot install its packages, because `npm ci` failed as it says above; .*\n$/,
     )
-    await npmSays(PRETENDED_NPM)
+    await installFakeNpm(FAKE_NPM)
     expect((await run(['show.ts'])).code, 'the lock was released').toBe(7)
   })
 
   it.each([
-    ['a file that is not there', ['gone.ts']],
-    ['a tool that is not there', ['gone']],
+    ['a missing file', ['gone.ts']],
+    ['a missing tool', ['gone']],
     ['nothing', []],
-  ])('says in one sentence that it was asked to run %s', async (_, args) => {
+  ])('prints a one-line error when the target is %s', async (_, args) => {
     const { code, stderr } = await run(args)
     expect(code).toBe(1)
     expect(stderr).toContain(
@@ -210,7 +210,7 @@ describe('scripts/run.mjs', () => {
     )
   })
 
-  it('says in one sentence that the project is damaged', async () => {
+  it('reports a damaged project in one line', async () => {
     await rm(join(project, 'package-lock.json'))
     const { code, stderr } = await run(['show.ts'])
     expect(code).toBe(1)

@@ -1,20 +1,20 @@
-/** Apache Kafka's own broker from its jars: one node in KRaft mode on 127.0.0.1, with an empty directory. */
+/** Runs an Apache Kafka broker from its jars: one KRaft node on 127.0.0.1, with an empty data directory. */
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { freePort } from './node-process.ts'
 
-/** For a Java that does little: it starts sooner and takes less. */
+/** JVM options for light workloads, with faster start-up and less memory. */
 export const QUICK = ['-XX:TieredStopAtLevel=1', '-XX:+UseSerialGC', '-Xmx512m']
 
 interface KafkaOptions {
-  /** Of Java itself. */
+  /** JVM options. */
   readonly java: readonly string[]
-  /** Lines of the configuration, beside those that every node needs. */
+  /** Additional lines for server.properties. */
   readonly settings: readonly string[]
 }
 
-/** Prepares `directory` for a first start. Returns where clients will find the broker, and the words that start it. */
+/** Configures and formats `directory`. Returns the broker's client port and the command that starts it. */
 export async function prepareKafka(
   libraries: string,
   directory: string,

@@ -1,4 +1,4 @@
-/** A real browser, for tests of the console and for its pictures: the Chromium or Chrome of this machine. */
+/** Launches the locally installed Chromium or Chrome, for the console's tests and screenshots. */
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -7,7 +7,7 @@ import { type Browser, chromium } from 'playwright-core'
 
 const NAMES = ['chromium', 'chromium-browser', 'google-chrome', 'google-chrome-stable']
 
-/** It asks nobody for anything, and speaks to this machine only. */
+/** Disables background network traffic, and resolves no host except 127.0.0.1. */
 const ARGUMENTS = [
   '--disable-background-networking',
   '--disable-component-update',
@@ -20,7 +20,10 @@ const ARGUMENTS = [
 /** Less than the timeout of a test hook. */
 const INSTALL_TIMEOUT_MS = 170_000
 
-/** Undefined: there is no browser. In CI that is an error, because the tests would be skipped; as root, Debian's Chromium is installed. */
+/**
+ * Returns undefined if no browser is installed. In CI, installs Debian's Chromium when running as root, and throws instead of skipping
+ * tests.
+ */
 export async function openBrowser(): Promise<Browser | undefined> {
   const isCi = process.env['CI'] !== undefined
   const output = isCi && process.getuid?.() === 0 ? install() : ''

@@ -1,9 +1,9 @@
-/** Three nodes as processes of one cluster, for scripts and tests that stop, pause and kill them. */
+/** A cluster of node processes, three by default, for scripts and tests that stop, pause and kill them. */
 import { join } from 'node:path'
 import { freePort, NodeProcess } from './node-process.ts'
 
 export class ClusterProcess {
-  /** The nodes by id, from 1 on. */
+  /** The node with id n is at index n - 1. */
   readonly nodes: readonly NodeProcess[]
 
   private constructor(nodes: readonly NodeProcess[]) {
@@ -11,8 +11,8 @@ export class ClusterProcess {
   }
 
   /**
-   * Starts `count` nodes with their data below `directory`. Resolves when all are ready. `environment` has settings, by the names of their
-   * variables.
+   * Starts `count` nodes with their data under `directory`, and resolves when all are ready. `environment` holds node settings as
+   * environment variables.
    */
   static async start(directory: string, count = 3, environment: Readonly<Record<string, string>> = {}): Promise<ClusterProcess> {
     const cluster = await ClusterProcess.prepare(
@@ -29,7 +29,7 @@ export class ClusterProcess {
     }
   }
 
-  /** The same, one on each host, not started yet. */
+  /** Creates one node per host, without starting them. */
   static async prepare(
     directory: string,
     hosts: readonly string[],

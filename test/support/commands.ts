@@ -1,7 +1,7 @@
-/** Commands of the system that a test can do without. */
+/** Detects optional system commands. */
 import { execFileSync } from 'node:child_process'
 
-/** Whether it could. */
+/** Runs the command, and returns whether it succeeded. */
 export function canRun(command: string, ...args: string[]): boolean {
   try {
     execFileSync(command, args, { stdio: 'ignore' })

@@ -68,7 +68,7 @@ export function codeThatRuns(): string {
   try {
     return `${git('rev-parse', '--short', 'HEAD')}${isChanged() ? ' with changes' : ''}`
   } catch {
-    return 'no commit' // a copy without its history
+    return 'no commit' // not a git checkout
   }
 }
 

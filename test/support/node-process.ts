@@ -1,4 +1,4 @@
-/** A node as a process of its own, for scripts and tests that stop and kill it. */
+/** A node in a child process, for scripts and tests that stop and kill it. */
 import { once } from 'node:events'
 import net from 'node:net'
 import { join } from 'node:path'
@@ -6,21 +6,21 @@ import { StartedProcess } from './started-process.ts'
 
 const ENTRY = join(import.meta.dirname, '../../cli/tidemark.mjs')
 
-/** How long a node may take until it is ready, unless the caller knows better. */
+/** Default timeout for a node to become ready. */
 const READY_TIMEOUT_MS = 120_000
 
 export class NodeProcess extends StartedProcess {
   readonly port: number
   readonly host: string
   #arguments: readonly string[]
-  /** Settings, by the names of their variables. Changes count from the next start. */
+  /** Node settings as environment variables. Changes apply at the next start. */
   environment: Readonly<Record<string, string>>
-  /** The words of a command that starts the node, such as `prlimit --nofile=120`. Changes count from the next start. */
+  /** A command prefix for starting the node, such as `prlimit --nofile=120`. Changes apply at the next start. */
   wrapper: readonly string[] = []
   /** `https` for a node that requires TLS. This process has to trust the node's certificate. */
   scheme: 'http' | 'https' = 'http'
 
-  /** Does not start the node yet. `environment` has settings, by the names of their variables. */
+  /** Does not start the node. `environment` holds node settings as environment variables. */
   constructor(
     port: number,
     dataDir: string,
@@ -35,7 +35,7 @@ export class NodeProcess extends StartedProcess {
     this.#arguments = [ENTRY, 'serve', '--listen', `${host}:${port}`, '--data-dir', dataDir, ...extra]
   }
 
-  /** A node that gets all its settings from the environment, also the address that it listens on. It is not started yet. */
+  /** Creates a node that gets all settings, including its listen address, from the environment. Does not start it. */
   static fromEnvironment(port: number, environment: Readonly<Record<string, string>>): NodeProcess {
     const node = new NodeProcess(port, '', [], environment)
     node.#arguments = [ENTRY, 'serve']
@@ -53,7 +53,7 @@ export class NodeProcess extends StartedProcess {
     return node
   }
 
-  /** Runs the node from another tree of sources, such as that of another version. Counts from the next start. */
+  /** Runs the node from another source tree, such as an older version. Applies at the next start. */
   set sources(root: string) {
     this.#arguments = [join(root, 'cli/tidemark.mjs'), ...this.#arguments.slice(1)]
   }
@@ -73,7 +73,7 @@ export class NodeProcess extends StartedProcess {
     this.spawn([...this.wrapper, process.execPath, ...this.#arguments], this.environment, 'ignore')
   }
 
-  /** A number from its `/metrics`. The metric must have no labels. */
+  /** Reads a metric without labels from the node's `/metrics`. */
   async metric(name: string): Promise<number> {
     const text = await (await fetch(`${this.scheme}://${this.address}/metrics`)).text()
     return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1])

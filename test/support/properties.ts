@@ -1,10 +1,10 @@
-/** fast-check for the tests of properties. It works as usual, and also notes how many cases were tried. */
+/** Re-exports fast-check for property tests, configured to record the number of cases that were run. */
 import { relative } from 'node:path'
 import fc from 'fast-check'
 import { expect } from 'vitest'
 import { noteFigures } from './figures.ts'
 
-/** By test file, because several of them share a process and this module. */
+/** Keyed by test file, because several files share one process and this module. */
 const triedBy = new Map<string, { cases: number; properties: number }>()
 
 fc.configureGlobal({
@@ -15,7 +15,7 @@ fc.configureGlobal({
     tried.properties++
     triedBy.set(testPath, tried)
     noteFigures('properties', tried, relative(`${import.meta.dirname}/..`, testPath).replaceAll('/', '-'))
-    // fast-check does the same when it has no reporter.
+    // A custom reporter has to throw on failure, as the default one does.
     if (details.failed) throw new Error(fc.defaultReportMessage(details), { cause: details.errorInstance })
   },
 })

@@ -1,4 +1,4 @@
-/** Random numbers that follow from a seed. */
+/** Seeded pseudorandom numbers. */
 
 export type Chance = () => number
 
@@ -13,7 +13,7 @@ export function chanceOf(seed: number): Chance {
   }
 }
 
-/** A stream of its own for each concern. So one more message, for example, does not change which faults happen. */
+/** Derives an independent stream for each concern, so that an extra message, for example, does not change which faults occur. */
 export function streamOf(seed: number, concern: string): Chance {
   let hash = seed >>> 0
   for (let at = 0; at < concern.length; at++) hash = Math.imul(hash ^ concern.charCodeAt(at), 0x01000193) >>> 0
@@ -28,7 +28,7 @@ export function pick<T>(chance: Chance, from: readonly T[]): T {
   return from[Math.floor(chance() * from.length)] as T
 }
 
-/** Picks one of them by weight. `from` must not be empty. */
+/** Picks an element with a probability proportional to its weight. `from` must not be empty. */
 export function pickWeighted<T extends { readonly weight: number }>(chance: Chance, from: readonly T[]): T {
   let at = chance() * from.reduce((sum, { weight }) => sum + weight, 0)
   return from.find(({ weight }) => (at -= weight) < 0) ?? (from[0] as T)

@@ -1,4 +1,4 @@
-/** A Kafka client that sends what a test or a script tells it, message by message. */
+/** A minimal Kafka client that sends individual protocol requests exactly as given. */
 import net from 'node:net'
 import { codecOf, type Draft, type Fields, type Message, type Schema } from '../../broker/transport/kafka/schema.ts'
 import { API_VERSIONS } from '../../broker/transport/kafka/schemas/metadata.ts'
@@ -12,9 +12,9 @@ interface Awaited {
 
 export class RawClient implements Disposable {
   readonly socket: net.Socket
-  /** Settles when the node has ended the connection. */
+  /** Resolves when the connection has closed. */
   readonly closed: Promise<void>
-  /** Correlation ids, as responses came. */
+  /** The correlation ids of the responses, in order of arrival. */
   readonly answered: number[] = []
   readonly #awaited = new Map<number, Awaited>()
   #received: Buffer = Buffer.alloc(0)
@@ -36,7 +36,7 @@ export class RawClient implements Disposable {
     return new RawClient(socket)
   }
 
-  /** Sends a request; resolves with its response, which comes in the version `answeredIn`. */
+  /** Sends a request, and resolves with its response, decoded as version `answeredIn`. */
   ask<const S extends Schema>(
     schema: S,
     version: number,
@@ -46,7 +46,7 @@ export class RawClient implements Disposable {
     const correlationId = ++this.#correlationId
     const isFlexible = answeredIn >= schema.flexible
     const answer = Promise.withResolvers<unknown>()
-    // Who does not wait for it need not handle it either.
+    // Avoids an unhandled rejection if the caller ignores the response.
     answer.promise.catch(() => {})
     const read = (reader: WireReader): unknown => {
       if (isFlexible && schema.key !== API_VERSIONS.key) reader.tags(() => {})

@@ -1,19 +1,18 @@
-/** A process that can be started again and again, and how it ended each time. */
+/** A restartable child process that reports how each run ended. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { createWriteStream } from 'node:fs'
 
 export interface Ended {
-  /** Null: a signal has ended it. */
+  /** Null if the process was killed by a signal. */
   readonly exitCode: number | null
   readonly signal: NodeJS.Signals | null
-  /** The signal that this object sent to end the process. Undefined: the process ended by itself, or somebody else ended it. */
+  /** The signal that `stop` sent. Undefined if the process exited by itself or was killed in another way. */
   readonly told: NodeJS.Signals | undefined
-  /** What the process wrote to standard error. */
   readonly stderr: string
 }
 
 /** One run of the process. */
-interface Life {
+interface ProcessRun {
   readonly child: ChildProcess
   readonly ended: Promise<void>
   told?: NodeJS.Signals
@@ -22,71 +21,71 @@ interface Life {
 }
 
 export class StartedProcess {
-  /** A file that also gets its standard error, one run after the other. */
+  /** A file to which the standard error of each run is appended. */
   logPath: string | undefined
   /** Called whenever the process ends. */
   onEnd: ((ended: Ended) => void) | undefined
-  #life: Life | undefined
+  #run: ProcessRun | undefined
 
   get pid(): number {
-    return this.#life?.child.pid ?? -1
+    return this.#run?.child.pid ?? -1
   }
 
-  /** What the present run wrote to standard error. */
+  /** The standard error of the current run. */
   get stderr(): string {
-    return this.#life?.stderr ?? ''
+    return this.#run?.stderr ?? ''
   }
 
-  /** False when the process was never started, or has ended for whatever reason. */
+  /** False if the process was never started or has exited. */
   get isRunning(): boolean {
-    return this.#life !== undefined && this.#life.child.exitCode === null && this.#life.child.signalCode === null
+    return this.#run !== undefined && this.#run.child.exitCode === null && this.#run.child.signalCode === null
   }
 
-  /** True when the process runs and is not stopped by a signal. */
+  /** True if the process is running and not paused by SIGSTOP. */
   get isAwake(): boolean {
-    return this.isRunning && this.#life?.isPaused === false
+    return this.isRunning && this.#run?.isPaused === false
   }
 
-  /** `stdin`: a pipe is closed when this process ends, which the started one can notice. */
+  /** With `stdin: 'pipe'`, the child can detect the exit of this process, which closes the pipe. */
   protected spawn(command: readonly string[], environment: Readonly<Record<string, string>>, stdin: 'ignore' | 'pipe'): void {
     const [program = '', ...words] = command
     const child = spawn(program, words, { stdio: [stdin, 'ignore', 'pipe'], env: { ...process.env, ...environment } })
     const { promise: ended, resolve } = Promise.withResolvers<void>()
-    const life: Life = { child, ended, isPaused: false, stderr: '' }
-    this.#life = life
+    const run: ProcessRun = { child, ended, isPaused: false, stderr: '' }
+    this.#run = run
     child.stdin?.on('error', () => {})
     child.stderr?.on('data', (chunk: Buffer) => {
-      life.stderr += chunk.toString()
+      run.stderr += chunk.toString()
     })
     if (this.logPath !== undefined) child.stderr?.pipe(createWriteStream(this.logPath, { flags: 'a' }))
     child.once('close', (exitCode: number | null, signal: NodeJS.Signals | null) => {
-      this.onEnd?.({ exitCode, signal, told: life.told, stderr: life.stderr })
+      this.onEnd?.({ exitCode, signal, told: run.told, stderr: run.stderr })
       resolve()
     })
   }
 
-  /** Resolves when the process has ended by itself, with its exit code. Null: a signal has ended it. */
+  /** Waits for the process to exit, and resolves with its status, or with null if it was killed by a signal. */
   async ended(): Promise<number | null> {
-    await this.#life?.ended
-    return this.#life?.child.exitCode ?? null
+    await this.#run?.ended
+    return this.#run?.child.exitCode ?? null
   }
 
-  /** Sends a signal that does not end the process. */
+  /** Sends a signal without waiting for an exit. Use `stop` to terminate the process. */
   signal(signal: NodeJS.Signals): void {
-    if (this.#life === undefined) return
-    this.#life.child.kill(signal)
-    if (signal === 'SIGSTOP' || signal === 'SIGCONT') this.#life.isPaused = signal === 'SIGSTOP'
+    if (this.#run === undefined) return
+    this.#run.child.kill(signal)
+    if (signal === 'SIGSTOP' || signal === 'SIGCONT') this.#run.isPaused = signal === 'SIGSTOP'
   }
 
-  /** Sends a signal, and waits until the process has ended. */
+  /** Sends a signal, and waits until the process has exited. */
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
-    const life = this.#life
-    if (life === undefined) return
+    const run = this.#run
+    if (run === undefined) return
     if (this.isRunning) {
-      life.told = signal
-      life.child.kill(signal)
+      run.told = signal
+      run.child.kill(signal)
     }
-    await life.ended
+    await run.ended
   }
 }
 

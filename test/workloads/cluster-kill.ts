@@ -1,12 +1,17 @@
 /**
- * Three nodes, a producer and a consumer at work, and faults: nothing acknowledged may be missing or doubled.
+ * Injects faults into a three-node cluster under load, and checks that no acknowledged record is lost or duplicated.
  *
  *   node scripts/run.mjs test/workloads/cluster-kill.ts [--faults 50] [--kinds kill,pause,leader,stop,roll] [--seed 1]
  *
- * Kinds: `kill` -9 a random node and start it again, `pause` one for longer than its session (SIGSTOP), `leader` kills the active
- * controller, `stop` stops one in order (SIGTERM) and starts it again, `roll` does so with all, one after the other. The producer is idempotent, acks=all, and lives through everything, as does the
- * consumer. At the end everything is read again: every acknowledged record is there once, those of one key in order, offsets
- * without a gap. Prints what it did, how long partitions were not written to, and what is wrong; ends with 1 if anything is.
+ * - `kill`: kills a random node with SIGKILL, and restarts it.
+ * - `pause`: pauses a node with SIGSTOP for longer than its session timeout.
+ * - `leader`: kills and restarts the active controller.
+ * - `stop`: shuts a node down with SIGTERM, and restarts it.
+ * - `roll`: a rolling restart of all nodes.
+ *
+ * An idempotent producer with acks=all and a consumer run throughout. At the end, the topic must contain every acknowledged record exactly
+ * once, in order per key and without offset gaps. Prints the faults and the longest write outage of a partition, and exits with status 1 on
+ * a violation.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -29,7 +34,7 @@ const { values: flags } = parseArgs({
 
 const PARTITIONS = 6
 const KEYS = 60
-/** How many sends may be under way at once. */
+/** Maximum number of sends in flight. */
 const WINDOW = 100
 const SESSION_MS = Number.parseFloat(flags.session) * 1000
 
@@ -78,7 +83,7 @@ async function inflict(kind: string, tm: Tidemark): Promise<void> {
     for (const node of cluster.nodes) {
       await node.stop('SIGTERM')
       await node.start()
-      await everybodyInSync(tm)
+      await untilAllInSync(tm)
     }
     return
   }
@@ -101,8 +106,8 @@ async function inflict(kind: string, tm: Tidemark): Promise<void> {
   await victim.start()
 }
 
-/** Waits until all replicas are in sync, as an operator does before the next node. */
-async function everybodyInSync(tm: Tidemark): Promise<void> {
+/** Waits until all replicas are in sync, as an operator does during a rolling restart. */
+async function untilAllInSync(tm: Tidemark): Promise<void> {
   for (;;) {
     const { partitions } = await tm.admin.describeTopic('load')
     if (partitions.every(({ isr }) => isr.length === cluster.nodes.length)) return
@@ -115,7 +120,7 @@ async function activeController(tm: Tidemark): Promise<NodeProcess> {
   return cluster.nodes[Math.max(1, controllerId) - 1] as NodeProcess
 }
 
-/** Sends numbered records, `WINDOW` at a time. Remembers which were acknowledged, in the order of each key. */
+/** Sends numbered records, `WINDOW` at a time, and records which were acknowledged. */
 class Load {
   readonly acknowledged: string[] = []
   readonly failures: string[] = []
@@ -131,9 +136,9 @@ class Load {
   /** Resolves when `count` more records are acknowledged. */
   async progresses(count: number): Promise<void> {
     const target = this.acknowledged.length + count
-    const giveUpAtMs = performance.now() + 60_000
+    const deadlineMs = performance.now() + 60_000
     while (this.acknowledged.length < target) {
-      if (performance.now() > giveUpAtMs) throw new Error('nothing was acknowledged for a minute')
+      if (performance.now() > deadlineMs) throw new Error('nothing was acknowledged for a minute')
       await sleep(20)
     }
   }
@@ -167,7 +172,7 @@ class Load {
   }
 }
 
-/** Reads the topic during all of this, and checks that offsets have no gap and never go back. */
+/** Consumes the topic during the faults, and checks that offsets are consecutive. */
 class Reader {
   readonly problems: string[] = []
   count = 0

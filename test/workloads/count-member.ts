@@ -1,9 +1,9 @@
 /**
- * A member of the group of `group-input.ts`, as a process: counts package stanzas per section, effectively once.
+ * A group member process for `group-input.ts`. Counts package stanzas per section, with effectively-once delivery.
  *
  *   node scripts/run.mjs test/workloads/count-member.ts <address> <database> <name>
  *
- * What happens to it goes to standard output, a line of JSON each. SIGTERM: it leaves in order.
+ * Prints each event as a line of JSON. On SIGTERM, it leaves the group cleanly.
  */
 import { connect } from '../../client/index.ts'
 import { CountStore } from './count-store.ts'
@@ -23,7 +23,7 @@ const member = tm.consumer('packages', {
   delivery: 'effectively-once',
   offsets: { load: ({ partition, epoch }) => store.load(partition, epoch) },
   sessionTimeout: '5s',
-  // Few batches ahead: many processes on one machine.
+  // Small buffers, because many members run on one machine.
   prefetchBytes: '256KiB',
   fetchBytes: '128KiB',
   signal: stop.signal,

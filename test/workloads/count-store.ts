@@ -1,12 +1,12 @@
 /**
- * Counts per section and how far each partition was counted, in one SQLite file that several processes share: both change in one transaction, so that a
- * record counts once. A transaction of an older epoch than the newest holder's is refused.
+ * Stores the counts per section and the next offset of each partition in an SQLite file that the members share. Both are updated in one
+ * transaction, so that each record is counted once. A write with an epoch older than the current owner's is rejected.
  */
 import { DatabaseSync } from 'node:sqlite'
 
 export interface Counted {
   readonly partition: number
-  /** The epoch in which the member was given the partition. */
+  /** The epoch in which the partition was assigned to the member. */
   readonly epoch: number
   readonly member: string
   /** The offset of the first record. */
@@ -32,7 +32,7 @@ export class CountStore {
     this.#database.exec(SCHEMA)
   }
 
-  /** Refuses results of a smaller epoch from now on. Returns where to go on. Undefined: no record of the partition was counted yet. */
+  /** Fences older epochs, and returns the offset at which to resume, or undefined if no record of the partition has been counted. */
   load(partition: number, epoch: number): bigint | undefined {
     return this.#transaction(() => {
       this.#database
@@ -42,7 +42,9 @@ export class CountStore {
     })
   }
 
-  /** Returns false and changes nothing when another member has got the partition since. Throws when the records are not the next ones. */
+  /**
+   * Returns false without writing if the partition has since been assigned to another member. Throws if the offsets are not consecutive.
+   */
   add({ partition, epoch, member, offset, nextOffset, sections }: Counted): boolean {
     return this.#transaction(() => {
       const row = this.#rowOf(partition)
@@ -58,7 +60,7 @@ export class CountStore {
     })
   }
 
-  /** How many records were counted in all. */
+  /** The total number of counted records. */
   total(): number {
     const row = this.#database.prepare('SELECT coalesce(sum(count), 0) AS total FROM counts').get()
     return Number(row?.['total'])
@@ -77,7 +79,7 @@ export class CountStore {
     return rows.map((row) => `partition ${Number(row['partition'])} in epoch ${Number(row['epoch'])}: ${Number(row['members'])} members`)
   }
 
-  /** How often a partition was given to a member. */
+  /** The number of partition assignments under which records were counted. */
   holdCount(): number {
     return Number(this.#database.prepare('SELECT count(*) AS holds FROM holders').get()?.['holds'])
   }

@@ -1,12 +1,14 @@
 /**
- * Real input through a consumer group: the Debian package index goes into twelve partitions while processes count its stanzas per section, effectively once.
+ * Tests a consumer group with real data. The Debian package index is produced to twelve partitions, while member processes count its
+ * stanzas per section with effectively-once delivery.
  *
  *   node scripts/run.mjs test/workloads/group-input.ts [--stanzas 20000]
  *
- * Four processes begin. Some are killed (kill -9) and started again, one is stopped (SIGSTOP) for longer than its session, they become twelve, then fifteen, one
- * of those with a partition is killed, and in the end all but one leave. Checked: the counts equal those computed from the input; no partition was
- * counted by two members in one epoch; exactly three of fifteen said that they were idle; a second group reads everything again. Prints what it checked;
- * ends with 1 when anything is wrong.
+ * The group starts with four members. Some are killed and restarted, and one is paused for longer than its session timeout. The group then
+ * grows to twelve and to fifteen members, a member with a partition is killed, and finally all but one leave.
+ *
+ * The counts must match the input, no partition may be counted by two members in one epoch, exactly three of the fifteen members must
+ * report being idle, and a second group must read all records. Prints the checks, and exits with status 1 if one fails.
  */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -23,10 +25,10 @@ import { NodeProcess } from '../support/node-process.ts'
 import { readPackageIndex, sectionOf, type Stanza } from './package-index.ts'
 
 const PARTITIONS = 12
-/** How many stanzas are sent at once, and the pause after them while the group is changed. */
+/** The number of stanzas per batch of sends, and the delay between batches while the membership is changing. */
 const WINDOW = 100
 const PAUSE_MS = 50
-const PATIENCE_MS = 180_000
+const TIMEOUT_MS = 180_000
 const MEMBER = join(dirname(fileURLToPath(import.meta.url)), 'count-member.ts')
 
 const { values: flags } = parseArgs({ options: { stanzas: { type: 'string', default: '0' } } })
@@ -38,7 +40,7 @@ interface Happened {
   readonly event: string
 }
 
-/** A process that counts. */
+/** A process that runs `count-member.ts`. */
 class Counter {
   readonly name: string
   readonly happened: Happened[] = []
@@ -54,7 +56,7 @@ class Counter {
     })
   }
 
-  /** What the member said last: that it is idle, or that it is needed. */
+  /** Whether the member's latest idle event reported it as idle. */
   get isIdle(): boolean {
     return this.happened.findLast(({ event }) => event === 'idle' || event === 'needed')?.event === 'idle'
   }
@@ -107,11 +109,11 @@ async function run(): Promise<void> {
   for (const counter of counters.splice(0)) await counter.end('SIGTERM')
   await tm.close()
   for (const problem of problems) console.log(`WRONG: ${problem}`)
-  console.log(problems.length === 0 ? 'all of it holds' : `${problems.length} problems`)
+  console.log(problems.length === 0 ? 'all checks passed' : `${problems.length} problems`)
   if (problems.length > 0) process.exitCode = 1
 }
 
-/** Sends slowly while the group is changed, so that its members always have work. */
+/** Produces slowly while the membership is changing, so that the members always have work. */
 async function produceAll(tm: Tidemark): Promise<void> {
   await using producer = tm.producer({ batchBytes: '16KiB' })
   for (let at = 0; at < input.length; at += WINDOW) {
@@ -173,7 +175,7 @@ async function checkCounts(tm: Tidemark): Promise<void> {
   await checkSecondGroup(tm)
 }
 
-/** Begins when the first group is done, and checks that a second group reads everything. */
+/** Checks that a second group, started after the first has finished, reads all records. */
 async function checkSecondGroup(tm: Tidemark): Promise<void> {
   const keys: string[] = []
   for await (const batch of tm.consumer('packages', { group: 'late', start: 'earliest' }).batches()) {
@@ -200,7 +202,7 @@ async function kill(at: number): Promise<void> {
   await victim?.end('SIGKILL')
 }
 
-/** How many partitions each member has. Members without any are left out. */
+/** The number of partitions assigned to each member. Empty while the group is rebalancing. */
 async function sizes(tm: Tidemark): Promise<number[]> {
   const { members, state } = await tm.admin.groups.describe('counters')
   return state === 'stable' ? members.map(({ assigned }) => assigned.length) : []
@@ -215,9 +217,9 @@ async function progress(what: string): Promise<void> {
 }
 
 async function until(what: string, isTrue: () => boolean | Promise<boolean>): Promise<void> {
-  const deadlineMs = performance.now() + PATIENCE_MS
+  const deadlineMs = performance.now() + TIMEOUT_MS
   while (!(await isTrue())) {
-    if (performance.now() > deadlineMs) throw new Error(`not within ${PATIENCE_MS} ms: ${what}`)
+    if (performance.now() > deadlineMs) throw new Error(`not within ${TIMEOUT_MS} ms: ${what}`)
     await sleep(50)
   }
 }

@@ -9,7 +9,7 @@ export interface Stanza {
 
 const OUTPUT_BYTES_MAX = 1024 ** 3
 
-/** Returns what `apt-cache dumpavail` prints, stanza by stanza. Fetches the index first if it is missing. */
+/** Returns the output of `apt-cache dumpavail`, split into stanzas. Fetches the index first if it is missing. */
 export function readPackageIndex(): Stanza[] {
   let stanzas = dump()
   if (stanzas.length < 1000) {
@@ -20,7 +20,6 @@ export function readPackageIndex(): Stanza[] {
   return stanzas
 }
 
-/** The section of a stanza. */
 export function sectionOf(text: string): string {
   return /^Section: (.+)$/m.exec(text)?.[1] ?? 'none'
 }

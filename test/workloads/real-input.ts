@@ -1,12 +1,11 @@
 /**
- * Real input, end to end: the Debian package index goes through a node and comes back.
+ * End-to-end test with real data: produces the Debian package index to a node and consumes it again.
  *
  *   node scripts/run.mjs test/workloads/real-input.ts [--rounds 100]
  *
- * Every stanza is produced with its package name as key into six partitions and consumed again: each exactly
- * once, equal to the byte, those of one key in one partition and in order. With `--rounds N` the same is done N times over while the node is
- * killed (kill -9) in the middle of producing and started again; besides, offsets must have no gap.
- * Prints counts and checksums; ends with 1 when anything is wrong.
+ * Each stanza is produced to one of six partitions, keyed by package name. It must be consumed exactly once and byte for byte, each key
+ * must stay in one partition and in order, and offsets must have no gaps. `--rounds N` adds N rounds in which the node is killed and
+ * restarted during production. Prints counts and checksums, and exits with status 1 on a violation.
  */
 import { createHash } from 'node:crypto'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -21,7 +20,7 @@ const PARTITIONS = 6
 
 const { values: flags } = parseArgs({ options: { rounds: { type: 'string', default: '0' }, stanzas: { type: 'string', default: '0' } } })
 
-/** Few enough that a hundred rounds end in minutes. */
+/** Small enough that a hundred rounds finish in minutes. */
 const STANZAS_PER_ROUND = 3000
 
 const everything = readPackageIndex()
@@ -111,7 +110,7 @@ async function produceAll(tm: Tidemark, topic: string, input: readonly Stanza[],
   }
 }
 
-/** Compares what the topic holds with the input. Returns what is wrong. */
+/** Compares the topic with the input, and returns the violations. */
 async function check(tm: Tidemark, topic: string, input: readonly Stanza[]): Promise<string[]> {
   const problems: string[] = []
   const wanted = Map.groupBy(input, ({ key }) => key)

@@ -13,8 +13,8 @@ import org.apache.kafka.tools.ConsumerPerformance;
 import org.apache.kafka.tools.ProducerPerformance;
 
 /**
- * Kafka's own performance tools in one process that stays, so that what is measured is compiled code. Each line of standard input is a
- * command with its words; what it prints ends with a line that says `done` or `failed`.
+ * Runs Kafka's performance tools in one long-lived JVM, so that the measured code is JIT-compiled. Each line of standard input is a
+ * command with its arguments. The output of each command ends with the line `done` or `failed`.
  */
 public class KafkaTools {
   public static void main(String[] none) throws Exception {
@@ -53,7 +53,7 @@ public class KafkaTools {
     }
   }
 
-  /** Prints the median of the milliseconds that one record takes, the next sent when the last is acknowledged. */
+  /** Prints the median latency in milliseconds of sequential sends of one record. */
   private static void send(String server, String topic, int count, int bytes) throws Exception {
     Map<String, Object> settings = Map.of("bootstrap.servers", server, "linger.ms", 0);
     double[] times = new double[count];

@@ -1,4 +1,4 @@
-/** Runs every server with each of its clients, in rounds, and keeps what each round measured. */
+/** Benchmarks each combination of server and client in rounds, and records the result of every round. */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import net from 'node:net'
@@ -17,13 +17,13 @@ import { durabilityOf, tidemark } from './tidemark.ts'
 export interface Column {
   readonly name: string
   readonly peer: Peer
-  /** How long a cell takes in each of the rounds that do not count. */
+  /** Duration of each benchmark in a warm-up round. */
   readonly warmSeconds: number
   open(port: number, tools: KafkaTools): Promise<Client> | Client
 }
 
 const WARM_SECONDS = 0.3
-/** A JVM compiles what it finds busy, and takes half a minute of work until it is done with that. */
+/** The JVM needs about half a minute of load to finish JIT compilation. */
 const WARM_JAVA_SECONDS = 2.5
 
 export const COLUMNS: readonly Column[] = [
@@ -40,7 +40,7 @@ export const COLUMNS: readonly Column[] = [
   { name: 'Redis Streams, node-redis', peer: redis, warmSeconds: WARM_SECONDS, open: (port) => nodeClient('redis', port) },
 ]
 
-/** A server that runs, with the client of a column. */
+/** A running server and the client of one column. */
 interface Opened {
   readonly column: Column
   readonly isDurable: boolean
@@ -56,7 +56,7 @@ interface Batches {
 const BATCHES: readonly Batches[] = [1024, 100].flatMap((recordBytes) =>
   [64 * 1024, MIB].map((batchBytes) => ({ recordBytes, batchBytes })),
 )
-/** Rounds that do not count. They also tell how many records make a run of the wanted length. */
+/** Warm-up rounds are not recorded. They also calibrate the number of records for a run of the requested duration. */
 const WARM_ROUNDS = 4
 const FIRST_RATE = 30_000
 const TOPIC_BYTES_MAX = 1024 * MIB
@@ -70,7 +70,7 @@ export class Comparison {
   readonly #seconds: number
   readonly #tools: KafkaTools
   readonly #figures = new Map<string, PeerFigure>()
-  /** Records a second, by what was measured. */
+  /** The latest rate in records/s, by benchmark and column. */
   readonly #rates = new Map<string, number>()
   readonly #servers: ServerProcess[] = []
   readonly #clients: Client[] = []
@@ -116,7 +116,7 @@ export class Comparison {
     for (const server of this.#servers.splice(0)) await server.stop()
   }
 
-  /** Each server with an empty directory until its first acknowledged record, and its memory once it has been idle for a while. */
+  /** Measures each server's time from an empty directory to its first acknowledged record, and then its idle memory. */
   async #start(columns: readonly Column[]): Promise<void> {
     for (const column of columns) {
       const launch = await column.peer.prepare(this.#emptyDirectory(), true)
@@ -140,7 +140,7 @@ export class Comparison {
     await this.#stopAll()
   }
 
-  /** Every server once for either mode, and for each the clients of its columns. */
+  /** Starts each server twice, with and without fsync, and opens the clients of its columns. */
   async #open(): Promise<readonly Opened[]> {
     const opened: Opened[] = []
     for (const isDurable of [true, false])
@@ -161,7 +161,7 @@ export class Comparison {
     await client.deleteTopic(topic)
   }
 
-  /** Fills a topic of its own, and reads it where that is measured. */
+  /** Measures producing to a new topic and, for the largest batches without fsync, consuming it. */
   async #stream({ column, isDurable, server, client }: Opened, { recordBytes, batchBytes }: Batches, counts: boolean): Promise<void> {
     const topic = this.#nextName()
     const size = sizeOf(recordBytes)
@@ -181,7 +181,7 @@ export class Comparison {
     this.#rates.set(rateKey, await measure(row, () => client.produce(topic, load)))
     if (!isDurable && batchBytes === MIB) await measure(`read ${size}`, () => client.consume(topic, load))
     await client.deleteTopic(topic)
-    // What one has left to write would be written in the turn of the next.
+    // Flush dirty pages now, so that they are not written during the next server's run.
     execFileSync('sync')
   }
 
@@ -191,7 +191,7 @@ export class Comparison {
     return client
   }
 
-  /** Resolves when the server takes connections. */
+  /** Resolves when the server accepts connections. */
   async #started({ port, start }: Launch): Promise<ServerProcess> {
     const server = start()
     this.#servers.push(server)
@@ -223,7 +223,7 @@ export class Comparison {
   }
 }
 
-/** Whoever comes first in one round comes last in the next. */
+/** Rotates the order by one position per round. */
 function turns<T>(all: readonly T[], round: number): readonly T[] {
   const first = round % all.length
   return [...all.slice(first), ...all.slice(0, first)]

@@ -1,4 +1,4 @@
-/** Apache Kafka, one node in KRaft mode, and its own tools as a client: of itself, and of tidemark's port. */
+/** A single Apache Kafka broker in KRaft mode, and Kafka's performance tools as the client for both Kafka and tidemark. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -9,12 +9,12 @@ import { type Client, outputOf, type Peer, ServerProcess } from './peer.ts'
 
 const libraries = join(import.meta.dirname, 'kafka')
 const classes = ['-cp', join(libraries, '*')]
-/** What its start scripts set for a broker, and for its tools less memory. */
+/** The JVM options and heap sizes that Kafka's start scripts set. */
 const JAVA = ['-server', '-XX:+UseG1GC', '-XX:MaxGCPauseMillis=20', '-XX:InitiatingHeapOccupancyPercent=35']
 const BROKER_HEAP = ['-Xmx1G', '-Xms1G']
 const TOOLS_HEAP = ['-Xmx512M']
-/** A busy machine takes longer than the ten seconds of the tool. */
-const READ_PATIENCE_MS = 120_000
+/** The tool's default of ten seconds is too short on a busy machine. */
+const READ_TIMEOUT_MS = 120_000
 const ERROR_CHARACTERS_MAX = 4000
 
 export const kafka: Peer = {
@@ -26,7 +26,7 @@ export const kafka: Peer = {
   syncing: 'log.flush.interval.messages=1',
   async prepare(directory, isDurable) {
     const settings = [
-      // Neither is measured: a consumer that waits for others to join, and files of deleted topics that go to the disk after all.
+      // Exclude two effects from the measurement: the initial rebalance delay, and writeback of the files of deleted topics.
       'group.initial.rebalance.delay.ms=0',
       'log.segment.delete.delay.ms=0',
       ...(isDurable ? ['log.flush.interval.messages=1'] : []),
@@ -36,14 +36,14 @@ export const kafka: Peer = {
   },
 }
 
-/** `KafkaTools.java` as a process that stays for the whole run. */
+/** Runs `KafkaTools.java` in one process for the whole benchmark. */
 export class KafkaTools {
   readonly #child: ChildProcess
   readonly #lines: AsyncIterator<string>
   readonly #directory: string
   #errors = ''
 
-  /** `directory`: for the files that it reads records from. */
+  /** `directory` holds the payload files. */
   constructor(directory: string) {
     this.#directory = directory
     const program = join(import.meta.dirname, 'KafkaTools.java')
@@ -54,7 +54,7 @@ export class KafkaTools {
     this.#lines = createInterface(this.#child.stdout as NodeJS.ReadableStream)[Symbol.asyncIterator]()
   }
 
-  /** `settings`: of a topic, by whether it is to sync before it acknowledges. */
+  /** `settings` returns the topic settings, depending on whether writes must be fsynced before they are acknowledged. */
   client(port: number, settings: (isDurable: boolean) => readonly string[] = () => []): Client {
     const server = `127.0.0.1:${port}`
     const from = ['--bootstrap-server', server]
@@ -76,9 +76,9 @@ export class KafkaTools {
           recordCount,
           '--hide-header',
           '--timeout',
-          READ_PATIENCE_MS,
+          READ_TIMEOUT_MS,
         )
-        // The last column: records a second since the group has given it the partition.
+        // The last column is records/s, excluding the time of the rebalance.
         return numberIn(text, /, ([\d.]+)$/)
       },
       send: async (topic, count) => numberIn(await this.#run('send', server, topic, count, 1024), /^([\d.]+)$/),
@@ -90,7 +90,7 @@ export class KafkaTools {
     this.#child.stdin?.end()
   }
 
-  /** Returns what the command printed. */
+  /** Returns the command's output. */
   async #run(...words: readonly (string | number)[]): Promise<string> {
     this.#child.stdin?.write(`${words.join(' ')}\n`)
     const text: string[] = []

@@ -1,9 +1,9 @@
 /**
- * tidemark and its peers in one run, each cell in turns: what changes on the machine meanwhile changes for all.
+ * Compares tidemark with other servers in one run. The servers take turns, so that changes in machine load affect them equally.
  *
  *   node scripts/run.mjs scripts/bench/peers/main.ts [--rounds 5] [--seconds 2] [--only kafka] [--json out.json] [--publish]
  *
- * README.md says how to install the peers, and how each is used. Those that are not installed are left out, and said to be.
+ * README.md describes how the servers are installed and configured. Those that are not installed are reported and skipped.
  */
 import { countOf, flagsOf, refuse } from '../../flags.ts'
 import { peerTable } from '../../performance-tables.ts'
@@ -25,7 +25,7 @@ const rounds = countOf('rounds', values.rounds, 1)
 const seconds = countOf('seconds', values.seconds, 1)
 if (values.publish === true && (values.only !== '' || rounds < 5)) refuse('only a whole run of five rounds or more can be published')
 
-// A process that a signal ends does not say `exit`, and its servers would stay.
+// A process that is killed by a signal does not emit `exit`, which would leave the servers running.
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
 const report = beginReport()

@@ -1,4 +1,4 @@
-/** NATS JetStream: a stream on files, published to in atomic batches, some at a time, read with a consumer. */
+/** NATS JetStream: a file-backed stream, written in pipelined atomic batches and read with a pull consumer. */
 import { existsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { jetstream, jetstreamManager } from '@nats-io/jetstream'
@@ -7,15 +7,15 @@ import { freePort } from '../../../test/support/node-process.ts'
 import type { Library } from './node-client.ts'
 import { batched, outputOf, type Peer, ServerProcess } from './peer.ts'
 
-/** The server takes no larger ones. Messages published by themselves are synced by themselves: with 4,000 of them under way it was 25 times slower. */
+/** The server's maximum batch size. Without batches, each message has its own fsync, which is 25 times slower with 4,000 in flight. */
 const BATCH_MESSAGES_MAX = 1000
 const BATCHES_IN_FLIGHT = 4
-/** The client's five seconds are few where a thousand messages wait for a disk. */
-const PATIENCE_MS = 60_000
-/** Messages that a consumer asks for ahead; the client's 100 is for small ones that take long to handle. */
+/** The client's default of five seconds is too short when a thousand messages are waiting for the disk. */
+const TIMEOUT_MS = 60_000
+/** Number of messages to prefetch. The client's default of 100 suits small messages that take long to process. */
 const PULL_MESSAGES = 4000
 
-/** One built here goes first: Debian's is older than the setting that syncs. */
+/** Prefer a locally built server, because Debian's predates `sync_interval: always`. */
 const built = join(import.meta.dirname, 'bin/nats-server')
 const program = existsSync(built) ? built : 'nats-server'
 
@@ -34,20 +34,20 @@ export const nats: Peer = {
 
 export async function openLibrary(port: number): Promise<Library> {
   const connection = await connect({ servers: `127.0.0.1:${port}`, reconnect: false })
-  const manager = await jetstreamManager(connection, { timeout: PATIENCE_MS })
+  const manager = await jetstreamManager(connection, { timeout: TIMEOUT_MS })
   const stream = jetstream(connection)
-  /** A new one each time: the client writes the headers of the message into it. */
-  const patiently = (): { timeout: number } => ({ timeout: PATIENCE_MS })
+  /** Returns a new object each time, because the client stores the message's headers in it. */
+  const publishOptions = (): { timeout: number } => ({ timeout: TIMEOUT_MS })
   return {
     createTopic: (topic) => manager.streams.add({ name: topic, subjects: [topic], storage: 'file', allow_atomic: true }),
     deleteTopic: (topic) => manager.streams.delete(topic),
     produce(topic, { recordBytes, batchBytes, recordCount }, [value = Buffer.alloc(0)]) {
       const size = Math.min(BATCH_MESSAGES_MAX, Math.ceil(batchBytes / recordBytes))
       return batched(recordCount, size, BATCHES_IN_FLIGHT, async (count) => {
-        if (count === 1) return await stream.publish(topic, value, patiently())
-        const batch = await stream.startBatch(topic, value, patiently())
+        if (count === 1) return await stream.publish(topic, value, publishOptions())
+        const batch = await stream.startBatch(topic, value, publishOptions())
         for (let added = 1; added < count - 1; added++) batch.add(topic, value)
-        return await batch.commit(topic, value, patiently())
+        return await batch.commit(topic, value, publishOptions())
       })
     },
     async consume(topic, count) {
@@ -57,6 +57,6 @@ export async function openLibrary(port: number): Promise<Library> {
       for await (const _message of messages) if (++seen === count) break
       await messages.close()
     },
-    send: (topic, value) => stream.publish(topic, value, patiently()),
+    send: (topic, value) => stream.publish(topic, value, publishOptions()),
   }
 }

@@ -1,30 +1,32 @@
-/** A client library for Node in a process of its own, which this file also is: `node node-client.ts <library> <port>`. */
+/** Runs a Node.js client library in a child process. This file is also that process: `node node-client.ts <library> <port>`. */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { median, timed } from '../harness.ts'
 import { valuesOf } from '../workload.ts'
 import type { Client, Load } from './peer.ts'
 
-/** What a library does, without a clock. */
+/** The operations of a client library, without timing. */
 export interface Library {
   createTopic(topic: string, isDurable: boolean): Promise<unknown>
   deleteTopic(topic: string): Promise<unknown>
-  /** Resolves when all are acknowledged. */
+  /** Resolves when all records are acknowledged. */
   produce(topic: string, load: Load, values: readonly Buffer[]): Promise<unknown>
-  /** Reads so many from the start. */
+  /** Reads `count` records from the start of the topic. */
   consume(topic: string, count: number): Promise<unknown>
   /** Resolves when the record is acknowledged. */
   send(topic: string, value: Buffer): Promise<unknown>
 }
 
-/** Loads the library, which takes longer than some servers need to start. The function it gives connects. */
+/**
+ * Each entry loads a library and returns its connect function. Loading is separate because it takes longer than some servers need to start.
+ */
 const LIBRARIES = {
   tidemark: async () => (await import('./tidemark.ts')).openLibrary,
   nats: async () => (await import('./nats.ts')).openLibrary,
   redis: async () => (await import('./redis.ts')).openLibrary,
 } satisfies Readonly<Record<string, () => Promise<(port: number) => Promise<Library>>>>
 
-/** It connects with the first call. */
+/** The client connects on the first call. */
 export async function nodeClient(library: keyof typeof LIBRARIES, port: number): Promise<Client> {
   const child = fork(import.meta.filename, [library, String(port)])
   const ended = once(child, 'exit').then(() => [{ error: 'the client ended' }])
@@ -45,7 +47,7 @@ export async function nodeClient(library: keyof typeof LIBRARIES, port: number):
   }
 }
 
-/** With a clock. */
+/** Adds timing to a library's operations. */
 function clientOf(library: Library): Omit<Client, 'close'> {
   const rate = async (count: number, work: () => Promise<unknown>): Promise<number> => (count / (await timed(work))) * 1000
   return {

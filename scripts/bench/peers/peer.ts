@@ -1,15 +1,15 @@
-/** What the comparison needs of a server and of a client, and a server as a process. */
+/** The server and client interfaces of the comparison, and control of a server process. */
 import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, readFileSync } from 'node:fs'
 
 export interface Peer {
   readonly name: string
-  /** Undefined when it is not installed. */
+  /** Returns undefined if the server is not installed. */
   version(): string | undefined
-  /** What makes it sync before it acknowledges; undefined when that is not up to the server. */
+  /** The server setting that enables fsync before acknowledgement. Undefined if that is not a server-wide setting. */
   readonly syncing: string | undefined
-  /** Gets an empty directory ready. What only a first start needs is done here, and not timed. */
+  /** Prepares an empty data directory. One-time initialization happens here, so that it is not timed. */
   prepare(directory: string, isDurable: boolean): Promise<Launch>
 }
 
@@ -25,20 +25,20 @@ export interface Load {
   readonly recordCount: number
 }
 
-/** A client somewhere else: in a process of its own, so that its time and its garbage are no one else's. One call at a time. */
+/** A client in a separate process, so that its CPU time and garbage do not affect other clients. Supports one call at a time. */
 export interface Client {
   createTopic(topic: string, isDurable: boolean): Promise<unknown>
   deleteTopic(topic: string): Promise<unknown>
-  /** Records a second until the last of them is acknowledged. */
+  /** Returns records/s, measured until the last record is acknowledged. */
   produce(topic: string, load: Load): Promise<number>
-  /** Records a second, from the start of the topic. */
+  /** Returns records/s, reading from the start of the topic. */
   consume(topic: string, load: Load): Promise<number>
-  /** Milliseconds of one record of 1 KiB, the next sent when the last is acknowledged: the median of `count`. */
+  /** Returns the median latency in ms of `count` sequential sends of one 1 KiB record. */
   send(topic: string, count: number): Promise<number>
   close(): unknown
 }
 
-/** The processes of a server: the first, and whatever it started. */
+/** A server process and its descendants. */
 export class ServerProcess {
   readonly #child: ChildProcess
   #output = ''
@@ -49,7 +49,7 @@ export class ServerProcess {
       stream?.on('data', (chunk: Buffer) => {
         this.#output = `${this.#output}${chunk.toString()}`.slice(-OUTPUT_CHARACTERS_MAX)
       })
-    // Also when something throws where nobody can catch it.
+    // Also kills the server after an uncaught exception.
     process.once('exit', () => this.#child.kill('SIGKILL'))
   }
 
@@ -57,12 +57,12 @@ export class ServerProcess {
     return this.#child.pid === undefined ? [] : treeOf(this.#child.pid)
   }
 
-  /** Seconds of processor time so far, with those of threads and children that have ended. */
+  /** CPU seconds used so far, including threads and children that have exited. */
   get processorSeconds(): number {
     return this.pids.reduce((sum, pid) => sum + ticksOf(pid), 0) / TICKS_PER_SECOND
   }
 
-  /** Throws when it has ended by itself. */
+  /** Throws if the server has exited. */
   checkAlive(): void {
     const { exitCode, signalCode, spawnfile } = this.#child
     if (exitCode !== null || signalCode !== null) throw new Error(`${spawnfile} ended: ${this.#output}`)
@@ -73,18 +73,18 @@ export class ServerProcess {
     if (exitCode !== null || signalCode !== null) return
     const ended = once(this.#child, 'exit')
     this.#child.kill('SIGTERM')
-    const patience = setTimeout(() => this.#child.kill('SIGKILL'), STOP_PATIENCE_MS)
+    const killTimer = setTimeout(() => this.#child.kill('SIGKILL'), STOP_TIMEOUT_MS)
     await ended
-    clearTimeout(patience)
+    clearTimeout(killTimer)
   }
 }
 
 const OUTPUT_CHARACTERS_MAX = 2000
-const STOP_PATIENCE_MS = 20_000
-/** Of every Linux that Node runs on. */
+const STOP_TIMEOUT_MS = 20_000
+/** The same on every Linux platform that Node.js supports. */
 const TICKS_PER_SECOND = 100
 
-/** A process and all below it. */
+/** The pids of a process and its descendants. */
 function treeOf(pid: number): number[] {
   const parents = readdirSync('/proc')
     .filter((name) => /^\d+$/.test(name))
@@ -94,7 +94,7 @@ function treeOf(pid: number): number[] {
   return tree
 }
 
-/** The fields of /proc/PID/stat from the third on, or undefined when the process has ended. */
+/** The fields of /proc/PID/stat from the third on, or undefined if the process has exited. */
 function statOf(pid: number): readonly string[] | undefined {
   try {
     const text = readFileSync(`/proc/${pid}/stat`, 'utf8')
@@ -104,26 +104,26 @@ function statOf(pid: number): readonly string[] | undefined {
   }
 }
 
-/** In user mode and in the kernel, its own and that of children it has waited for. */
+/** User and system time of a process and of its reaped children. */
 function ticksOf(pid: number): number {
   return (statOf(pid) ?? []).slice(11, 15).reduce((sum, ticks) => sum + Number(ticks), 0)
 }
 
-/** What a program says of its version, or undefined when there is no such program. */
+/** Returns the output of a program, or undefined if it is not installed. */
 export function outputOf(program: string, ...args: readonly string[]): string | undefined {
   const { error, stdout, stderr } = spawnSync(program, args, { encoding: 'utf8' })
   return error === undefined ? `${stdout}${stderr}` : undefined
 }
 
-/** Calls `send` with how many records it is to send, at most `size`, until `count` are sent; `inFlight` of the calls at a time. */
+/** Sends `count` records by calling `send` with batch sizes of at most `size`, with `inFlight` concurrent calls. */
 export async function batched(count: number, size: number, inFlight: number, send: (count: number) => Promise<unknown>): Promise<void> {
   let left = count
-  const lane = async (): Promise<void> => {
+  const worker = async (): Promise<void> => {
     while (left > 0) {
       const taken = Math.min(size, left)
       left -= taken
       await send(taken)
     }
   }
-  await Promise.all(Array.from({ length: inFlight }, lane))
+  await Promise.all(Array.from({ length: inFlight }, worker))
 }

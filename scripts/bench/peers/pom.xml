@@ -1,5 +1,5 @@
 <project xmlns="http://maven.apache.org/POM/4.0.0">
-  <!-- Apache Kafka as its own build publishes it: mvn dependency:copy-dependencies -DoutputDirectory=kafka -->
+  <!-- Downloads Apache Kafka's jars: mvn dependency:copy-dependencies -DoutputDirectory=kafka -->
   <modelVersion>4.0.0</modelVersion>
   <groupId>tidemark</groupId>
   <artifactId>peers</artifactId>

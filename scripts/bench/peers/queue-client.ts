@@ -1,6 +1,6 @@
 /**
- * Sends jobs and works them off with a client library for Node, in a process of its own, which this file also is:
- * `node queue-client.ts <library> <port>`. A hundred workers have up to ten jobs each, and every one is acknowledged.
+ * Sends and processes jobs with a Node.js client library in a child process. This file is also that process: `node queue-client.ts
+ * <library> <port>`. There are 100 workers with up to ten jobs each, and every job is acknowledged.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,20 +10,20 @@ const WORKERS = 100
 const JOBS_EACH = 10
 const SEND_AT_ONCE = 1000
 const JOB_BYTES = 200
-/** NATS waits for its disk with everybody behind it. */
-const PATIENCE_MS = 60_000
+/** Long, because NATS blocks all requests while it waits for the disk. */
+const TIMEOUT_MS = 60_000
 
-/** Resolves when `count` jobs of a new queue are sent and done. */
+/** Creates a queue, and resolves when `count` jobs have been sent and acknowledged. */
 type Run = (queue: string, count: number) => Promise<void>
 
 const [VALUE = Buffer.alloc(0)] = valuesOf(JOB_BYTES)
 
-/** Calls `send` for so many jobs at a time until all are sent. */
+/** Sends `count` jobs in sequential batches of `SEND_AT_ONCE`. */
 async function sendAll(count: number, send: (count: number) => Promise<unknown>): Promise<void> {
   for (let sent = 0; sent < count; sent += SEND_AT_ONCE) await send(Math.min(SEND_AT_ONCE, count - sent))
 }
 
-/** `done` is called for each job; `all` resolves with the last. */
+/** `all` resolves when `done` has been called `count` times. */
 function countdown(count: number): { readonly all: Promise<void>; done(): void } {
   const { promise, resolve } = Promise.withResolvers<void>()
   let left = count
@@ -46,7 +46,7 @@ async function openTidemark(port: number): Promise<Run> {
     await sendAll(count, (some) => Promise.all(times(some, () => producer.send(queue, { value: VALUE }))))
     await all
     stop.abort()
-    // The last acknowledgements are written by then.
+    // The workers stop only after their last acknowledgements are written.
     await Promise.all(working)
   }
 }
@@ -58,7 +58,7 @@ async function openBullmq(port: number): Promise<Run> {
   return async (name, count) => {
     const queue = new Queue(name, { connection })
     const { all, done } = countdown(count)
-    // Each has connections of its own; ten of them with a hundred jobs are faster than a hundred with ten.
+    // Each worker has its own connections. Ten workers with 100 jobs each are faster than 100 workers with ten.
     const workers = times(
       WORKERS / 10,
       () => new Worker(name, async () => {}, { connection, concurrency: JOBS_EACH * 10, removeOnComplete: { count: 0 } }),
@@ -75,7 +75,7 @@ async function openNats(port: number): Promise<Run> {
   const { connect } = await import('@nats-io/transport-node')
   const { jetstream, jetstreamManager } = await import('@nats-io/jetstream')
   const connection = await connect({ servers: `127.0.0.1:${port}`, reconnect: false })
-  const manager = await jetstreamManager(connection, { timeout: PATIENCE_MS })
+  const manager = await jetstreamManager(connection, { timeout: TIMEOUT_MS })
   const stream = jetstream(connection)
   return async (name, count) => {
     await manager.streams.add({ name, subjects: [name], storage: 'file', retention: 'workqueue', allow_atomic: true })
@@ -85,12 +85,12 @@ async function openNats(port: number): Promise<Run> {
     const working = await Promise.all(times(WORKERS, () => consumer.consume({ max_messages: JOBS_EACH })))
     for (const messages of working)
       void (async () => {
-        for await (const message of messages) void message.ackAck({ timeout: PATIENCE_MS }).then(done)
+        for await (const message of messages) void message.ackAck({ timeout: TIMEOUT_MS }).then(done)
       })()
     await sendAll(count, async (some) => {
-      const batch = await stream.startBatch(name, VALUE, { timeout: PATIENCE_MS })
+      const batch = await stream.startBatch(name, VALUE, { timeout: TIMEOUT_MS })
       for (let added = 1; added < some - 1; added++) batch.add(name, VALUE)
-      await batch.commit(name, VALUE, { timeout: PATIENCE_MS })
+      await batch.commit(name, VALUE, { timeout: TIMEOUT_MS })
     })
     await all
     await Promise.all(working.map((messages) => messages.close()))
@@ -119,7 +119,7 @@ async function openRabbitmq(port: number): Promise<Run> {
       return sender.waitForConfirms()
     })
     await all
-    // Acknowledgements have no answer; a channel that is closed has got through.
+    // Acknowledgements have no response, but closing a channel confirms that the server has received them.
     await Promise.all([sender, ...channels].map((channel) => channel.close()))
   }
 }
@@ -129,7 +129,7 @@ const LIBRARIES = { tidemark: openTidemark, bullmq: openBullmq, nats: openNats, 
 export type QueueLibrary = keyof typeof LIBRARIES
 
 export interface QueueClient {
-  /** Jobs a second. */
+  /** Returns jobs/s. */
   run(queue: string, count: number): Promise<number>
   close(): void
 }

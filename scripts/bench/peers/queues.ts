@@ -1,9 +1,9 @@
 /**
- * Queues of tidemark and its peers in one run: jobs a second that are sent, handed out and acknowledged, all of it synced.
+ * Compares the queue throughput of tidemark and other servers in one run: jobs sent, delivered and acknowledged per second, with fsync.
  *
  *   node scripts/run.mjs scripts/bench/peers/queues.ts [--rounds 5] [--jobs 50000] [--only bullmq] [--json out.json] [--publish]
  *
- * README.md says how to install the peers. Those that are not installed are left out, and said to be.
+ * README.md describes how to install the servers. Those that are not installed are reported and skipped.
  */
 import { mkdirSync } from 'node:fs'
 import net from 'node:net'
@@ -45,7 +45,7 @@ const { values } = flagsOf({
 })
 const rounds = countOf('rounds', values.rounds, 1)
 const jobs = countOf('jobs', values.jobs, 1)
-if (values.publish === true && values.only !== '') refuse('only a run with everybody can be published')
+if (values.publish === true && values.only !== '') refuse('--publish requires a run of all servers; remove --only')
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 if (!runTool('scripts/build.ts')) throw new Error('the package cannot be built')
 
@@ -73,7 +73,7 @@ await inDirectory(async (directory) => {
     opened.push({ server, client: await queueClient(library, launch.port) })
     process.stderr.write(`${name} is ready\n`)
   }
-  // The first round warms them up. Each begins another one: what changes on the machine meanwhile changes for all.
+  // Round 0 is a warm-up. Each round starts with a different server, so that changes in machine load affect them equally.
   for (let round = 0; round <= rounds; round++)
     for (let turn = 0; turn < opened.length; turn++) {
       const at = (round + turn) % opened.length
@@ -97,15 +97,15 @@ if (values.publish === true) publish('queues', found)
 process.exit()
 
 async function ready(server: ServerProcess, port: number): Promise<void> {
-  const giveUpAtMs = performance.now() + READY_TIMEOUT_MS
-  while (!(await answers(port))) {
+  const deadlineMs = performance.now() + READY_TIMEOUT_MS
+  while (!(await isListening(port))) {
     server.checkAlive()
-    if (performance.now() > giveUpAtMs) throw new Error(`nobody listens on port ${port}`)
+    if (performance.now() > deadlineMs) throw new Error(`timed out waiting for a server to listen on port ${port}`)
     await new Promise((resolve) => setTimeout(resolve, 100))
   }
 }
 
-function answers(port: number): Promise<boolean> {
+function isListening(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const socket = net.connect(port, '127.0.0.1')
     const settle = (isThere: boolean): void => {

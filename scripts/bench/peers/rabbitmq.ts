@@ -1,13 +1,13 @@
-/** RabbitMQ with quorum queues, which sync before they confirm. */
+/** RabbitMQ with quorum queues, which fsync before they confirm a publish. */
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { freePort } from '../../../test/support/node-process.ts'
 import { outputOf, type Peer, ServerProcess } from './peer.ts'
 
-/** What Debian's command starts, which insists on a user of its own. */
+/** The script behind Debian's wrapper command, which would require a dedicated user. */
 const PROGRAM = '/usr/lib/rabbitmq/bin/rabbitmq-server'
 
-/** Erlang's directory of nodes, which the server starts beside itself. */
+/** Also stops epmd, the Erlang port mapper that the server starts. */
 class RabbitProcess extends ServerProcess {
   readonly #environment: Readonly<Record<string, string>>
 

@@ -1,4 +1,4 @@
-/** Redis Streams, written with XADD: by `redis-benchmark`, which is C as the server is, and by the client for Node. */
+/** Redis Streams, written with XADD by two clients: `redis-benchmark`, which is written in C, and node-redis. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { createClient, RESP_TYPES } from 'redis'
@@ -7,11 +7,11 @@ import { valuesOf } from '../workload.ts'
 import type { Library } from './node-client.ts'
 import { batched, type Client, outputOf, type Peer, ServerProcess } from './peer.ts'
 
-/** Connections of `redis-benchmark`, each with one batch under way: as many as a producer of Kafka has. */
+/** Each `redis-benchmark` connection has one batch in flight, so the total matches a Kafka producer. */
 const CONNECTIONS = 5
-/** Commands of a batch; more of them make it no faster. */
+/** Maximum commands per batch. Larger batches are no faster. */
 const BATCH_COMMANDS_MAX = 1000
-/** Commands of the client for Node that wait for an answer. It writes those of one turn of its loop together. */
+/** Outstanding commands of node-redis, which coalesces the commands of one event loop turn into one write. */
 const IN_FLIGHT = 2000
 const READ_COUNT = 1000
 
@@ -30,7 +30,7 @@ export const redis: Peer = {
 const run = promisify(execFile)
 
 export function redisBenchmark(port: number): Client {
-  /** One row: requests a second, then the average, least and median milliseconds. */
+  /** Returns requests/s, then the mean, minimum and median latency in ms. */
   const benchmark = async (count: number, connections: number, pipelined: number, ...command: string[]): Promise<number[]> => {
     const flags = ['-p', port, '-n', count, '-c', connections, '-P', pipelined].map(String)
     const { stdout } = await run('redis-benchmark', [...flags, '--csv', ...command], { maxBuffer: 1 << 24 })
@@ -62,7 +62,7 @@ export function redisBenchmark(port: number): Client {
 
 export async function openLibrary(port: number): Promise<Library> {
   const client = createClient({ socket: { host: '127.0.0.1', port, reconnectStrategy: false } })
-  client.on('error', () => {}) // what fails rejects
+  client.on('error', () => {}) // failed commands reject
   await client.connect()
   const binary = client.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer })
   return {

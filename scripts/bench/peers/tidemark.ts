@@ -1,4 +1,4 @@
-/** tidemark as its package is installed, on its defaults. */
+/** tidemark, run from the built package with default settings. */
 import { join } from 'node:path'
 import { connect } from '../../../client/index.ts'
 import { VERSION } from '../../../protocol/version.ts'
@@ -20,7 +20,7 @@ export const tidemark: Peer = {
   },
 }
 
-/** The setting of a topic that says what an acknowledgement means. */
+/** The topic's `durability` setting. */
 export function durabilityOf(isDurable: boolean): 'fsync' | 'replicated' {
   return isDurable ? 'fsync' : 'replicated'
 }

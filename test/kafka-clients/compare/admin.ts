@@ -1,4 +1,4 @@
-/** Topics, settings, and where partitions lie. */
+/** Scenes for the admin APIs: topics, configs, reassignments and log directories. */
 import { type Draft, type Message, NO_ID } from '../../../broker/transport/kafka/schema.ts'
 import {
   ALTER_CONFIGS,
@@ -165,7 +165,7 @@ export async function alteringConfigs(side: Side): Promise<void> {
     await ask('a topic without a name', [], { resourceName: '' })
     await ask('an unknown node', [], { resourceType: NODE, resourceName: '9' })
     await ask('an unknown kind', [], { resourceType: 99 })
-    // A topic that is named twice Kafka leaves without any answer.
+    // A duplicate topic is not tested, because Kafka sends no response to it.
   }
 }
 
@@ -208,7 +208,7 @@ export async function changingConfigs(side: Side): Promise<void> {
   }
 }
 
-/** The settings that differ from the defaults. */
+/** Describes the settings that the scenes modify. */
 async function own(side: Side, resourceName: string, what: string): Promise<void> {
   const names = ['retention.ms', 'segment.ms', 'cleanup.policy', 'flush.ms']
   await side.ask(DESCRIBE_CONFIGS, 4, what, { resources: [{ resourceType: TOPIC, resourceName, configurationKeys: names }] })

@@ -1,9 +1,9 @@
-/** Record batches, sound and otherwise. */
+/** Valid and malformed record batches. */
 import { BatchBuilder, type ProducerStamp } from '../../../protocol/batch-builder.ts'
 import { updateChecksum, writeInt64 } from '../../../protocol/batch-header.ts'
 import type { CompressionName } from '../../../protocol/compression.ts'
 
-/** Long enough ago that no clock matters, and no retention. */
+/** Far enough in the past that clock differences do not matter, and recent enough that retention does not apply. */
 export const TIME_MS = Date.now() - 60_000
 
 const AT = { length: 8, magic: 16, crc: 17, attributes: 21, lastOffsetDelta: 23, baseTimestamp: 27, maxTimestamp: 35 } as const
@@ -26,7 +26,7 @@ interface BatchOptions {
   readonly timeMs?: number
 }
 
-/** A batch that was changed before its checksum was made. */
+/** Modifies a batch and recomputes its checksum. */
 export function changed(change: (batch: Buffer) => void, batch = batchOf()): Buffer {
   change(batch)
   updateChecksum(batch, 0)
@@ -37,7 +37,7 @@ function attributes(bits: number): Buffer {
   return changed((batch) => batch.writeInt16BE(bits, AT.attributes))
 }
 
-/** Batches that a producer should not send, or that only some send. */
+/** Batches that are invalid, or that only some clients send. */
 export function oddBatches(): readonly (readonly [what: string, batch: Buffer])[] {
   const spoilt = batchOf()
   spoilt[spoilt.length - 1] = 0x7f
@@ -73,7 +73,7 @@ export function oddBatches(): readonly (readonly [what: string, batch: Buffer])[
   ]
 }
 
-/** Batches that only one of the two takes. */
+/** Batches that only one of the two servers accepts. */
 export function disputedBatches(): readonly (readonly [what: string, batch: Buffer])[] {
   return [
     ['a byte too many', Buffer.concat([batchOf(), Buffer.alloc(1)])],
@@ -85,7 +85,7 @@ export function disputedBatches(): readonly (readonly [what: string, batch: Buff
   ]
 }
 
-/** As some clients send records that were given none. */
+/** The encoding that some clients use for records without a timestamp. */
 function noTimestamp(): Buffer {
   return changed(
     (batch) => writeInt64(batch, -1, AT.baseTimestamp),

@@ -1,4 +1,4 @@
-/** What clients ask first, and frames that are wrong in themselves. */
+/** Scenes for the discovery APIs, and for malformed frames. */
 import { type Draft, NO_ID, type Schema } from '../../../broker/transport/kafka/schema.ts'
 import { FETCH, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
 import { LIST_GROUPS } from '../../../broker/transport/kafka/schemas/groups.ts'
@@ -19,12 +19,12 @@ export async function metadata(side: Side): Promise<void> {
     await ask('one topic', ['known'])
     await ask('a topic twice', ['known', 'known'])
     await ask('rights', ['known'], { includeTopicAuthorizedOperations: true, includeClusterAuthorizedOperations: true })
-    // Older clients cannot say that nothing shall be made.
+    // Older versions cannot disable automatic topic creation.
     if (version >= 4) {
       await ask('an unknown topic', ['unknown'])
       await ask('bad names', ['', 'a/b', '..', 'x'.repeat(250)])
     }
-    // Both have other topics of their own; what counts is that each lists some.
+    // In version 0, an empty list requests all topics, and the two servers have different internal topics.
     if (version > 0) await ask('no topic', [])
     if (version < 12) continue
     await ask('a topic by its id', [null])
@@ -41,7 +41,7 @@ export async function metadata(side: Side): Promise<void> {
 }
 
 export async function coordinators(side: Side): Promise<void> {
-  // Kafka makes the topics of its coordinators when somebody asks first.
+  // Kafka creates the internal topic of each coordinator on the first lookup.
   for (const keyType of [0, 1, 2])
     await until(`there is a coordinator of kind ${keyType}`, async () => {
       const client = await side.connection()
@@ -81,7 +81,7 @@ export async function cluster(side: Side): Promise<void> {
   }
 }
 
-/** An API that nobody has. */
+/** An API key that neither server supports. */
 const UNKNOWN: Schema = { key: 999, flexible: 0, request: {}, response: {} }
 
 export async function frames(side: Side): Promise<void> {

@@ -1,4 +1,4 @@
-/** Writing, reading, and questions about logs. */
+/** Scenes for produce, fetch, and offset and epoch lookups. */
 import type { Draft, Message } from '../../../broker/transport/kafka/schema.ts'
 import { DELETE_RECORDS } from '../../../broker/transport/kafka/schemas/admin.ts'
 import { FETCH, INIT_PRODUCER_ID, LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
@@ -38,7 +38,7 @@ export async function produce(side: Side): Promise<void> {
     await ask('a topic without a name', produceOf('', batchOf()))
     await ask('a bad name', produceOf('a/b', batchOf()))
     await ask('a topic of the server itself', produceOf('__consumer_offsets', batchOf()))
-    // Null for records Kafka leaves without any answer.
+    // Null records are not tested, because Kafka sends no response to them.
     await ask('empty records', produceOf(topic, Buffer.alloc(0)))
     await ask('no topic', topics())
     await ask('a topic without partitions', topics({ name: topic, partitionData: [] }))
@@ -50,7 +50,7 @@ export async function produce(side: Side): Promise<void> {
     await ask('a topic with append time', produceOf(`stamped-${version}`, batchOf()))
     for (const [what, batch] of oddBatches()) await ask(what, produceOf(topic, batch))
     await side.ask(FETCH, 12, `what Produce has written`, fetchOf(side, topic))
-    // From here on the offsets differ, because only one of the two takes some of these.
+    // Offsets diverge from here on, because only one of the servers accepts each of these batches.
     for (const [what, batch] of disputedBatches()) await ask(what, produceOf(topic, batch))
     await ask('a transaction that nobody began', produceOf(topic, batchOf(), { transactionalId: 'x' }))
     for (const [what, name] of [
@@ -61,7 +61,7 @@ export async function produce(side: Side): Promise<void> {
   }
 }
 
-/** After a start Kafka needs a moment before it has ids to give. */
+/** Retries, because Kafka cannot allocate producer ids immediately after start-up. */
 async function newProducer(side: Side): Promise<number> {
   const client = await side.connection()
   let id = -1
@@ -72,7 +72,7 @@ async function newProducer(side: Side): Promise<number> {
   return id
 }
 
-/** What a producer with an id sends. */
+/** Creates a topic and a producer id, and returns a function that sends a batch with a given sequence number. */
 async function sequences(side: Side, topic: string) {
   await side.createTopic(topic, 1)
   const id = await newProducer(side)
@@ -81,7 +81,7 @@ async function sequences(side: Side, topic: string) {
   return { id, send }
 }
 
-/** What a producer and a reader meet after a restart: the leader epoch has grown. */
+/** Produces and fetches after a restart, which increases the leader epoch. */
 export async function restarting(side: Side): Promise<void> {
   const { send } = await sequences(side, 'restarted')
   for (const sequence of [0, 1, 2]) await send(`sequence ${sequence} before a restart`, sequence)
@@ -145,7 +145,7 @@ function fetchOf(side: Side, topic: string, part: FetchPart = {}, more: Partial<
   return { maxWaitMs: 0, minBytes: 1, maxBytes: 1e6, isolationLevel: 0, sessionId: 0, rackId: '', forgottenTopicsData: [], topics, ...more }
 }
 
-/** Three batches of two records; the first is deleted. */
+/** Writes three batches of two records, and deletes the first batch. */
 async function threeBatches(side: Side, topic: string): Promise<void> {
   await side.createTopic(topic, 2)
   for (const at of [0, 1, 2])

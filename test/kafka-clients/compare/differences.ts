@@ -1,4 +1,4 @@
-/** What two servers answered, side by side, without what must differ. */
+/** Compares the responses of two servers, ignoring values that necessarily differ. */
 import { readBatchHeader } from '../../../protocol/batch-header.ts'
 import { splitBatches } from '../../../protocol/batch-reader.ts'
 import { NO_ID } from '../../../broker/transport/kafka/schema.ts'
@@ -9,13 +9,13 @@ export interface Difference {
   readonly api: string
   readonly versions: readonly number[]
   readonly what: string
-  /** Where in the answer. */
+  /** Path of the field in the response. */
   readonly field: string
   readonly kafka: string
   readonly ours: string
 }
 
-/** Of this machine, of this moment, or chosen by the server. */
+/** Fields that depend on the machine, the time or the server's own choice. */
 const LEFT_OUT = new Set([
   'throttleTimeMs',
   'host',
@@ -28,16 +28,16 @@ const LEFT_OUT = new Set([
   'documentation',
 ])
 
-/** Ids that a server makes up: what counts is where there is one, and where the same one. */
+/** Server-generated ids. Only their presence and their equality with each other are compared. */
 const MADE_UP = new Set(['memberId', 'leader', 'topicId', 'producerId', 'sessionId'])
 
 const TIMES = new Set(['timestamp', 'logAppendTimeMs'])
 
-/** What tells the elements of an array apart, so that their order does not count. */
+/** Fields that identify an array element, so that the order of elements is ignored. */
 const NAMES = ['name', 'topic', 'topicId', 'groupId', 'resourceName', 'key', 'apiKey', 'partitionIndex', 'partition', 'partitionId']
 const MORE_NAMES = ['index', 'batchIndex', 'memberId', 'nodeId', 'brokerId']
 
-/** What a server was asked and answered, as it can be compared and kept in a file. */
+/** Normalizes a server's exchanges, so that they can be compared and saved as JSON. */
 export function comparable({ exchanges, topicIds }: Side): Exchange[] {
   const ids = [...topicIds].map(([name, id]) => [id, `the id of ${name}`] as const)
   return exchanges.map((exchange) => ({ ...exchange, answer: plain(exchange.answer, new Map<unknown, string>(ids)) }))
@@ -47,7 +47,7 @@ export function differencesOf(kafka: readonly Exchange[], ours: readonly Exchang
   const found = new Map<string, Difference>()
   for (const [at, exchange] of kafka.entries()) {
     const own = ours[at]
-    // Where one has broken off.
+    // The scene was aborted on one of the servers.
     if (own?.what !== exchange.what) break
     for (const leaf of leavesOf(exchange.answer, own.answer)) add(found, exchange, leaf)
   }
@@ -63,7 +63,7 @@ function add(found: Map<string, Difference>, { api, version, what }: Exchange, {
   found.set(key, { ...one, versions: before.includes(version) ? before : [...before, version] })
 }
 
-/** Topics and groups are numbered by the version that uses them; the difference is the same in all. */
+/** Removes the API version from topic and group names, so that a difference is reported once for all versions. */
 function unnumbered(text: string): string {
   return text.replaceAll(/([a-z])-\d+\b/g, '$1').replaceAll(/x{20,}/g, 'x…')
 }
@@ -83,7 +83,7 @@ function plain(value: unknown, ids: Map<unknown, string>, field = ''): unknown {
   return label
 }
 
-/** Those that records were given count from the same moment; those of a server are of its own. */
+/** Record timestamps are shown relative to `TIME_MS`. Timestamps from a server's clock become a placeholder. */
 function timeOf(timeMs: number): string | number {
   const afterMs = timeMs - TIME_MS
   if (timeMs <= 0) return timeMs

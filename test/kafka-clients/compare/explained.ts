@@ -1,94 +1,103 @@
-/** What is answered otherwise than by Apache Kafka on purpose, and why. The first row that fits a difference explains it. */
+/** Intentional differences from Apache Kafka's responses, with their reasons. The first matching row explains a difference. */
 import type { Difference } from './differences.ts'
 
 export interface Explained {
-  /** One API or several; undefined: any. */
+  /** One or several APIs. Undefined matches all. */
   readonly api?: string | readonly string[]
-  /** What is special about the request; undefined: anything. */
+  /** Matches the description of the request. Undefined matches all. */
   readonly what?: RegExp
-  /** Where in the answer; undefined: anywhere. */
+  /** Matches the path of the field in the response. Undefined matches all. */
   readonly field?: RegExp
-  /** What the node answers there; undefined: anything. */
+  /** The node's value for the field. Undefined matches all. */
   readonly ours?: string
   readonly reason: string
 }
 
 export const EXPLAINED: readonly Explained[] = [
-  // Of all APIs.
-  { field: /errorMessage$/, reason: 'An error says what is wrong, and success says nothing.' },
+  // All APIs.
+  { field: /errorMessage$/, reason: 'Errors have a descriptive message, and successful responses have none.' },
   {
     what: /^a (partition|topic|group) twice$|^several groups$/,
-    reason: 'What is asked twice is answered twice; of two changes the second is refused.',
+    reason: 'A duplicate entry gets its own response. Of two changes to the same resource, the second is rejected.',
   },
   {
     what: /^a topic without partitions$|^no partition$/,
-    reason: 'Where nothing is asked of a topic, nothing or an empty list is the same.',
+    reason: 'For a topic without requested partitions, omitting the topic and returning an empty list are equivalent.',
   },
   {
     api: ['FindCoordinator', 'OffsetCommit', 'OffsetFetch', 'DescribeGroups', 'DeleteGroups'],
     what: /^no group$|^a group without a name$/,
-    reason: 'A group has a name.',
+    reason: 'A group id must not be empty.',
   },
   {
     api: ['Fetch', 'ListOffsets'],
     what: /^isolation (2|5|-1)$|^-1 bytes/,
-    reason: 'A level that there is not reads everything, and a negative size means the smallest: Kafka fails with an unknown error.',
+    reason: 'An unknown isolation level reads everything, and a negative size means the minimum. Kafka fails with an unknown error.',
   },
 
-  // What is not there yet.
+  // Unsupported features.
   {
     api: 'ApiVersions',
     field: /^apiKeys|^supportedFeatures|^finalizedFeatures/,
-    reason: 'Only what is finished is listed: clients switch features on when they see one.',
+    reason: 'Only fully implemented APIs and features are listed, because clients use whatever is advertised.',
   },
   {
     api: ['FindCoordinator', 'Produce', 'InitProducerId'],
     what: /transaction/,
-    reason: 'There are no transactions yet.',
+    reason: 'Transactions are not supported.',
   },
   {
     api: 'DescribeLogDirs',
     field: /topics\.__(transaction|share_group)_state$/,
-    reason: 'There are no transactions and no share groups yet.',
+    reason: "Kafka's internal topics for transaction and share group state do not exist.",
   },
-  { api: 'Fetch', what: /session/, reason: 'There are no fetch sessions: clients name all their partitions each time.' },
+  { api: 'Fetch', what: /session/, reason: 'Fetch sessions are not supported, so clients send all their partitions in each request.' },
 
-  // The cluster.
-  { api: 'Metadata', what: /^neither name nor id$/, reason: 'The answer is about that topic alone; Kafka fails the whole request.' },
+  // Cluster metadata.
+  { api: 'Metadata', what: /^neither name nor id$/, reason: 'Only that topic gets an error. Kafka fails the whole request.' },
   {
     api: 'Metadata',
     what: /^a topic to be made$/,
-    reason: 'The answer comes when the topic can be written; Kafka has the client ask again.',
+    reason: 'The response is sent when the topic is writable. Kafka makes the client retry.',
   },
 
   // Records.
-  { api: 'Produce', field: /recordErrors/, reason: 'The message names the record.' },
-  { api: 'Produce', field: /logAppendTimeMs$/, reason: 'Of a batch that was there already only the offset is told.' },
-  { api: 'Produce', what: /^one before the last five again$/, reason: 'More than the last five batches of a producer are known again.' },
+  { api: 'Produce', field: /recordErrors/, reason: 'The error message identifies the record.' },
+  { api: 'Produce', field: /logAppendTimeMs$/, reason: 'The response to a duplicate batch has only its offset, without the append time.' },
+  {
+    api: 'Produce',
+    what: /^one before the last five again$/,
+    reason: 'Duplicates are detected beyond the last five batches of a producer.',
+  },
   {
     api: 'Fetch',
     what: /^what Produce has written$/,
-    reason: 'A latest timestamp that is too early is put right; one that is too late hides no record.',
+    reason: 'A max timestamp that is too early is corrected. One that is too late is kept, because it hides no record.',
   },
-  { api: 'Fetch', field: /abortedTransactions$/, reason: 'Beside an error there are none, whether as null or as an empty list.' },
-  { api: 'Produce', field: /logStartOffset$/, ours: '-1', reason: 'Beside an error nobody looks at where the log starts.' },
-  { api: 'Produce', what: /^a byte too many$/, reason: 'What follows a batch is a mistake of its producer.' },
-  { api: 'Produce', what: /^a first offset of its own$/, reason: 'The log gives out the offsets, whatever a batch says.' },
+  { api: 'Fetch', field: /abortedTransactions$/, reason: 'With an error, null and an empty list are equivalent.' },
+  { api: 'Produce', field: /logStartOffset$/, ours: '-1', reason: 'Clients ignore the log start offset in an error response.' },
+  { api: 'Produce', what: /^a byte too many$/, reason: 'Trailing bytes after a batch are rejected as a producer error.' },
+  {
+    api: 'Produce',
+    what: /^a first offset of its own$/,
+    reason: 'The log assigns offsets, and ignores the base offset of a produced batch.',
+  },
   {
     api: 'Produce',
     what: /^append time$|^unknown attributes$|^a negative producer$/,
-    reason: 'Kafka stores what no producer has a reason to send.',
+    reason: 'These batches are rejected. Kafka stores them, but no producer has a reason to send them.',
   },
   { api: 'Produce', what: /codec/, reason: 'An unknown codec and a broken compressed stream each have their own error code.' },
   {
     api: 'Fetch',
     what: /^[59] as the epoch read last$/,
-    reason: 'Who has read in an epoch that the log never had is told where the log ends, and reads on if that was all.',
+    reason:
+      'A consumer whose last fetched epoch is unknown to the log gets the log end offset, and continues if it has not read beyond it.',
   },
-  { api: 'OffsetForLeaderEpoch', what: /^epoch -2$/, reason: 'There never was a negative epoch.' },
+  { api: 'OffsetForLeaderEpoch', what: /^epoch -2$/, reason: 'Negative epochs do not exist.' },
 
   // Topics and settings.
-  { api: 'CreateTopics', what: /^only checked$|^the name/, field: /topicId$/, reason: 'A topic that is only checked has no id.' },
+  { api: 'CreateTopics', what: /^only checked$|^the name/, field: /topicId$/, reason: 'A topic that is only validated has no id.' },
   {
     api: ['CreateTopics', 'DescribeConfigs'],
     field: /configs\.(partitioner|durability|retention\.hold\.unfinished)$/,
@@ -97,24 +106,24 @@ export const EXPLAINED: readonly Explained[] = [
   {
     api: ['CreateTopics', 'DescribeConfigs'],
     field: /configs\.(errors\.deadletterqueue|max\.decompressed|remote\.copy)/,
-    reason: 'Settings that came with a later Kafka.',
+    reason: 'Settings that were added in a later Kafka version.',
   },
   {
     api: ['CreateTopics', 'DescribeConfigs'],
     field: /configs\.(max\.message\.bytes|segment\.bytes)\..*value$/,
-    reason: 'Defaults of its own: 1 MiB, and segments of 256 MiB.',
+    reason: 'The defaults differ: 1 MiB per batch, and 256 MiB per segment.',
   },
   {
     api: ['CreateTopics', 'DescribeConfigs'],
     field: /configs\.min\.insync\.replicas|synonyms/,
-    reason: 'A topic without a setting goes by the default, not by a setting of its node.',
+    reason: 'A topic without its own value inherits the default, not a per-node setting.',
   },
   {
     api: 'DescribeConfigs',
     what: /^a few settings of a node$/,
     reason: 'Each side reports its own configuration. A node lists the effective topic defaults, which can be changed at run time.',
   },
-  { api: 'AlterConfigs', what: /^an unknown node$/, reason: 'Nothing is to be changed, and nothing is.' },
+  { api: 'AlterConfigs', what: /^an unknown node$/, reason: 'The request contains no changes, so it succeeds.' },
   {
     api: 'IncrementalAlterConfigs',
     what: /^a node$/,
@@ -123,31 +132,31 @@ export const EXPLAINED: readonly Explained[] = [
   {
     api: 'IncrementalAlterConfigs',
     what: /^an unknown operation$/,
-    reason: 'It has an error of its own; Kafka fails with an unknown one.',
+    reason: 'It has a specific error code. Kafka fails with an unknown error.',
   },
-  { api: 'ElectLeaders', what: /^all$/, reason: 'Topics in which nothing was to be elected are left out.' },
+  { api: 'ElectLeaders', what: /^all$/, reason: 'Topics that needed no election are omitted.' },
 
   // Groups.
-  { api: 'JoinGroup', what: /^another protocol$|^the member again$/, reason: 'A member that is alone may change its protocol.' },
-  { api: 'JoinGroup', what: /^an instance without a name$/, reason: 'An instance without a name is none.' },
-  { api: 'ListGroups', field: /^groups\.(nameless\b|$)/, reason: 'Follows from that: a group has a name, and so has an instance.' },
-  { api: 'ListGroups', field: /^groups\.left$/, reason: 'A group without members and offsets is gone.' },
+  { api: 'JoinGroup', what: /^another protocol$|^the member again$/, reason: 'The only member of a group may change its protocol.' },
+  { api: 'JoinGroup', what: /^an instance without a name$/, reason: 'An empty instance id is treated as absent.' },
+  { api: 'ListGroups', field: /^groups\.(nameless\b|$)/, reason: 'A consequence of the handling of empty group ids and instance ids.' },
+  { api: 'ListGroups', field: /^groups\.left$/, reason: 'A group without members and offsets is deleted.' },
   {
     api: ['DescribeGroups', 'ListGroups'],
     field: /protocolType$/,
-    reason: 'A group of which there are only offsets is one of consumers.',
+    reason: 'A group that has only offsets is reported as a consumer group.',
   },
   {
     api: 'OffsetCommit',
     what: /of a group that is not$|^an unknown member of a group without members$/,
-    reason: 'Who is no member is told so, whether there is such a group or not, and joins again.',
+    reason: 'An unknown member gets the same error whether or not the group exists, and then rejoins.',
   },
   {
     api: ['JoinGroup', 'OffsetCommit'],
     what: /^a member for OffsetCommit|^generation 2 of a member$/,
-    reason: 'The generations of a group that had offsets before it had members begin later.',
+    reason: 'A group that had offsets before it had members starts at a higher generation.',
   },
-  { api: 'OffsetDelete', what: /^an unknown partition$/, reason: 'There is nothing to delete, and so nothing to refuse.' },
+  { api: 'OffsetDelete', what: /^an unknown partition$/, reason: 'There is no offset to delete, so the request succeeds.' },
 ]
 
 export function explanationOf(difference: Difference): Explained | undefined {

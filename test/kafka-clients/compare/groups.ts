@@ -1,4 +1,4 @@
-/** Classic consumer groups and their offsets. */
+/** Scenes for classic consumer groups and their offsets. */
 import { writeAssignment, writeSubscription } from '../../../broker/groups/consumer-protocol.ts'
 import type { Draft, Message } from '../../../broker/transport/kafka/schema.ts'
 import {
@@ -23,12 +23,12 @@ const RANGE = { name: 'range', metadata: writeSubscription([TOPIC]) }
 const KNOWS_INSTANCES = 5
 
 function joinOf(groupId: string, more: Partial<Join> = {}): Join {
-  // Nobody is to be missed while the script runs.
+  // Long enough that no member times out during the run.
   const timeouts = { sessionTimeoutMs: 1_800_000, rebalanceTimeoutMs: 1_800_000 }
   return { groupId, ...timeouts, memberId: '', protocolType: 'consumer', protocols: [RANGE], ...more }
 }
 
-/** Joins as a client does: again, with the id it was given. */
+/** Joins as a client does: after MEMBER_ID_REQUIRED, retries with the assigned id. */
 async function join(side: Side, version: number, what: string, message: Join, sending: Sending = {}): Promise<Joined | undefined> {
   const first = await side.ask(JOIN_GROUP, version, what, message, sending)
   if (first?.errorCode !== 79) return first

@@ -1,7 +1,7 @@
 /**
- * One of the two servers as the script sees it: what it was sent, and what it answered.
+ * One of the two compared servers, with a record of its requests and responses.
  *
- * Both get the same requests one after the other, so the n-th exchange of one belongs to the n-th of the other.
+ * Both servers get the same sequence of requests, so exchanges at the same index correspond.
  */
 import { APIS_BY_KEY } from '../../../broker/transport/kafka/apis.ts'
 import { type Draft, type Message, NO_ID, type Schema } from '../../../broker/transport/kafka/schema.ts'
@@ -13,36 +13,36 @@ import { RawClient } from '../../support/raw-kafka-client.ts'
 export interface Exchange {
   readonly api: string
   readonly version: number
-  /** What is special about the request. */
+  /** Describes the test case. */
   readonly what: string
-  /** The decoded answer, or a word for what came instead. */
+  /** The decoded response, or a description of what happened instead. */
   answer: unknown
 }
 
-/** What a request may be sent with. */
+/** Options for sending a request. */
 export interface Sending {
-  /** The name of the connection. Requests on one wait for each other. */
+  /** The name of the connection. Requests on one connection are processed in order. */
   readonly via?: string
 }
 
-/** A busy machine takes its time, above all with Java. */
+/** Generous, because a JVM is slow on a busy machine. */
 const READY_MS = 600_000
 const CLOSED = 'the connection is ended'
 
-/** No request of the script waits for long. */
-const ANSWER_MS = 20_000
+/** No request in the scenes is a long poll that lasts this long. */
+const RESPONSE_TIMEOUT_MS = 20_000
 const SILENT = 'no answer'
 
 export class Side {
   readonly exchanges: Exchange[] = []
-  /** By name, of the topics that were made. */
+  /** The ids of the created topics, by name. */
   readonly topicIds = new Map<string, string>()
   readonly #port: number
   readonly #connections = new Map<string, Promise<RawClient>>()
 
   readonly #again: () => Promise<void>
 
-  /** `again` stops the server in an orderly way and starts it. */
+  /** `again` shuts the server down cleanly and restarts it. */
   constructor(port: number, again: () => Promise<void>) {
     this.#port = port
     this.#again = again
@@ -54,7 +54,7 @@ export class Side {
     await this.untilReady()
   }
 
-  /** Resolves with the answer; undefined when the server has ended the connection instead. */
+  /** Resolves with the response, or with undefined if the connection closed or the response was invalid. */
   async ask<const S extends Schema>(
     schema: S,
     version: number,
@@ -65,11 +65,11 @@ export class Side {
     const exchange = this.note(schema, version, what)
     const client = await this.connection(via)
     let reason = CLOSED
-    const patience = setTimeout(() => {
+    const timeout = setTimeout(() => {
       reason = SILENT
-      console.log(`no answer within ${ANSWER_MS / 1000} s: version ${version} of ${exchange.api}, ${what}`)
+      console.log(`no answer within ${RESPONSE_TIMEOUT_MS / 1000} s: version ${version} of ${exchange.api}, ${what}`)
       client.socket.destroy()
-    }, ANSWER_MS)
+    }, RESPONSE_TIMEOUT_MS)
     try {
       const answer = await client.ask(schema, version, message)
       exchange.answer = answer
@@ -80,11 +80,11 @@ export class Side {
       client.socket.destroy()
       return undefined
     } finally {
-      clearTimeout(patience)
+      clearTimeout(timeout)
     }
   }
 
-  /** Sends what may have no answer, and something behind it that has one. */
+  /** Sends a frame that may get no response, followed by an ApiVersions request to detect whether it did. */
   async tell(schema: Schema, version: number, what: string, frame: Buffer): Promise<void> {
     const exchange = this.note(schema, version, what)
     const client = await RawClient.connect(this.#port)
@@ -112,7 +112,7 @@ export class Side {
     return client
   }
 
-  /** Makes a topic if it was not made before, and waits until it can be written and read. */
+  /** Creates a topic unless it exists, and waits until all its partitions have a leader. */
   async createTopic(name: string, partitions = 1, configs: Readonly<Record<string, string>> = {}): Promise<void> {
     if (this.topicIds.has(name)) return
     const client = await this.connection()
@@ -145,7 +145,7 @@ export class Side {
     })
   }
 
-  /** Resolves when the server answers. */
+  /** Resolves when the server responds to a Metadata request. */
   async untilReady(): Promise<void> {
     await until('the server is ready', async () => {
       try {
@@ -177,7 +177,7 @@ export async function until(what: string, isTrue: () => Promise<boolean>): Promi
   throw new Error(`${READY_MS / 1000} s went by, and still not: ${what}`)
 }
 
-/** All versions of an API that are served. */
+/** All versions of an API that a node supports. */
 export function versionsOf({ key }: Schema): number[] {
   const [first, last] = APIS_BY_KEY.get(key)?.versions ?? [0, -1]
   return Array.from({ length: last - first + 1 }, (_, at) => first + at)

@@ -25,7 +25,7 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
-/** Kafka's own client by the contract of ../contract.ts. */
+/** Test program for Kafka's Java client; see ../contract.ts. */
 public final class Client {
   private static final PrintStream out = new PrintStream(new FileOutputStream(FileDescriptor.out), true, UTF_8);
 
@@ -108,7 +108,7 @@ public final class Client {
     }
   }
 
-  /** Prints what comes next, at most what is wanted. Returns where to go on. */
+  /** Polls once and prints at most `wanted` records. Returns the offsets to commit. */
   private Map<TopicPartition, OffsetAndMetadata> print(KafkaConsumer<String, String> consumer) {
     var next = new HashMap<TopicPartition, OffsetAndMetadata>();
     for (var record : consumer.poll(Duration.ofSeconds(1))) {

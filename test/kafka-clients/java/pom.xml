@@ -1,4 +1,4 @@
-<!-- Kafka's client and tools of the version that the command line names. -->
+<!-- Kafka's client and tools, in the version given on the command line. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>tidemark</groupId>

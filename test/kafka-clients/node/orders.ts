@@ -1,6 +1,6 @@
-/** What the programs in TypeScript share: lines in and out, and commands by their names. What they do stands in `contract.ts`. */
+/** Shared by the TypeScript client programs: line input and output, and command dispatch. `contract.ts` specifies the commands. */
 
-/** Of the client library: how it connects. */
+/** Connection settings for the client library. */
 export const SETTINGS = JSON.parse(process.env['KAFKA_SETTINGS'] ?? '{}') as object
 
 export interface Line {
@@ -8,7 +8,7 @@ export interface Line {
   readonly value: string
 }
 
-/** Yields the lines of the input as they come, all that are there at once. */
+/** Yields the input lines in chunks, as they arrive. */
 export async function* portions(): AsyncGenerator<Line[]> {
   let unfinished = ''
   for await (const text of process.stdin.setEncoding('utf8')) {
@@ -29,7 +29,7 @@ export function show(...fields: readonly unknown[]): void {
 
 export type Commands = Readonly<Record<string, (...words: string[]) => Promise<void>>>
 
-/** Does what the command line says. `commandsOf` gets the addresses of the cluster. */
+/** Runs the command given on the command line. `commandsOf` receives the bootstrap addresses. */
 export async function obey(commandsOf: (bootstrap: string[]) => Commands): Promise<void> {
   const [bootstrap = '', command = '', ...words] = process.argv.slice(2)
   await commandsOf(bootstrap.split(','))[command]?.(...words)

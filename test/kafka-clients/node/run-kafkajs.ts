@@ -1,4 +1,4 @@
-/** kafkajs. It reads only as a member of a group: `fetch` takes one that nobody else is in. */
+/** Test program for kafkajs. It can consume only in a group, so `fetch` uses a unique group id. */
 import { randomUUID } from 'node:crypto'
 import kafkajs from 'kafkajs'
 import { obey, portions, SETTINGS, show } from './orders.ts'
@@ -40,8 +40,8 @@ await obey((brokers) => {
     async produce(topic) {
       const producer = kafka.producer({ idempotent: true, createPartitioner: Partitioners.DefaultPartitioner })
       await producer.connect()
-      // One partition a call: when a leader dies, kafkajs sends nothing again to a node that has answered the same call, not even what that
-      // node leads from then on, and still reports success.
+      // Send to one partition per call. After a failover, kafkajs skips nodes that already responded to the same call, even for partitions
+      // that they now lead, and still reports success.
       for await (const lines of portions()) for (const line of lines) await producer.send({ topic, messages: [line] })
       await producer.disconnect()
     },

@@ -1,4 +1,4 @@
-/** @platformatic/kafka. Its stream reads only as a member of a group: `fetch` takes one that nobody else is in. */
+/** Test program for @platformatic/kafka. Its stream can consume only in a group, so `fetch` uses a unique group id. */
 import { randomUUID } from 'node:crypto'
 import { Admin, Consumer, type Message, Producer, stringDeserializers, stringSerializers } from '@platformatic/kafka'
 import { obey, portions, SETTINGS, show } from './orders.ts'

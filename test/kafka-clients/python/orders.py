@@ -1,14 +1,14 @@
-"""What the programs in Python share: lines in and out, and commands by their names. What they do stands in ../contract.ts."""
+"""Shared by the Python client programs: line input and output, and command dispatch. ../contract.ts specifies the commands."""
 import json
 import os
 import sys
 
-# Of the client library: how it connects.
+# Connection settings for the client library.
 SETTINGS = json.loads(os.environ.get("KAFKA_SETTINGS", "{}"))
 
 
 def lines():
-    """Yields the key and the value of each line of the input, when it comes."""
+    """Yields the key and the value of each input line as it arrives."""
     for line in sys.stdin.buffer:
         yield line.rstrip(b"\n").split(b"\t")
 
@@ -20,6 +20,6 @@ def show(partition, offset, key, value):
 
 
 def obey(program):
-    """Calls the method of a program that the command line names. It is made with the addresses of the cluster."""
+    """Creates the program with the bootstrap addresses, and calls the method named on the command line."""
     bootstrap, command, *words = sys.argv[1:]
     getattr(program(bootstrap), command)(*words)

@@ -1,4 +1,4 @@
-"""aiokafka."""
+"""Test program for aiokafka."""
 import asyncio
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer

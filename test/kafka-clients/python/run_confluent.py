@@ -1,4 +1,4 @@
-"""confluent-kafka, which is librdkafka."""
+"""Test program for confluent-kafka, which wraps librdkafka."""
 import sys
 from threading import Thread
 

@@ -1,4 +1,4 @@
-"""kafka-python."""
+"""Test program for kafka-python."""
 from itertools import islice
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer

@@ -1,4 +1,4 @@
-//! rskafka by the contract of ../contract.ts. It has no groups, and leaves it to its user where a key belongs.
+//! Test program for rskafka; see ../contract.ts. The library has no consumer groups and no partitioner.
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -63,7 +63,7 @@ async fn produce(client: &Client, topic: &str) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Writes what has come since the last batch, until nothing more can come.
+/// Sends the records received since the last batch, until the input is closed.
 async fn write(partition: PartitionClient, mut records: UnboundedReceiver<Record>) -> error::Result<()> {
     let mut batch = Vec::new();
     while records.recv_many(&mut batch, BATCH_RECORDS).await > 0 {

@@ -1,4 +1,4 @@
-// Package contract reads the words and lines of ../contract.ts and prints records as it says. What is left to a program is its client.
+// Package contract implements the arguments, input and output specified in contract.ts. Each program adds only its Kafka client.
 package contract
 
 import (
@@ -10,20 +10,20 @@ import (
 	"strings"
 )
 
-// Program is what one client does. Brokers are where it begins to look for the cluster.
+// Program holds the commands of one client. Brokers are the bootstrap addresses.
 type Program struct {
 	// Produce returns when all records are acknowledged.
 	Produce func(brokers []string, topic string, records iter.Seq2[string, string]) error
-	// Fetch and Group return when the reader has enough.
+	// Fetch and Group return when the reader has printed the requested number of records.
 	Fetch  func(brokers []string, topic string, reader *Reader) error
 	Group  func(brokers []string, topic, group string, reader *Reader) error
 	Create func(brokers []string, topic string, partitions int) error
 	Delete func(brokers []string, topic string) error
-	// Topics returns how many partitions each has.
+	// Topics returns the partition count of each topic.
 	Topics func(brokers []string) (map[string]int, error)
 }
 
-// Run does what the command line says, and ends the process.
+// Run executes the command given on the command line, and exits.
 func Run(program Program) {
 	if err := program.run(strings.Split(os.Args[1], ","), os.Args[2], os.Args[3:]); err != nil {
 		fmt.Fprintln(os.Stderr, err)
@@ -53,7 +53,7 @@ func (p Program) run(brokers []string, command string, words []string) error {
 	return fmt.Errorf("there is no command %q", command)
 }
 
-// records are the lines of standard input: key and value.
+// records reads the key and value of each line of standard input.
 func records(yield func(string, string) bool) {
 	for lines := bufio.NewReader(os.Stdin); ; {
 		line, err := lines.ReadString('\n')
@@ -67,7 +67,7 @@ func records(yield func(string, string) bool) {
 	}
 }
 
-// Reader prints the records that are asked for. Wanted is how many are left.
+// Reader prints the requested records. Wanted is the number that remain.
 type Reader struct{ Wanted int }
 
 func (r *Reader) Print(partition int32, offset int64, key, value []byte) {

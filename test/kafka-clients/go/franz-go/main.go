@@ -1,4 +1,4 @@
-// franz-go by the contract of ../../contract.ts.
+// Test program for franz-go; see ../../contract.ts.
 package main
 
 import (
@@ -40,7 +40,7 @@ func fetch(brokers []string, topic string, reader *contract.Reader) error {
 
 func group(brokers []string, topic, group string, reader *contract.Reader) error {
 	commit := func(client *kgo.Client, records []*kgo.Record) {
-		// It gives up early where the coordinator has died.
+		// Retry, because the client stops retrying too early after a coordinator failure.
 		for err := client.CommitRecords(background, records...); err != nil; err = client.CommitRecords(background, records...) {
 			fmt.Fprintln(os.Stderr, err)
 			time.Sleep(time.Second)
@@ -58,7 +58,7 @@ func read(brokers []string, topic string, reader *contract.Reader, commit func(*
 	defer client.Close()
 	for reader.Wanted > 0 {
 		fetches := client.PollRecords(background, reader.Wanted)
-		// The client goes on by itself.
+		// The client recovers from these errors by itself.
 		fetches.EachError(func(_ string, _ int32, err error) { fmt.Fprintln(os.Stderr, err) })
 		fetches.EachRecord(func(r *kgo.Record) { reader.Print(r.Partition, r.Offset, r.Key, r.Value) })
 		commit(client, fetches.Records())

@@ -1,4 +1,4 @@
-// segmentio/kafka-go by the contract of ../../contract.ts.
+// Test program for segmentio/kafka-go; see ../../contract.ts.
 package main
 
 import (
@@ -85,7 +85,7 @@ func group(brokers []string, topic, group string, reader *contract.Reader) error
 			return err
 		}
 		reader.Print(int32(record.Partition), record.Offset, record.Key, record.Value)
-		// It gives up early where the coordinator has died.
+		// Retry, because the client stops retrying too early after a coordinator failure.
 		for err := source.CommitMessages(background, record); err != nil; err = source.CommitMessages(background, record) {
 			fmt.Fprintln(os.Stderr, err)
 			time.Sleep(time.Second)

@@ -1,4 +1,4 @@
-// Sarama by the contract of ../../contract.ts.
+// Test program for Sarama; see ../../contract.ts.
 package main
 
 import (
@@ -29,7 +29,7 @@ func produce(brokers []string, topic string, records iter.Seq2[string, string]) 
 	if err != nil {
 		return err
 	}
-	// What it sends again when it is being closed is lost, so it is closed when all is settled.
+	// Sarama loses records that it retries while closing, so close it only when all sends have completed.
 	var waiting sync.WaitGroup
 	go func() {
 		for range producer.Successes() {
@@ -90,7 +90,7 @@ func group(brokers []string, topic, group string, reader *contract.Reader) error
 	member := &member{reader: reader}
 	member.enough, member.stop = context.WithCancel(context.Background())
 	for member.enough.Err() == nil {
-		// It ends with each rebalance, and with an error where the coordinator is away.
+		// Consume returns on each rebalance, and with an error while the coordinator is down.
 		if err := consumer.Consume(member.enough, []string{topic}, member); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 		}
@@ -98,7 +98,7 @@ func group(brokers []string, topic, group string, reader *contract.Reader) error
 	return consumer.Close()
 }
 
-// member reads its partitions at the same time. Sarama commits what it has marked.
+// member consumes its partitions concurrently. Sarama commits the offsets that it marks.
 type member struct {
 	reader *contract.Reader
 	lock   sync.Mutex
