@@ -1,12 +1,13 @@
 /** The log interface of a shard, and its implementation on a partition that this node leads. */
 import { BatchBuilder, NO_PRODUCER, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
-import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
+import { readRecords } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
 import type { Reached } from '../partitions/offset-waiters.ts'
 import type { Partition } from '../partitions/partition.ts'
+import { readLog, verifyRead } from '../partitions/log-reads.ts'
 
 /** How long to wait for a change to be committed. After that, the request fails with an unknown outcome. */
 const COMMIT_TIMEOUT_MS = 10_000
@@ -73,13 +74,11 @@ export class PartitionShardLog implements ShardLog {
     // committed.
     const endOffset = log.logEndOffset
     for (let offset = log.logStartOffset; offset < endOffset && !shouldStop(); ) {
-      const batches = (await log.read(offset, REPLAY_STEP_BYTES, endOffset)).flatMap(splitBatches)
+      const batches = await readLog(log, offset, endOffset, REPLAY_STEP_BYTES)
       if (batches.length === 0) break
       for (const batch of batches) {
         const records = await readRecords(batch).catch(async (error: unknown) => {
-          // Read again with checksum verification, so that the log detects the corruption. This replica is then discarded, and a healthy
-          // one becomes leader.
-          await log.read(offset, REPLAY_STEP_BYTES, endOffset, true)
+          await verifyRead(log, offset, endOffset, REPLAY_STEP_BYTES)
           throw error
         })
         for (const record of records) apply(record.key, record.value)

@@ -165,6 +165,11 @@ export class Shard<E extends Entity<StateRecord>, StateRecord> {
     }
   }
 
+  /** Resolves when every record written so far for the key is committed. */
+  committed(key: string): Promise<void> {
+    return this.change(key, () => ({ records: [], respond: () => undefined }))
+  }
+
   /**
    * Like `change`, but for changes that are too large for one batch. Writes a prefix of the records and calls `decide` again, until none
    * are left. Each prefix must leave the entity in a valid state.

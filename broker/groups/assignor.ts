@@ -3,22 +3,9 @@
  *
  * Every partition of a subscribed topic is assigned to exactly one of that topic's subscribers.
  */
+import type { Assignment, Subscriber } from './assignor-types.ts'
 import { type PartitionKey, partitionKey } from './partition-keys.ts'
 import { assignUniformly } from './uniform-assignor.ts'
-
-/** A member, as input to an assignor. */
-export interface Subscriber {
-  readonly memberId: string
-  /** The sort key of the member. For a static member it is the instance id, which survives a restart. */
-  readonly name: string
-  /** Ids of the topics to which the member subscribes. */
-  readonly topicIds: ReadonlySet<string>
-  /** The previous target assignment. It may include deleted partitions, or overlap with the targets of other members. */
-  readonly target: ReadonlySet<PartitionKey>
-}
-
-/** Partitions by member id. */
-export type Assignment = ReadonlyMap<string, ReadonlySet<PartitionKey>>
 
 export type AssignorName = 'uniform' | 'range'
 

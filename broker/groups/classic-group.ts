@@ -41,7 +41,7 @@ export interface JoinOutcome {
   /** The previous member id, if this join replaces a static member. */
   readonly replacedId: string | undefined
   /** Undefined if the member was only given an id, and must join again with it. */
-  readonly answer: PendingResponse<JoinResponse> | undefined
+  readonly response: PendingResponse<JoinResponse> | undefined
 }
 
 interface ParkedRequest {
@@ -89,12 +89,12 @@ export class ClassicGroup {
   join(request: ClassicJoin, now: ClassicEnvironment, signal: AbortSignal): Decision<GroupRecord, JoinOutcome> {
     const { group, members } = this.#group
     if (members.size > 0) throw inconsistentProtocolError(group, "has members that do not use Kafka's classic protocol")
-    const { next, memberId, mustRejoin: mustComeBack, replacedId } = join(this.#state, request, this.#context(now))
+    const { next, memberId, mustRejoin, replacedId } = join(this.#state, request, this.#context(now))
     const caller = { memberId, instanceId: request.instanceId }
     return this.#decide(next, now, () => ({
       memberId,
       replacedId,
-      answer: mustComeBack ? undefined : this.#park(memberId, (state) => joinResponse(state, caller, group), now.nowMs, signal),
+      response: mustRejoin ? undefined : this.#park(memberId, (state) => joinResponse(state, caller, group), now.nowMs, signal),
     }))
   }
 
@@ -102,10 +102,10 @@ export class ClassicGroup {
     request: ClassicSync,
     now: ClassicEnvironment,
     signal: AbortSignal,
-  ): Decision<GroupRecord, { readonly answer: PendingResponse<SyncResponse> }> {
+  ): Decision<GroupRecord, { readonly response: PendingResponse<SyncResponse> }> {
     const { group } = this.#group
     return this.#decide(sync(this.#state, request, group), now, () => ({
-      answer: this.#park(request.memberId, (state) => syncResponse(state, request, group), now.nowMs, signal),
+      response: this.#park(request.memberId, (state) => syncResponse(state, request, group), now.nowMs, signal),
     }))
   }
 
@@ -173,12 +173,12 @@ export class ClassicGroup {
     return { ...now, group, epoch }
   }
 
-  #decide<Result>(next: ClassicState, { nowMs, timeMs }: ClassicEnvironment, answer: () => Result): Decision<GroupRecord, Result> {
+  #decide<Result>(next: ClassicState, { nowMs, timeMs }: ClassicEnvironment, result: () => Result): Decision<GroupRecord, Result> {
     return {
       records: this.#recordsOf(next, timeMs),
       respond: () => {
         this.#transitionTo(next, nowMs)
-        return answer()
+        return result()
       },
     }
   }
@@ -216,10 +216,10 @@ export class ClassicGroup {
     this.#disconnected.delete(memberId)
     this.#lastSeenMs.set(memberId, nowMs)
     return new Promise((resolve) => {
-      const settle = (answer: Result | TidemarkError): void => {
+      const settle = (response: Result | TidemarkError): void => {
         if (this.#parked.get(memberId) === parked) this.#parked.delete(memberId)
         signal.removeEventListener('abort', onDisconnect)
-        resolve(answer)
+        resolve(response)
       }
       const onDisconnect = (): void => {
         this.#disconnected.add(memberId)
@@ -227,9 +227,9 @@ export class ClassicGroup {
       }
       const tryComplete = (state: ClassicState): boolean => {
         try {
-          const answer = responseIn(state)
-          if (answer === undefined) return false
-          settle(answer)
+          const response = responseIn(state)
+          if (response === undefined) return false
+          settle(response)
         } catch (error) {
           settle(TidemarkError.from(error))
         }

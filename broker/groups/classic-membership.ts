@@ -232,11 +232,11 @@ function replace(state: ClassicState, staticMember: JoinedMember, request: Class
 /** Starts or continues a rebalance. `ready` lists the members that have already sent JoinGroup. */
 function rebalance(state: ClassicState, ready: readonly string[], context: ClassicContext): ClassicState {
   const { nowMs, joinDelayMs } = context
-  const { phase, deadlineMs: dueMs, joinDelayEndMs: settledMs } = state
+  const { phase, deadlineMs, joinDelayEndMs } = state
   const longestMs = Math.max(...[...state.members.values()].map(({ rebalanceTimeoutMs }) => rebalanceTimeoutMs))
   if (phase === 'joining')
     // Each join extends the initial rebalance delay, up to the rebalance deadline.
-    return tryCompleteJoin({ ...state, joinDelayEndMs: settledMs === 0 ? 0 : Math.min(nowMs + joinDelayMs, dueMs) }, context)
+    return tryCompleteJoin({ ...state, joinDelayEndMs: joinDelayEndMs === 0 ? 0 : Math.min(nowMs + joinDelayMs, deadlineMs) }, context)
   const members = new Map([...state.members].map(([id, member]) => [id, { ...member, isReady: ready.includes(id) }]))
   const isFirst = phase === 'empty' && joinDelayMs > 0
   return tryCompleteJoin(

@@ -6,7 +6,8 @@
  * member releases it or is removed. A partition therefore never has two owners, and a rebalance does not interrupt members whose partitions
  * stay.
  */
-import { assign, mostRequested, type Subscriber } from './assignor.ts'
+import { assign, mostRequested } from './assignor.ts'
+import type { Subscriber } from './assignor-types.ts'
 import { type Held, type Member, nameOf, ownersOf } from './group-state.ts'
 import type { MembersDraft } from './members-draft.ts'
 import type { PartitionKey } from './partition-keys.ts'

@@ -11,7 +11,7 @@
  * partitions.
  */
 import { invariant } from '../../runtime/invariant.ts'
-import type { Assignment, Subscriber } from './assignor.ts'
+import type { Assignment, Subscriber } from './assignor-types.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 
 /** The partitions assigned to one member so far. */

@@ -8,7 +8,6 @@
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
 import { formatDuration } from '../../protocol/units.ts'
-import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import type { ClusterClient } from '../cluster-client.ts'
 import { PartitionFetch } from '../consumer/partition-fetch.ts'
 import type { Reader } from '../consumer/reader.ts'
@@ -16,10 +15,9 @@ import type { GroupCalls } from '../group-calls.ts'
 import { waitAtMost, backoffMs, sleep, untilAborted } from '../../protocol/retry.ts'
 import { type Commits, isFencing } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
+import { type MemberPartition, type PartitionKey, PartitionState } from './partition-state.ts'
 import type { GroupSettings } from './settings.ts'
 import { type StartingPoint, startingPoints } from './starting-points.ts'
-import type { AssignedPartition } from './types.ts'
-import { type WorkRange, Watermark } from './watermark.ts'
 import { withAnySignal } from '../../runtime/abort.ts'
 
 /**
@@ -37,28 +35,6 @@ const SHARED_LOOKUP_TIMEOUT_MS = 2000
 
 /** The topic was deleted, and possibly re-created. The coordinator will revoke the partition. */
 const TOPIC_DELETED_CODES: ReadonlySet<ErrorCode> = new Set(['UNKNOWN_TOPIC', 'UNKNOWN_TOPIC_ID', 'UNKNOWN_PARTITION'])
-
-/** `<topic id in URL-safe base64>/<partition>`. */
-export type PartitionKey = string
-
-/** A partition as the coordinator assigned it. */
-export interface MemberPartition {
-  readonly key: PartitionKey
-  readonly topic: string
-  readonly topicId: Buffer
-  readonly partition: number
-  /** The member epoch in which the partition was assigned. */
-  readonly epoch: number
-}
-
-/** A message or batch that is delivered to the application as one unit. */
-export interface Work extends WorkRange {
-  readonly assigned: PartitionState
-  /** The partition's seek count when this work was planned. */
-  readonly seekCount: number
-  /** Monotonic start time. Undefined until the work starts. */
-  startedMs: number | undefined
-}
 
 export interface AssignmentParts<K, V> {
   readonly client: ClusterClient
@@ -315,179 +291,5 @@ export class Assignment<K, V> {
     void assigned.drained().then(() => {
       if (this.#draining.get(key) === assigned) this.#draining.delete(key)
     })
-  }
-}
-
-/** The state of one partition, from its assignment until its last in-flight work ends. */
-export class PartitionState implements MemberPartition {
-  readonly key: PartitionKey
-  readonly topic: string
-  readonly topicId: Buffer
-  readonly partition: number
-  readonly epoch: number
-  /**
-   * `starting`: the start offset is being looked up. `releasing`: revoked; no new work starts, but commits are accepted. `over`: commits
-   * are rejected.
-   */
-  state: 'starting' | 'reading' | 'releasing' | 'over' = 'starting'
-  fetch: PartitionFetch | undefined
-  /** When the lookup of the start offset began (monotonic), and its last error. */
-  startingSinceMs: number | undefined
-  startError: TidemarkError | undefined
-  /** At -1 until reading starts, so that nothing is committed. */
-  watermark: Watermark = new Watermark(-1)
-  /** With manual commits: the offset up to which the application has committed. Higher offsets are not sent. */
-  manualOffset = -1
-  /** The offset of the latest commit request, and the offset that the coordinator has confirmed. */
-  requested = -1
-  committed = -1
-  /**
-   * The watermark when the application explicitly committed a lower offset, or -1. Automatic commits are suppressed until the watermark
-   * passes it.
-   */
-  rewoundFrom = -1
-  /** The value of `rewoundFrom` for the confirmed commit. Restored when a later commit fails. */
-  #committedRewoundFrom = -1
-  /** The number of seeks, and the target of the last one. */
-  #seekCount = 0
-  #seekTarget = -1
-  /** The highest end offset of finished work, even if earlier work is unfinished. */
-  #doneOffset = -1
-  /** The committed offset and the monotonic time of the last watchdog check that found no stalled commit. */
-  lastHealthy: { readonly committed: number; readonly atMs: number } = { committed: -1, atMs: 0 }
-  readonly #abort = new AbortController()
-  #inFlightCount = 0
-  #drained: Deferred<void> | undefined
-
-  constructor({ key, topic, topicId, partition, epoch }: MemberPartition) {
-    this.key = key
-    this.topic = topic
-    this.topicId = topicId
-    this.partition = partition
-    this.epoch = epoch
-  }
-
-  /** Aborts when in-flight work can no longer be committed. */
-  get signal(): AbortSignal {
-    return this.#abort.signal
-  }
-
-  get publicView(): AssignedPartition {
-    return { topic: this.topic, partition: this.partition, epoch: this.epoch }
-  }
-
-  abort(reason: unknown): void {
-    this.#abort.abort(reason)
-  }
-
-  startAt(offset: number): void {
-    this.watermark = new Watermark(offset)
-  }
-
-  /** Records a seek by the application. */
-  seek(offset: number): void {
-    this.watermark.seek(offset)
-    this.#seekCount++
-    this.#seekTarget = offset
-    this.#doneOffset = -1
-    // A backward seek lowers the manual commit offset. A forward seek does not raise it: skipped records are not committed by themselves.
-    this.manualOffset = Math.min(this.manualOffset, offset)
-    this.rewoundFrom = -1
-    this.#committedRewoundFrom = -1
-  }
-
-  /** Records that an out-of-range position was reset to `offset`. */
-  jump(offset: number): void {
-    if (this.#seekTarget > offset) this.seek(offset)
-  }
-
-  hasSeekedSince({ seekCount }: Work): boolean {
-    return seekCount !== this.#seekCount
-  }
-
-  /** Whether a later seek went back before the end of this work, so that its records will be redelivered. */
-  isSuperseded(work: Work): boolean {
-    return this.hasSeekedSince(work) && work.nextOffset > this.#seekTarget
-  }
-
-  /** Records a commit of an explicit offset, which may be below the watermark. */
-  requestExplicit(offset: number): void {
-    const { low } = this.watermark
-    this.requested = offset
-    this.rewoundFrom = offset < low ? low : -1
-  }
-
-  /** `rewoundFrom` is the value that this field had when the commit was requested. */
-  onCommitSuccess(offset: number, mayGoBack: boolean, rewoundFrom: number): void {
-    this.committed = mayGoBack ? offset : Math.max(this.committed, offset)
-    this.#committedRewoundFrom = rewoundFrom
-  }
-
-  /** Rolls back to the last confirmed commit. */
-  onCommitFailure(): void {
-    this.requested = this.committed
-    this.rewoundFrom = this.#committedRewoundFrom
-  }
-
-  /** The offset for the next automatic commit, or -1 if there is none. */
-  offsetToCommit(isManual: boolean): number {
-    const { low } = this.watermark
-    const offset = isManual ? Math.min(this.manualOffset, low) : low
-    // Do not commit a seek target past the log end: no member could start there.
-    if (offset === this.#seekTarget && offset > (this.fetch?.highWatermark ?? offset)) return -1
-    return offset > this.rewoundFrom ? offset : -1
-  }
-
-  /** Skips work that is not delivered to the application. With manual commits, it counts as committed if all earlier work is. */
-  skip(work: Work): void {
-    const { first, low } = this.watermark
-    if (first === work && Math.max(this.manualOffset, this.committed) >= low) this.manualOffset = work.nextOffset
-  }
-
-  finish(work: Work): void {
-    this.watermark.finish(work)
-    if (!this.isSuperseded(work)) this.#doneOffset = Math.max(this.#doneOffset, work.nextOffset)
-  }
-
-  /** Whether finished work is uncommitted although no earlier unfinished work blocks the commit. */
-  get isCommitDue(): boolean {
-    const { first } = this.watermark
-    const isBlocked = first !== undefined && first.state !== 'over'
-    return this.#doneOffset > Math.max(this.committed, this.rewoundFrom) && !isBlocked
-  }
-
-  plan(nextOffset: number, leaderEpoch: number): Work {
-    const work: Work = {
-      assigned: this,
-      seekCount: this.#seekCount,
-      nextOffset,
-      leaderEpoch,
-      isFinished: false,
-      state: 'planned',
-      startedMs: undefined,
-    }
-    this.watermark.add(work)
-    return work
-  }
-
-  onWorkStart(): void {
-    this.#inFlightCount++
-  }
-
-  onWorkEnd(): void {
-    if (--this.#inFlightCount > 0) return
-    this.#drained?.resolve()
-    this.#drained = undefined
-  }
-
-  get hasWorkInFlight(): boolean {
-    return this.#inFlightCount > 0
-  }
-
-  /** Resolves when the partition has no work in flight. */
-  drained(): Promise<void> {
-    if (this.#inFlightCount === 0) return Promise.resolve()
-    this.#drained ??= createDeferred<void>()
-    return this.#drained.promise
   }
 }

@@ -9,7 +9,7 @@ import { Attempts } from '../admin/changes.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { PARTITIONS_PER_REQUEST_MAX } from '../transport/transport.ts'
 import { backoffMs, sleep, type RetryRuntime } from '../../protocol/retry.ts'
-import type { PartitionState } from './assignment.ts'
+import type { PartitionState } from './partition-state.ts'
 
 /** Errors that mean that the member's view of its assignment is out of date. */
 const FENCING_CODES: ReadonlySet<ErrorCode> = new Set([

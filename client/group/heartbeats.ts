@@ -11,7 +11,7 @@ import { HeartbeatIntent, type HeartbeatRequest, type HeartbeatResponse } from '
 import type { Timer } from '../../runtime/runtime.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { backoffMs, sleep, type RetryRuntime } from '../../protocol/retry.ts'
-import type { MemberPartition, PartitionKey } from './assignment.ts'
+import type { MemberPartition, PartitionKey } from './partition-state.ts'
 import type { GroupSettings } from './settings.ts'
 import type { MemberHealth } from './watchdog.ts'
 
@@ -102,7 +102,7 @@ export class Heartbeats {
   }
 
   /** For the watchdog: when the next heartbeat response is due (monotonic), and why the member cannot join. */
-  get health(): Pick<MemberHealth, 'answerDueMs' | 'refusal'> {
+  get health(): Pick<MemberHealth, 'responseDueMs' | 'joinError'> {
     return { responseDueMs: this.#lastResponseMs + MIN_DELAY_MS + this.#intervalMs, joinError: this.#joinError }
   }
 

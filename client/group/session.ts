@@ -16,7 +16,8 @@ import { GroupCalls } from '../group-calls.ts'
 import { metadataRequest } from '../topic-metadata.ts'
 import { waitAtMost, untilAborted } from '../../protocol/retry.ts'
 import type { Message, PartitionPosition } from '../types.ts'
-import { type PartitionState, Assignment, type Work } from './assignment.ts'
+import { Assignment } from './assignment.ts'
+import type { PartitionState, Work } from './partition-state.ts'
 import { Commits, isFencing } from './commits.ts'
 import type { GroupEmitter } from './events.ts'
 import { Heartbeats } from './heartbeats.ts'
@@ -344,7 +345,7 @@ export class GroupSession<K, V> {
   /** The periodic watchdog check. Fails the session if it has stalled. */
   #watch(): void {
     const nowMs = this.#client.runtime.clock.monotonic()
-    const health = { nowMs, ...this.#heartbeats.health, commitsFailSinceMs: this.#commits.failingSinceMs, inHand: this.#inFlight }
+    const health = { nowMs, ...this.#heartbeats.health, commitsFailSinceMs: this.#commits.failingSinceMs, inFlight: this.#inFlight }
     const stalled = findStuck(health, this.#settings) ?? this.#uncommitted(nowMs) ?? this.#assignment.stalled() ?? this.reader.stalled()
     if (stalled !== undefined) {
       this.#emitter.emit('stalled', { error: stalled }).catch(() => {})

@@ -8,7 +8,7 @@ import type { ClusterClient } from '../cluster-client.ts'
 import { startOffsets, toOffset } from '../consumer/positions.ts'
 import type { GroupCalls } from '../group-calls.ts'
 import { inRequests } from '../transport/transport.ts'
-import type { PartitionState } from './assignment.ts'
+import type { PartitionState } from './partition-state.ts'
 import type { GroupSettings } from './settings.ts'
 
 export interface StartingPoint {
@@ -31,7 +31,7 @@ export interface StartingPointParts {
 
 /** Returns one result per partition, in the same order. */
 export async function startingPoints(partitions: readonly PartitionState[], parts: StartingPointParts): Promise<StartingPoint[]> {
-  const stored = await Promise.all(partitions.map(async ({ publicView: place }) => parts.settings.offsets?.load(place)))
+  const stored = await Promise.all(partitions.map(async ({ publicView }) => parts.settings.offsets?.load(publicView)))
   const committed = await committedOffsets(partitions, parts)
   // If an offset store has no offset, ignore the group's committed offset, because the store lacks the results up to it. A committed offset
   // of 0 implies no results, so it is used.

@@ -1,7 +1,7 @@
 /** Stall detection, so that a stuck consumer fails with `STALLED` instead of hanging. */
 import { TidemarkError } from '../../protocol/errors.ts'
 import { formatDuration } from '../../protocol/units.ts'
-import type { PartitionState, Work } from './assignment.ts'
+import type { PartitionState, Work } from './partition-state.ts'
 
 export interface MemberHealth {
   /** All times are monotonic. */

@@ -54,11 +54,7 @@ export async function joinGroup(context: RequestContext, broker: HeartbeatDeps, 
   const { clientId = '', peer, signal } = context
   const name = clientId.slice(0, NAME_LENGTH_MAX) || 'member'
   const newMemberId = `${name}-${Buffer.from(broker.runtime.random.bytes(ID_BYTES)).toString('hex')}`
-  const {
-    memberId,
-    replacedId,
-    answer: response,
-  } = await shard.change(group, (live) => {
+  const { memberId, replacedId, response } = await shard.change(group, (live) => {
     if (live.isGone) checkGroupLimit(broker)
     return live.classic.join({ ...request, newMemberId, clientId, peer }, broker.groups.classicEnvironment(), signal)
   })
@@ -69,9 +65,7 @@ export async function joinGroup(context: RequestContext, broker: HeartbeatDeps, 
 export async function syncGroup(context: RequestContext, broker: HeartbeatDeps, request: SyncGroupRequest): Promise<SyncResponse> {
   const { group } = request
   const shard = await shardOf(context, broker, group)
-  const { answer: response } = await shard.change(group, ({ classic }) =>
-    classic.sync(request, broker.groups.classicEnvironment(), context.signal),
-  )
+  const { response } = await shard.change(group, ({ classic }) => classic.sync(request, broker.groups.classicEnvironment(), context.signal))
   return whenCommitted(shard, group, response)
 }
 
@@ -110,7 +104,7 @@ async function shardOf({ access }: RequestContext, broker: HeartbeatDeps, group:
 /** Waits for the response to a parked request, and then until the state that it reports is committed. */
 async function whenCommitted<Result>(shard: GroupShard, group: string, pending: PendingResponse<Result>): Promise<Result> {
   const response = await pending
-  await shard.change(group, () => ({ records: [], respond: () => undefined }))
+  await shard.committed(group)
   if (TidemarkError.is(response)) throw response
   return response
 }

@@ -167,14 +167,18 @@ export async function findCoordinators(
     try {
       context.access.check('describe', 'group', group)
       validateGroupId(group)
-      const place = broker.groups.topic.partitionOf(group)
-      const node = place && broker.view.image.nodes.get(place.metadata.leader)
-      if (place === undefined || node === undefined)
-        throw new TidemarkError('COORDINATOR_NOT_AVAILABLE', `partition ${place?.number} of ${CONSUMER_OFFSETS_TOPIC} has no leader`, {
-          retryAfterMs: 50,
-        })
+      const keyPartition = broker.groups.topic.partitionOf(group)
+      const node = keyPartition && broker.view.image.nodes.get(keyPartition.metadata.leader)
+      if (keyPartition === undefined || node === undefined)
+        throw new TidemarkError(
+          'COORDINATOR_NOT_AVAILABLE',
+          `partition ${keyPartition?.number} of ${CONSUMER_OFFSETS_TOPIC} has no leader`,
+          {
+            retryAfterMs: 50,
+          },
+        )
       const { nodeId, host, port } = describe(node)
-      return { group, error: undefined, node: { partition: place.number, nodeId, host, port } }
+      return { group, error: undefined, node: { partition: keyPartition.number, nodeId, host, port } }
     } catch (error) {
       return { group, error: TidemarkError.from(error), node: undefined }
     }

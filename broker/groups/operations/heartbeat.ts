@@ -69,7 +69,7 @@ export function applyHeartbeat(
   const { groups, runtime, time, config } = broker
   const hasIdentity = beat.topicPattern !== '' && broker.guard !== undefined
   const identified = hasIdentity ? { ...beat, principal: context.access.principal, host: hostOf(context.peer) } : beat
-  const { records, respond: answer } = group.heartbeat(identified, {
+  const { records, respond: updatedMember } = group.heartbeat(identified, {
     nowMs: time.atMost(),
     monotonicMs: runtime.clock.monotonic(),
     topics: groups.topics,
@@ -77,5 +77,5 @@ export function applyHeartbeat(
     peer: context.peer,
   })
   if (records.length > 0 && group.state.epoch === 0) checkGroupLimit(broker)
-  return { records, respond: () => heartbeatResponse(group, beat, answer(), broker) }
+  return { records, respond: () => heartbeatResponse(group, beat, updatedMember(), broker) }
 }

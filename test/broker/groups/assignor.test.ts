@@ -1,6 +1,7 @@
 import { fc } from '../../support/properties.ts'
 import { describe, expect, it } from 'vitest'
-import { assign, type Assignment, mostNamed, type Subscriber } from '../../../broker/groups/assignor.ts'
+import { assign, mostRequested } from '../../../broker/groups/assignor.ts'
+import type { Assignment, Subscriber } from '../../../broker/groups/assignor-types.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../../../broker/groups/partition-keys.ts'
 import { idOf } from '../../controller/fixtures.ts'
 
@@ -102,9 +103,9 @@ describe('each assignor', () => {
   })
 
   it('the one most members name counts, and uniform when they are as many', () => {
-    expect(mostNamed(['range', 'uniform', 'range'])).toBe('range')
-    expect(mostNamed(['range', 'uniform'])).toBe('uniform')
-    expect(mostNamed([])).toBe('uniform')
+    expect(mostRequested(['range', 'uniform', 'range'])).toBe('range')
+    expect(mostRequested(['range', 'uniform'])).toBe('uniform')
+    expect(mostRequested([])).toBe('uniform')
   })
 })
 

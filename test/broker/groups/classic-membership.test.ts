@@ -4,15 +4,15 @@ import {
   checkHeartbeat,
   type ClassicContext,
   type ClassicJoin,
-  hungUp,
+  disconnect,
   join,
-  joinAnswer,
+  joinResponse,
   leave,
-  pass,
+  applyTimeouts,
   sync,
-  syncAnswer,
+  syncResponse,
 } from '../../../broker/groups/classic-membership.ts'
-import { type ClassicState, generationOf, NO_MEMBERS, restored } from '../../../broker/groups/classic-state.ts'
+import { type ClassicState, generationOf, NO_MEMBERS, restoreState } from '../../../broker/groups/classic-state.ts'
 import { writeSubscription } from '../../../broker/groups/consumer-protocol.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 
@@ -35,7 +35,7 @@ class Group {
       memberId: this.state.members.has(memberId) ? memberId : '',
       newMemberId: memberId,
       instanceId: '',
-      comesBack: false,
+      requiresKnownMemberId: false,
       clientId: '',
       peer: '',
       sessionTimeoutMs: SESSION_MS,
@@ -67,7 +67,7 @@ class Group {
   }
 
   assigned(memberId: string): string | undefined {
-    const answer = syncAnswer(this.state, this.caller(memberId), 'g')
+    const answer = syncResponse(this.state, this.caller(memberId), 'g')
     return answer && String(answer.assignment)
   }
 
@@ -77,7 +77,7 @@ class Group {
 
   pass(ms: number, ...silent: string[]): void {
     this.nowMs += ms
-    this.state = pass(this.state, silent, this.context)
+    this.state = applyTimeouts(this.state, silent, this.context)
   }
 }
 
@@ -98,26 +98,26 @@ describe('a new group', () => {
     group.pass(400)
     group.join('b')
     group.pass(400)
-    expect(joinAnswer(group.state, group.caller('a'), 'g')).toBeUndefined()
+    expect(joinResponse(group.state, group.caller('a'), 'g')).toBeUndefined()
     group.pass(100)
-    expect(joinAnswer(group.state, group.caller('a'), 'g')).toMatchObject({
+    expect(joinResponse(group.state, group.caller('a'), 'g')).toMatchObject({
       generation: 1,
       leaderId: 'a',
       members: [{ memberId: 'a' }, { memberId: 'b' }],
     })
-    expect(joinAnswer(group.state, group.caller('b'), 'g')).toMatchObject({ generation: 1, leaderId: 'a', members: [] })
+    expect(joinResponse(group.state, group.caller('b'), 'g')).toMatchObject({ generation: 1, leaderId: 'a', members: [] })
   })
 
   it('counts nobody who has yet to come back with the id it was given, and waits for it', () => {
     const group = new Group()
-    expect(group.join('a', { comesBack: true })).toMatchObject({ memberId: 'a', mustComeBack: true })
+    expect(group.join('a', { requiresKnownMemberId: true })).toMatchObject({ memberId: 'a', mustRejoin: true })
     expect(group.state.members.size).toBe(0)
     expect(codeOf(() => group.join('', { memberId: 'invented' }))).toBe('UNKNOWN_MEMBER_ID')
     group.join('b')
     expect(group.state.phase).toBe('joining')
     group.join('', { memberId: 'a' })
     expect(group.state).toMatchObject({ phase: 'syncing', generation: 1 })
-    group.join('c', { comesBack: true })
+    group.join('c', { requiresKnownMemberId: true })
     group.pass(SESSION_MS)
     expect(group.state.pending.size).toBe(0)
   })
@@ -125,7 +125,7 @@ describe('a new group', () => {
   it('takes no more members than it may have', () => {
     const group = new Group().settle('a')
     group.membersMax = 2
-    group.join('b', { comesBack: true })
+    group.join('b', { requiresKnownMemberId: true })
     expect(codeOf(() => group.join('c'))).toBe('GROUP_MAX_SIZE_REACHED')
   })
 })
@@ -163,7 +163,7 @@ describe('an assignment', () => {
 
   it('goes on under the next coordinator', () => {
     const group = new Group().settle('a', 'b')
-    group.state = restored(group.state.generation, generationOf(group.state))
+    group.state = restoreState(group.state.generation, generationOf(group.state))
     expect([group.assigned('a'), group.assigned('b')]).toEqual(['a', 'b'])
     expect(codeOf(() => checkHeartbeat(group.state, group.caller('b'), 'g'))).toBe('none')
   })
@@ -178,7 +178,7 @@ describe('members', () => {
     group.join('c', speaking('sticky', 'range'))
     group.join('a', speaking('x', 'range', 'sticky'))
     group.join('b', speaking('sticky', 'range'))
-    expect(joinAnswer(group.state, group.caller('a'), 'g')).toMatchObject({
+    expect(joinResponse(group.state, group.caller('a'), 'g')).toMatchObject({
       protocol: 'sticky',
       members: [{ metadata: Buffer.from('sticky') }, {}, {}],
     })
@@ -235,8 +235,8 @@ describe('members', () => {
     const group = new Group().settle('a', 'b')
     group.join('c')
     group.join('a')
-    group.state = hungUp(group.state, 'a', group.context)
-    group.state = hungUp(group.state, 'c', group.context)
+    group.state = disconnect(group.state, 'a', group.context)
+    group.state = disconnect(group.state, 'c', group.context)
     expect([...group.state.members.keys()]).toEqual(['a', 'b'])
     group.join('b')
     expect(group.state.phase).toBe('joining')
@@ -260,7 +260,7 @@ describe('a static member', () => {
     expect(group.join('a2', { ...STATIC, memberId: '' })).toMatchObject({ memberId: 'a2', replacedId: 'a' })
     expect(group.state.phase).toBe('stable')
     expect(group.assigned('a2')).toBe('a')
-    expect(joinAnswer(group.state, group.caller('a2'), 'g')).toMatchObject({ isAssigned: true, leaderId: 'a2' })
+    expect(joinResponse(group.state, group.caller('a2'), 'g')).toMatchObject({ isAssigned: true, leaderId: 'a2' })
     expect(codeOf(() => checkHeartbeat(group.state, { ...group.caller('a'), ...STATIC }, 'g'))).toBe('FENCED_INSTANCE_ID')
   })
 

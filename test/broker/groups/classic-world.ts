@@ -11,8 +11,8 @@
  * In the end, when nothing goes wrong any more: one generation has all members, and each partition belongs to one of them.
  */
 import { Shard } from '../../../broker/coordinator/shard.ts'
-import type { ClassicNow, Later } from '../../../broker/groups/classic-group.ts'
-import type { JoinAnswer } from '../../../broker/groups/classic-membership.ts'
+import type { ClassicEnvironment, PendingResponse } from '../../../broker/groups/classic-group.ts'
+import type { JoinResponse } from '../../../broker/groups/classic-membership.ts'
 import { readAssignment, writeAssignment, writeSubscription } from '../../../broker/groups/consumer-protocol.ts'
 import type { GroupShard } from '../../../broker/groups/coordinator.ts'
 import type { GroupRecord } from '../../../broker/groups/group-state.ts'
@@ -72,7 +72,7 @@ class Coordinator {
     )
   }
 
-  get now(): ClassicNow {
+  get now(): ClassicEnvironment {
     const { time } = this.#world
     return { nowMs: time.monotonic(), timeMs: time.now(), membersMax: 100, joinDelayMs: 500 }
   }
@@ -82,9 +82,9 @@ class Coordinator {
   }
 
   /** What a member waited for, once everything is committed that it tells of. */
-  async told<Answer>(later: Later<Answer>): Promise<Answer> {
+  async told<Answer>(later: PendingResponse<Answer>): Promise<Answer> {
     const answer = await later
-    await this.change(() => ({ records: [], answer: () => undefined }))
+    await this.change(() => ({ records: [], respond: () => undefined }))
     if (TidemarkError.is(answer)) throw answer
     return answer
   }
@@ -153,7 +153,7 @@ class Consumer {
     const { instanceId } = this
     const request = {
       instanceId,
-      comesBack: true,
+      requiresKnownMemberId: true,
       clientId: '',
       peer: '',
       sessionTimeoutMs: SESSION_MS,
@@ -163,23 +163,23 @@ class Consumer {
     }
     const joined = await this.#world.ask(async (target, signal) => {
       const newMemberId = this.#world.newId()
-      const { memberId, answer } = await target.change(({ classic }) =>
+      const { memberId, response } = await target.change(({ classic }) =>
         classic.join({ ...request, memberId: this.memberId, newMemberId }, target.now, signal),
       )
-      return { memberId, answer: answer && (await target.told(answer)) }
+      return { memberId, response: response && (await target.told(response)) }
     }, REBALANCE_MS + ANSWER_MS)
     this.memberId = joined.memberId
-    if (joined.answer === undefined) return this.#join()
-    await this.#sync(joined.answer)
+    if (joined.response === undefined) return this.#join()
+    await this.#sync(joined.response)
   }
 
-  async #sync({ generation, leaderId, members, isAssigned }: JoinAnswer): Promise<void> {
+  async #sync({ generation, leaderId, members, isAssigned }: JoinResponse): Promise<void> {
     const { memberId, instanceId } = this
     const assignments = leaderId === memberId && !isAssigned ? divide(members.map((one) => one.memberId)) : new Map<string, Buffer>()
     const request = { memberId, instanceId, generation, protocolType: undefined, protocol: undefined, assignments }
     const { assignment } = await this.#world.ask(async (target, signal) => {
-      const { answer } = await target.change(({ classic }) => classic.sync(request, target.now, signal))
-      return target.told(answer)
+      const { response } = await target.change(({ classic }) => classic.sync(request, target.now, signal))
+      return target.told(response)
     }, REBALANCE_MS + ANSWER_MS)
     this.generation = generation
     for (const partition of readAssignment(assignment).flatMap(({ partitions }) => partitions)) this.assigned.set(partition, 0)
@@ -187,7 +187,7 @@ class Consumer {
     for (const partition of this.assigned.keys()) {
       const key = this.#world.topics.key('orders', partition)
       const offset = await this.#world.ask((target) =>
-        target.change(({ state }) => ({ records: [], answer: () => state.offsets.get(key)?.offset })),
+        target.change(({ state }) => ({ records: [], respond: () => state.offsets.get(key)?.offset })),
       )
       this.assigned.set(partition, offset ?? 0)
     }
@@ -203,8 +203,8 @@ class Consumer {
     const { memberId, instanceId, generation } = this
     await this.#world.ask((target) =>
       target.change(({ classic }) => {
-        classic.beat({ memberId, instanceId, generation }, target.now.nowMs)
-        return { records: [], answer: () => undefined }
+        classic.heartbeat({ memberId, instanceId, generation }, target.now.nowMs)
+        return { records: [], respond: () => undefined }
       }),
     )
     await this.#world.sleep(BEAT_MS)
@@ -315,7 +315,7 @@ export class ClassicWorld {
         const commit = { memberId: '', instanceId: '', partitions: [wanted], mayGoBack: true }
         const context = { nowMs: this.time.now(), topics: this.topics, offsetsMax: () => 1000, retentionMs: 86_400_000 }
         const { records, results } = commitOffsets(state, commit, context)
-        return { records, answer: () => results, isProgress: true }
+        return { records, respond: () => results, isProgress: true }
       }),
     )
     if (result?.error !== undefined) throw result.error

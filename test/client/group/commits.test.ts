@@ -1,7 +1,7 @@
 /** How commits of several partitions go together, without a coordinator. */
 import { expect, it } from 'vitest'
 import type { GroupCalls } from '../../../client/group-calls.ts'
-import { PartitionState } from '../../../client/group/assignment.ts'
+import { PartitionState } from '../../../client/group/partition-state.ts'
 import { Commits, type OffsetCommit } from '../../../client/group/commits.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'

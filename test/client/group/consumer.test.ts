@@ -100,7 +100,7 @@ describe('a group', () => {
     const runB = b.run(() => {})
     expect((await waiting).error).toMatchObject({
       code: 'UNRELEASED_INSTANCE_ID',
-      message: expect.stringMatching(/^one of group billing is member/),
+      message: expect.stringMatching(/^instance id one of group billing is in use by member/),
     })
     const assigned = once(b, 'assigned')
     await a.close()
@@ -456,7 +456,7 @@ describe('at work', () => {
 
 it('a group needs to be told where it begins, and settings that fit together', async () => {
   const { tm } = await start()
-  expect(() => tm.consumer('orders', { group: 'g' } as never)).toThrow('never guessed')
+  expect(() => tm.consumer('orders', { group: 'g' } as never)).toThrow('requires `start`')
   expect(() => tm.consumer('orders', { group: '', start: 'earliest' })).toThrow('group id')
   expect(() => tm.consumer('orders', { group: 'g', start: 'earliest', delivery: 'effectively-once' } as never)).toThrow('`offsets`')
   expect(() => tm.consumer('orders', { group: 'g', start: 'earliest', delivery: 'at-most-once', commit: 'handled' })).toThrow(

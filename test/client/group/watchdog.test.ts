@@ -1,6 +1,6 @@
 /** What the watchdog of a member takes for a standstill, and what not. On virtual time. */
 import { expect, it } from 'vitest'
-import { PartitionState } from '../../../client/group/assignment.ts'
+import { PartitionState } from '../../../client/group/partition-state.ts'
 import { findUncommitted } from '../../../client/group/watchdog.ts'
 import { join, outcomeOf, send, world } from './sim-support.ts'
 

@@ -21,8 +21,8 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     id: 'T02',
     what: 'members are answered before what they are told is committed',
     file: 'broker/coordinator/shard.ts',
-    find: '      return this.#whenCommitted(entity.writtenOffset).then(() => told)\n',
-    replace: '      this.#whenCommitted(entity.writtenOffset).catch(() => {})\n      return Promise.resolve(told)\n',
+    find: '      return this.#whenCommitted(entity.writtenOffset).then(() => response)\n',
+    replace: '      this.#whenCommitted(entity.writtenOffset).catch(() => {})\n      return Promise.resolve(response)\n',
   },
   {
     id: 'T03',
