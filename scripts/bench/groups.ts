@@ -5,7 +5,8 @@
  *   node scripts/run.mjs scripts/bench/groups.ts [--members 100] [--topics 10] [--partitions 100]
  */
 import { parseArgs } from 'node:util'
-import { assign, type Assignment, type Subscriber } from '../../broker/groups/assignor.ts'
+import { assign } from '../../broker/groups/assignor.ts'
+import type { Assignment, Subscriber } from '../../broker/groups/assignor-types.ts'
 import { type PartitionKey, partitionKey } from '../../broker/groups/partition-keys.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import { GroupsService, HeartbeatIntent, type HeartbeatRequest, type HeartbeatResponse } from '../../protocol/gen/tidemark/v1/groups.ts'
