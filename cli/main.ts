@@ -22,7 +22,6 @@ const COMMANDS: Readonly<Record<string, () => Promise<RegisterCommand>>> = {
   quota: async () => (await import('./security/quota.ts')).addQuota,
   queue: async () => (await import('./queues/queue.ts')).addQueue,
   webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
-  webhook: async () => (await import('./webhooks/webhook.ts')).addWebhook,
   push: async () => (await import('./webhooks/webhook.ts')).addPush,
   delayed: async () => (await import('./schedules/delayed.ts')).addDelayed,
   schedule: async () => (await import('./schedules/schedule.ts')).addSchedule,

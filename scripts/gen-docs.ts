@@ -4,7 +4,7 @@
  */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { GRPC_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission } from '../broker/access/required-permissions.ts'
+import { GRPC_PERMISSIONS, HTTP_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission } from '../broker/access/required-permissions.ts'
 import { environmentName } from '../broker/config/config.ts'
 import { NODE_SETTINGS } from '../broker/config/node-settings.ts'
 import { APIS } from '../broker/transport/kafka/apis.ts'
@@ -26,9 +26,9 @@ const pages: Readonly<Record<string, string>> = {
   'docs/performance.md': withBlock(
     'docs/performance.md',
     'figures',
-    `${nodeTable()}\n\nCompared with other servers. ${publishedPeers()}\n\nQueues. ${publishedQueues()}`,
+    `${nodeTable()}\n\n### Comparison with other servers\n\n${publishedPeers()}\n\n### Queue comparison\n\n${publishedQueues()}`,
   ),
-  'docs/security.md': withBlock('docs/security.md', 'rights', rightsTable()),
+  'docs/security.md': withBlock('docs/security.md', 'permissions', permissionsTable()),
   'docs/reliability.md': withBlock('docs/reliability.md', 'figures', figuresOfLongRuns()),
 }
 
@@ -55,18 +55,20 @@ function kafkaTable(): string {
 }
 
 /** Calls that need the same permissions share a row. */
-function rightsTable(): string {
-  const textOf = (rights: readonly RequiredPermission[]): string =>
-    rights.length === 0
+function permissionsTable(): string {
+  const textOf = (permissions: readonly RequiredPermission[]): string =>
+    permissions.length === 0
       ? 'none'
-      : rights.map(({ operation, type }) => `\`${operation}\` ${type}`).join(rights.some(({ or }) => or !== undefined) ? ' or ' : ' and ')
+      : permissions
+          .map(({ operation, type }) => `\`${operation}\` ${type}`)
+          .join(permissions.some(({ or }) => or !== undefined) ? ' or ' : ' and ')
   const callsOf = (table: Readonly<Record<string, readonly RequiredPermission[]>>) =>
     Map.groupBy(Object.keys(table), (call) => textOf(table[call] as readonly RequiredPermission[]))
-  const [ours, kafkas] = [callsOf(GRPC_PERMISSIONS), callsOf(KAFKA_PERMISSIONS)]
-  const rows = [...new Set([...ours.keys(), ...kafkas.keys()])]
+  const columns = [GRPC_PERMISSIONS, KAFKA_PERMISSIONS, HTTP_PERMISSIONS].map(callsOf)
+  const rows = [...new Set(columns.flatMap((column) => [...column.keys()]))]
     .sort()
-    .map((rights) => `| ${rights} | ${ours.get(rights)?.join(', ') ?? ''} | ${kafkas.get(rights)?.join(', ') ?? ''} |`)
-  return ['| permission | gRPC | Kafka |', '|---|---|---|', ...rows].join('\n')
+    .map((permissions) => `| ${permissions} | ${columns.map((column) => column.get(permissions)?.join(', ') ?? '').join(' | ')} |`)
+  return ['| permission | gRPC | Kafka | HTTP |', '|---|---|---|---|', ...rows].join('\n')
 }
 
 function clientList(): string {

@@ -5,150 +5,10 @@
  */
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { nearestName } from '../../protocol/topic-config.ts'
-import { NODE_SETTINGS } from './node-settings.ts'
-import { isLoopback, isSafeUrl, isWildcard, type ListenAddress, parseValue, type Role, type VoterAddress } from './setting-values.ts'
-
-export type LogLevel = 'debug' | 'info' | 'warn' | 'error' | 'silent'
-export type LogFormat = 'auto' | 'json' | 'pretty'
-
-export interface Limits {
-  readonly connectionsMax: number
-  /** 0 means 90% of `connectionsMax`. */
-  readonly connectionsPerAddressMax: number
-  /** Per second. */
-  readonly newConnectionsPerAddressMax: number
-  readonly streamsPerConnectionMax: number
-  readonly requestsPerStreamMax: number
-  readonly flowControlWindowBytes: number
-  readonly requestBytesMax: number
-  readonly produceInflightBytesMax: number
-  readonly produceInflightBytesPerConnectionMax: number
-  readonly produceInflightBytesPerPartitionMax: number
-  readonly fetchBytesMax: number
-  readonly fetchMaxWaitMs: number
-  readonly fetchParkedMax: number
-  readonly readMemoryBytes: number
-  readonly tailCacheBytes: number
-  readonly compactionMemoryBytes: number
-  readonly compactionBytesPerSecond: number
-  readonly openFilesMax: number
-  readonly scrubBytesPerSecondMax: number
-  readonly diskMinFreeBytes: number
-  readonly handshakeTimeoutMs: number
-  readonly idleTimeoutMs: number
-  readonly keepaliveIntervalMs: number
-  readonly keepaliveTimeoutMs: number
-  readonly groupsMax: number
-  readonly groupMembersMax: number
-  readonly groupOffsetsMax: number
-  readonly groupMetricsMax: number
-}
-
-export interface GroupSettings {
-  /** The default for members that request no timeout. The next two fields bound a requested timeout. */
-  readonly sessionTimeoutMs: number
-  readonly sessionTimeoutMinMs: number
-  readonly sessionTimeoutMaxMs: number
-  readonly rebalanceTimeoutMs: number
-  readonly rebalanceTimeoutMaxMs: number
-  readonly heartbeatIntervalMs: number
-  /** How long a new group of Kafka consumers waits for more members before the first assignment. */
-  readonly joinDelayMs: number
-  readonly offsetsRetentionMs: number
-  /** Partition count used when `__consumer_offsets` is created. */
-  readonly offsetsPartitions: number
-}
-
-export interface QueueSettings {
-  /** Maximum number of queues that one node coordinates. Each combination of group and partition is one queue. */
-  readonly max: number
-  /** Maximum number of concurrent leases per queue. */
-  readonly leases: number
-  /** Maximum number of unfinished jobs tracked per queue. */
-  readonly unfinished: number
-  /** Partition count used when `__queue_state` is created. */
-  readonly statePartitions: number
-}
-
-/** TLS for the node's listeners and its connections to other nodes. `cert`, `key` and `ca` are file paths. */
-export interface TlsSettings {
-  readonly cert: string
-  readonly key: string
-  /** If empty, the CAs built into Node.js are trusted. */
-  readonly ca: string
-  /** If false, plaintext is accepted from clients and used for nodes that do not support TLS. */
-  readonly isRequired: boolean
-  readonly clientAuth: 'none' | 'want' | 'need'
-}
-
-/** The OIDC provider whose tokens are trusted. */
-export interface OidcSettings {
-  readonly issuer: string
-  /** The audience that tokens must be issued for. */
-  readonly audience: string
-  /** The claim that contains the user name. */
-  readonly userClaim: string
-}
-
-/** Authentication and authorization settings. The files are read at startup. */
-export interface AuthSettings {
-  readonly mode: 'off' | 'optional' | 'required'
-  /** Superusers. */
-  readonly admins: readonly string[]
-  /** File with the password of the first superuser. Empty if not set. */
-  readonly adminPasswordFile: string
-  /** File with the secret that nodes use to authenticate each other. Empty if not set. */
-  readonly clusterSecretFile: string
-  /** File with a second secret that is accepted during a rotation. Empty if not set. */
-  readonly secondaryClusterSecretFile: string
-  /** Addresses and networks of TLS-terminating proxies. Their connections are treated as encrypted. */
-  readonly tlsProxies: readonly string[]
-  readonly certificateUser: 'common-name' | 'subject'
-  readonly oidc: OidcSettings | undefined
-}
-
-export interface NodeConfig {
-  /** Never empty. */
-  readonly listen: readonly ListenAddress[]
-  /** Advertised addresses; other nodes use the first. If empty, the `listen` addresses are used. */
-  readonly advertise: readonly ListenAddress[]
-  readonly dataDir: string
-  readonly nodeId: number
-  readonly rack: string
-  readonly roles: readonly Role[]
-  readonly insecure: boolean
-  /** Undefined if TLS is off. */
-  readonly tls: TlsSettings | undefined
-  readonly auth: AuthSettings
-  readonly audit: 'auto' | 'on' | 'off'
-  /** Origins allowed by CORS, in addition to the node's own. */
-  readonly corsOrigins: readonly string[]
-  /** Non-public destinations that webhooks may use. */
-  readonly pushAllow: readonly string[]
-  readonly logLevel: LogLevel
-  readonly logFormat: LogFormat
-  readonly console: 'on' | 'read-only' | 'off'
-  readonly autoCreateTopics: boolean
-  readonly defaultPartitions: number
-  readonly defaultReplicas: number
-  readonly retentionCheckMs: number
-  readonly compactionCheckMs: number
-  /** 0 disables scrubbing. */
-  readonly scrubPeriodMs: number
-  readonly shutdownTimeoutMs: number
-  /** The initial quorum. If this and `join` are empty, the node is the only voter. */
-  readonly voters: readonly VoterAddress[]
-  readonly join: readonly ListenAddress[]
-  readonly sessionTimeoutMs: number
-  readonly heartbeatIntervalMs: number
-  readonly electionTimeoutMs: number
-  readonly electionHeartbeatIntervalMs: number
-  readonly replicaLagMaxMs: number
-  readonly groups: GroupSettings
-  readonly queues: QueueSettings
-  readonly limits: Limits
-}
+import { NODE_SETTINGS, type Section } from './node-settings.ts'
+import { isLoopback, isSafeUrl, isWildcard, parseValue } from './setting-values.ts'
+import { nearestName } from '../../protocol/nearest-name.ts'
+import type { GroupSettings, Limits, NodeConfig, OidcSettings, QueueSettings, TlsSettings } from './node-config.ts'
 
 export type ConfigSource = 'flag' | 'environment' | 'file' | 'default'
 
@@ -315,107 +175,20 @@ export function defaultNodeConfig(overrides: ConfigOverrides = {}): NodeConfig {
   })
 }
 
+/** Stores each value in the field that its row of `NODE_SETTINGS` names. */
 function configOf(values: Record<string, unknown>): NodeConfig {
   const get = <T>(key: string): T => values[key] as T
-  return Object.freeze({
-    listen: get<readonly ListenAddress[]>('listen'),
-    advertise: get<readonly ListenAddress[]>('advertise'),
-    dataDir: get<string>('data_dir'),
-    nodeId: get<number>('node_id'),
-    rack: get<string>('rack'),
-    roles: get<readonly Role[]>('roles'),
-    insecure: get<boolean>('insecure'),
-    tls: tlsOf(get),
-    auth: authOf(get),
-    audit: get<NodeConfig['audit']>('audit'),
-    corsOrigins: get<readonly string[]>('http.cors_origins'),
-    pushAllow: get<readonly string[]>('push.allow'),
-    logLevel: get<LogLevel>('log_level'),
-    logFormat: get<LogFormat>('log_format'),
-    console: get<NodeConfig['console']>('console'),
-    autoCreateTopics: get<boolean>('auto_create_topics'),
-    defaultPartitions: get<number>('default_partitions'),
-    defaultReplicas: get<number>('default_replicas'),
-    retentionCheckMs: get<number>('retention_check'),
-    compactionCheckMs: get<number>('compaction_check'),
-    scrubPeriodMs: get<number>('scrub_period'),
-    shutdownTimeoutMs: get<number>('shutdown_timeout'),
-    voters: get<readonly VoterAddress[]>('voters'),
-    join: get<readonly ListenAddress[]>('join'),
-    sessionTimeoutMs: get<number>('session_timeout'),
-    heartbeatIntervalMs: get<number>('heartbeat_interval'),
-    electionTimeoutMs: get<number>('election_timeout'),
-    electionHeartbeatIntervalMs: get<number>('election_heartbeat_interval'),
-    replicaLagMaxMs: get<number>('replica_lag_max'),
-    groups: Object.freeze({
-      sessionTimeoutMs: get<number>('groups.session_timeout'),
-      sessionTimeoutMinMs: get<number>('groups.session_timeout_min'),
-      sessionTimeoutMaxMs: get<number>('groups.session_timeout_max'),
-      rebalanceTimeoutMs: get<number>('groups.rebalance_timeout'),
-      rebalanceTimeoutMaxMs: get<number>('groups.rebalance_timeout_max'),
-      heartbeatIntervalMs: get<number>('groups.heartbeat_interval'),
-      joinDelayMs: get<number>('groups.join_delay'),
-      offsetsRetentionMs: get<number>('groups.offsets_retention'),
-      offsetsPartitions: get<number>('groups.offsets_partitions'),
-    }),
-    queues: queuesOf(get),
-    limits: limitsOf(get),
-  })
-}
-
-function limitsOf(get: <T>(key: string) => T): Limits {
-  return Object.freeze({
-    connectionsMax: get<number>('limits.connections'),
-    connectionsPerAddressMax: get<number>('limits.connections_per_address'),
-    newConnectionsPerAddressMax: get<number>('limits.new_connections_per_address'),
-    streamsPerConnectionMax: get<number>('limits.streams_per_connection'),
-    requestsPerStreamMax: get<number>('limits.requests_per_stream'),
-    flowControlWindowBytes: get<number>('limits.flow_control_window'),
-    requestBytesMax: get<number>('limits.request_bytes'),
-    produceInflightBytesMax: get<number>('limits.produce_inflight_bytes'),
-    produceInflightBytesPerConnectionMax: get<number>('limits.produce_inflight_bytes_per_connection'),
-    produceInflightBytesPerPartitionMax: get<number>('limits.produce_inflight_bytes_per_partition'),
-    fetchBytesMax: get<number>('limits.fetch_bytes'),
-    fetchMaxWaitMs: get<number>('limits.fetch_max_wait'),
-    fetchParkedMax: get<number>('limits.fetch_parked'),
-    readMemoryBytes: get<number>('limits.read_memory'),
-    tailCacheBytes: get<number>('limits.tail_cache'),
-    compactionMemoryBytes: get<number>('limits.compaction_memory'),
-    compactionBytesPerSecond: get<number>('limits.compaction_bytes_per_second'),
-    openFilesMax: get<number>('limits.open_files'),
-    scrubBytesPerSecondMax: get<number>('limits.scrub_bytes_per_second'),
-    diskMinFreeBytes: get<number>('limits.disk_min_free'),
-    handshakeTimeoutMs: get<number>('limits.handshake_timeout'),
-    idleTimeoutMs: get<number>('limits.idle_timeout'),
-    keepaliveIntervalMs: get<number>('limits.keepalive_interval'),
-    keepaliveTimeoutMs: get<number>('limits.keepalive_timeout'),
-    groupsMax: get<number>('limits.groups'),
-    groupMembersMax: get<number>('limits.group_members'),
-    groupOffsetsMax: get<number>('limits.group_offsets'),
-    groupMetricsMax: get<number>('limits.group_metrics'),
-  })
-}
-
-function queuesOf(get: <T>(key: string) => T): QueueSettings {
-  return Object.freeze({
-    max: get<number>('queues.max'),
-    leases: get<number>('queues.leases'),
-    unfinished: get<number>('queues.unfinished'),
-    statePartitions: get<number>('queues.state_partitions'),
-  })
-}
-
-function authOf(get: <T>(key: string) => T): AuthSettings {
-  return Object.freeze({
-    mode: get<AuthSettings['mode']>('auth.mode'),
-    admins: get<readonly string[]>('auth.admins'),
-    adminPasswordFile: get<string>('auth.admin_password_file'),
-    clusterSecretFile: get<string>('auth.cluster_secret_file'),
-    secondaryClusterSecretFile: get<string>('auth.secondary_cluster_secret_file'),
-    tlsProxies: get<readonly string[]>('auth.tls_proxies'),
-    certificateUser: get<AuthSettings['certificateUser']>('auth.certificate_user'),
-    oidc: oidcOf(get),
-  })
+  const config: Record<string, unknown> = { tls: tlsOf(get) }
+  const sections: Record<Section, Record<string, unknown>> = { auth: { oidc: oidcOf(get) }, groups: {}, queues: {}, limits: {} }
+  for (const [key, { field }] of Object.entries(NODE_SETTINGS)) {
+    if (field === undefined) continue
+    const [first = '', second] = field.split('.')
+    if (second === undefined) config[first] = values[key]
+    else sections[first as Section][second] = values[key]
+  }
+  // The copies get V8's fast property layout, which objects lose when many properties are added by computed name.
+  for (const [name, section] of Object.entries(sections)) config[name] = Object.freeze(Object.fromEntries(Object.entries(section)))
+  return Object.freeze(Object.fromEntries(Object.entries(config))) as unknown as NodeConfig
 }
 
 function oidcOf(get: <T>(key: string) => T): OidcSettings | undefined {

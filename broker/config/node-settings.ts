@@ -1,29 +1,61 @@
 /** The table of all node settings. It drives validation, `config describe` and docs/configuration.md. */
-import { duration, integer, type NodeSetting, size } from './setting-values.ts'
+import { duration, integer, type NodeSettingType, size } from './setting-values.ts'
+import type { NodeConfig } from './node-config.ts'
 
 const GIB = 1024 ** 3
 const DAY_MS = 86_400_000
 
-export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = {
+/** The nested objects of `NodeConfig`. */
+export type Section = 'auth' | 'groups' | 'queues' | 'limits'
+
+/** The path of a field in `NodeConfig`. `tls` and `auth.oidc` are excluded, because `config.ts` builds each from several settings. */
+type Field = Exclude<keyof NodeConfig | { [S in Section]: `${S}.${keyof NodeConfig[S] & string}` }[Section], Section | 'tls' | 'auth.oidc'>
+
+export interface NodeSetting {
+  readonly field?: Field
+  readonly type: NodeSettingType
+  readonly defaultText: string
+  readonly text: string
+}
+
+const ROWS = {
   listen: {
+    field: 'listen',
     type: { kind: 'ports' },
     defaultText: '127.0.0.1:9092',
     text: 'Addresses to listen on, usually one. Each listener serves gRPC, the Kafka protocol and HTTP. Port 0 picks a free port.',
   },
   advertise: {
+    field: 'advertise',
     type: { kind: 'addresses' },
     defaultText: '',
     text: 'Addresses at which clients and other nodes reach this node. Other nodes use the first. A client that connects to the n-th listener (or, with a single listener, to the n-th address) receives the n-th address of every node. If empty, the `listen` addresses are used; for a wildcard (0.0.0.0), other nodes use the address in `voters` and clients receive the address that they connected to.',
   },
   data_dir: {
+    field: 'dataDir',
     type: { kind: 'string' },
     defaultText: './tidemark-data',
     text: 'Directory for all data of the node. Only one process can use it at a time.',
   },
-  node_id: { type: integer(0, 2 ** 31 - 1), defaultText: '1', text: 'Id of this node, unique in the cluster.' },
-  rack: { type: { kind: 'string' }, defaultText: '', text: 'Rack or availability zone of the node. Replicas are spread across racks.' },
-  roles: { type: { kind: 'roles' }, defaultText: 'broker,controller', text: 'Roles of the node: broker, controller or both.' },
-  insecure: { type: { kind: 'boolean' }, defaultText: 'false', text: 'Allows listening on non-loopback addresses without authentication.' },
+  node_id: { field: 'nodeId', type: integer(0, 2 ** 31 - 1), defaultText: '1', text: 'Id of this node, unique in the cluster.' },
+  rack: {
+    field: 'rack',
+    type: { kind: 'string' },
+    defaultText: '',
+    text: 'Rack or availability zone of the node. Replicas are spread across racks.',
+  },
+  roles: {
+    field: 'roles',
+    type: { kind: 'roles' },
+    defaultText: 'broker,controller',
+    text: 'Roles of the node: broker, controller or both.',
+  },
+  insecure: {
+    field: 'insecure',
+    type: { kind: 'boolean' },
+    defaultText: 'false',
+    text: 'Allows listening on non-loopback addresses without authentication.',
+  },
   'tls.cert': {
     type: { kind: 'string' },
     defaultText: '',
@@ -50,36 +82,43 @@ export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = {
     text: 'Client certificate (mTLS) policy. need: all TLS clients, including other nodes, must present a certificate. want: a certificate is optional, but must be signed by `tls.ca` if presented.',
   },
   'auth.mode': {
+    field: 'auth.mode',
     type: { kind: 'choice', values: ['off', 'optional', 'required'] },
     defaultText: 'off',
     text: 'Authentication and ACL enforcement. off: all requests are allowed; users and ACLs can be created in advance. optional: clients can authenticate, and requests that the ACLs would deny are logged but allowed. required: requests are denied unless an ACL allows them.',
   },
   'auth.admins': {
+    field: 'auth.admins',
     type: { kind: 'names' },
     defaultText: 'admin',
     text: 'Superusers, who bypass all ACLs. Names are separated by `;`.',
   },
   'auth.admin_password_file': {
+    field: 'auth.adminPasswordFile',
     type: { kind: 'string' },
     defaultText: '',
     text: 'File with the password of the first user in `auth.admins`, used to bootstrap a cluster that has no users yet. Must be the same on all nodes. Read at startup.',
   },
   'auth.cluster_secret_file': {
+    field: 'auth.clusterSecretFile',
     type: { kind: 'string' },
     defaultText: '',
     text: 'File with the shared secret that nodes use to authenticate each other. Must have at least 16 characters and be the same on all nodes. It also signs session tokens; on a single node without it, a restart ends all sessions.',
   },
   'auth.secondary_cluster_secret_file': {
+    field: 'auth.secondaryClusterSecretFile',
     type: { kind: 'string' },
     defaultText: '',
     text: 'File with a second cluster secret that this node accepts but does not present. Set it only while you rotate the cluster secret.',
   },
   'auth.tls_proxies': {
+    field: 'auth.tlsProxies',
     type: { kind: 'networks' },
     defaultText: '',
     text: 'IP addresses or networks of proxies that terminate TLS in front of this node, separated by commas: `10.0.0.7,10.1.0.0/16`. Passwords (Basic authentication, SASL PLAIN, the console) are accepted without TLS only from these and from this machine.',
   },
   'auth.certificate_user': {
+    field: 'auth.certificateUser',
     type: { kind: 'choice', values: ['common-name', 'subject'] },
     defaultText: 'common-name',
     text: 'How a client certificate maps to a user name: the common name of its subject, or the full subject in Kafka format (`CN=app,O=example`).',
@@ -100,297 +139,377 @@ export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = {
     text: 'The OIDC token claim that contains the user name.',
   },
   audit: {
+    field: 'audit',
     type: { kind: 'choice', values: ['auto', 'on', 'off'] },
     defaultText: 'auto',
     text: 'Whether to write audit events to the topic `__audit`: authentication, denied requests, and changes to topics, groups, users, ACLs, quotas and settings. auto: on unless `auth.mode` is off. off: the events appear only in the node log.',
   },
   console: {
+    field: 'console',
     type: { kind: 'choice', values: ['on', 'read-only', 'off'] },
     defaultText: 'on',
     text: "The web console, served at the node's address. read-only: the console offers no changes, regardless of the user's permissions. off: disabled.",
   },
   'http.cors_origins': {
+    field: 'corsOrigins',
     type: { kind: 'origins' },
     defaultText: '',
     text: 'Origins allowed to call the HTTP API from a browser (CORS), separated by commas, such as https://console.example.com; `*` allows all. Their host names are also accepted as names of this node.',
   },
   'push.allow': {
+    field: 'pushAllow',
     type: { kind: 'destinations' },
     defaultText: '',
     text: 'Destinations that webhooks may use in addition to public HTTPS URLs, separated by commas: hosts with an optional port (`hooks.internal`, `*.internal`, `127.0.0.1:3000`) and networks (`10.0.0.0/8`).',
   },
   auto_create_topics: {
+    field: 'autoCreateTopics',
     type: { kind: 'boolean' },
     defaultText: 'false',
     text: 'Whether a missing topic is created with default settings when a client starts producing to it or consuming from it.',
   },
-  default_partitions: { type: integer(1, 10_000), defaultText: '1', text: 'Default number of partitions for new topics.' },
+  default_partitions: {
+    field: 'defaultPartitions',
+    type: integer(1, 10_000),
+    defaultText: '1',
+    text: 'Default number of partitions for new topics.',
+  },
   default_replicas: {
+    field: 'defaultReplicas',
     type: integer(0, 100),
     defaultText: '0',
     text: 'Default replication factor for new topics. 0: 3 if the cluster has at least three nodes, otherwise 1.',
   },
   retention_check: {
+    field: 'retentionCheckMs',
     type: duration(100, DAY_MS),
     defaultText: '30s',
     text: 'Interval between checks for segments to delete by retention.',
   },
   compaction_check: {
+    field: 'compactionCheckMs',
     type: duration(100, DAY_MS),
     defaultText: '15s',
     text: 'Interval between checks for logs that need compaction.',
   },
   scrub_period: {
+    field: 'scrubPeriodMs',
     type: duration(0, 365 * DAY_MS),
     defaultText: '7d',
     text: 'Period in which the node reads all its data and verifies the checksums, to detect corruption while another replica can still repair it. 0s disables scrubbing.',
   },
   shutdown_timeout: {
+    field: 'shutdownTimeoutMs',
     type: duration(100, 3_600_000),
     defaultText: '30s',
     text: 'Maximum duration of a graceful shutdown, after which the process exits anyway.',
   },
   log_level: {
+    field: 'logLevel',
     type: { kind: 'choice', values: ['debug', 'info', 'warn', 'error', 'silent'] },
     defaultText: 'info',
     text: 'Minimum level of log messages.',
   },
   log_format: {
+    field: 'logFormat',
     type: { kind: 'choice', values: ['auto', 'json', 'pretty'] },
     defaultText: 'auto',
     text: 'json: one JSON object per line. pretty: human-readable text. auto: pretty on a terminal, otherwise json.',
   },
   voters: {
+    field: 'voters',
     type: { kind: 'voters' },
     defaultText: '',
     text: 'Initial controllers of a new cluster, identical on all nodes: `1@host:port,2@host:port,3@host:port`. The cluster forms when all of them are running. If empty, this node is the only voter. After the node has joined a quorum, the list is used only to find controllers whose addresses changed.',
   },
   join: {
+    field: 'join',
     type: { kind: 'addresses' },
     defaultText: '',
     text: 'Addresses of nodes in an existing cluster to join, instead of bootstrapping a new cluster. Keep it set after joining, so that the node can rejoin after losing its disk.',
   },
   session_timeout: {
+    field: 'sessionTimeoutMs',
     type: duration(100, 3_600_000),
     defaultText: '6s',
     text: 'Time without a heartbeat after which a node is fenced and its partitions fail over.',
   },
   heartbeat_interval: {
+    field: 'heartbeatIntervalMs',
     type: duration(10, 600_000),
     defaultText: '1s',
     text: 'Interval between heartbeats to the active controller. At most half of `session_timeout`.',
   },
   election_timeout: {
+    field: 'electionTimeoutMs',
     type: duration(50, 600_000),
     defaultText: '1s',
     text: 'Time without contact from the active controller before the other controllers start an election. Randomized between this value and twice this value.',
   },
   election_heartbeat_interval: {
+    field: 'electionHeartbeatIntervalMs',
     type: duration(5, 60_000),
     defaultText: '100ms',
     text: 'Interval between Raft heartbeats from the active controller. At most half of `election_timeout`.',
   },
   replica_lag_max: {
+    field: 'replicaLagMaxMs',
     type: duration(100, 3_600_000),
     defaultText: '10s',
     text: 'How long a follower can lag behind the leader before it is removed from the ISR.',
   },
   'groups.session_timeout': {
+    field: 'groups.sessionTimeoutMs',
     type: duration(100, 3_600_000),
     defaultText: '30s',
     text: 'Default session timeout for consumer group members. A member that sends no heartbeat for this long loses its partitions.',
   },
   'groups.session_timeout_min': {
+    field: 'groups.sessionTimeoutMinMs',
     type: duration(100, 3_600_000),
     defaultText: '1s',
     text: 'Minimum session timeout that a member can request. Very short sessions can expire during a garbage collection pause.',
   },
   'groups.session_timeout_max': {
+    field: 'groups.sessionTimeoutMaxMs',
     type: duration(100, DAY_MS),
     defaultText: '30m',
     text: "Maximum session timeout that a member can request. A failed member's partitions are not consumed until its session expires.",
   },
   'groups.rebalance_timeout': {
+    field: 'groups.rebalanceTimeoutMs',
     type: duration(100, DAY_MS),
     defaultText: '5m',
     text: 'Default time for a member to release revoked partitions. This limits how long its handler can spend on one record during a rebalance.',
   },
   'groups.rebalance_timeout_max': {
+    field: 'groups.rebalanceTimeoutMaxMs',
     type: duration(100, DAY_MS),
     defaultText: '1h',
     text: 'Maximum rebalance timeout that a member can request.',
   },
   'groups.heartbeat_interval': {
+    field: 'groups.heartbeatIntervalMs',
     type: duration(10, 600_000),
     defaultText: '3s',
     text: "Heartbeat interval assigned to members, capped at a quarter of the member's session timeout.",
   },
   'groups.join_delay': {
+    field: 'groups.joinDelayMs',
     type: duration(0, 60_000),
     defaultText: '500ms',
     text: 'How long a new group of Kafka consumers waits for more members before the first assignment. Each member that joins later causes a rebalance.',
   },
   'groups.offsets_retention': {
+    field: 'groups.offsetsRetentionMs',
     type: duration(1000, 3650 * DAY_MS),
     defaultText: '7d',
     text: 'How long committed offsets are kept for an empty group, and for topics that no member subscribes to any more.',
   },
   'groups.offsets_partitions': {
+    field: 'groups.offsetsPartitions',
     type: integer(1, 1000),
     defaultText: '12',
     text: 'Number of partitions of `__consumer_offsets`, which is created when the first group is used. Cannot be changed afterwards. The leaders of these partitions coordinate the groups.',
   },
   'queues.max': {
+    field: 'queues.max',
     type: integer(1, 10_000_000),
     defaultText: '100000',
     text: 'Maximum number of queues that one node coordinates. Each combination of group and partition is one queue.',
   },
   'queues.leases': {
+    field: 'queues.leases',
     type: integer(1, 1_000_000),
     defaultText: '10000',
     text: 'Maximum number of jobs leased at the same time, per group and partition.',
   },
   'queues.unfinished': {
+    field: 'queues.unfinished',
     type: integer(1, 10_000_000),
     defaultText: '100000',
     text: 'Maximum number of unfinished jobs tracked per group and partition: leased, waiting for a retry, or blocked by an earlier job with the same key. At the limit, newer jobs wait. Each uses a few hundred bytes.',
   },
   'queues.state_partitions': {
+    field: 'queues.statePartitions',
     type: integer(1, 1000),
     defaultText: '12',
     text: 'Number of partitions of `__queue_state`, which is created when the first queue is used. Cannot be changed afterwards. The leaders of these partitions coordinate the queues.',
   },
-  'limits.connections': { type: integer(1, 1_000_000), defaultText: '10000', text: 'Maximum number of open connections.' },
+  'limits.connections': {
+    field: 'limits.connectionsMax',
+    type: integer(1, 1_000_000),
+    defaultText: '10000',
+    text: 'Maximum number of open connections.',
+  },
   'limits.connections_per_address': {
+    field: 'limits.connectionsPerAddressMax',
     type: integer(0, 1_000_000),
     defaultText: '0',
     text: 'Maximum number of open connections from one IP address. 0: 90% of `limits.connections`, so that one address cannot lock out all others.',
   },
   'limits.new_connections_per_address': {
+    field: 'limits.newConnectionsPerAddressMax',
     type: integer(1, 1_000_000),
     defaultText: '2000',
     text: 'Maximum number of new connections per second from one IP address.',
   },
   // Clients rely on the minimum values of this setting and the next: above them, they open another connection or stream.
   'limits.streams_per_connection': {
+    field: 'limits.streamsPerConnectionMax',
     type: integer(128, 100_000),
     defaultText: '256',
     text: 'Maximum number of concurrent calls on one connection.',
   },
   'limits.requests_per_stream': {
+    field: 'limits.requestsPerStreamMax',
     type: integer(512, 100_000),
     defaultText: '1024',
     text: 'Maximum number of in-flight requests on one stream. At the limit, the node stops reading the stream.',
   },
   'limits.flow_control_window': {
+    field: 'limits.flowControlWindowBytes',
     type: size(64 * 1024, GIB),
     defaultText: '8MiB',
     text: 'Flow control window: the bytes that a sender can have in flight, per stream and per connection.',
   },
   'limits.request_bytes': {
+    field: 'limits.requestBytesMax',
     type: size(64 * 1024, GIB),
     defaultText: '66MiB',
     text: 'Maximum request size. Must fit a batch of the largest `max.message.bytes` in use.',
   },
   'limits.produce_inflight_bytes': {
+    field: 'limits.produceInflightBytesMax',
     type: size(64 * 1024, 64 * GIB),
     defaultText: '128MiB',
     text: 'Maximum bytes of unacknowledged batches on the node; further requests get BUSY. Separate budgets of the same size limit the large requests that each protocol is receiving or parsing, and delayed records in flight.',
   },
   'limits.produce_inflight_bytes_per_connection': {
+    field: 'limits.produceInflightBytesPerConnectionMax',
     type: size(64 * 1024, 64 * GIB),
     defaultText: '64MiB',
     text: 'Maximum bytes of unacknowledged batches per connection; further requests get BUSY.',
   },
   'limits.produce_inflight_bytes_per_partition': {
+    field: 'limits.produceInflightBytesPerPartitionMax',
     type: size(64 * 1024, 64 * GIB),
     defaultText: '32MiB',
     text: 'Maximum bytes of unacknowledged batches per partition; further requests get BUSY.',
   },
   'limits.fetch_bytes': {
+    field: 'limits.fetchBytesMax',
     type: size(1024, GIB),
     defaultText: '16MiB',
     text: 'Maximum bytes of batches in one fetch response. The first batch is returned whole even if it is larger. Responses that consumers have not read yet can use 16 times this value in total, plus 256 KiB or one batch for each further stream.',
   },
   'limits.fetch_max_wait': {
+    field: 'limits.fetchMaxWaitMs',
     type: duration(0, 3_600_000),
     defaultText: '5m',
     text: 'Maximum time that a fetch request can wait for records (long poll).',
   },
   'limits.fetch_parked': {
+    field: 'limits.fetchParkedMax',
     type: integer(1, 10_000_000),
     defaultText: '100000',
     text: 'Maximum number of fetch requests waiting at the same time; further requests get BUSY.',
   },
   'limits.read_memory': {
+    field: 'limits.readMemoryBytes',
     type: size(64 * 1024, 64 * GIB),
     defaultText: '128MiB',
     text: 'Memory for records that the node decompresses and decodes for queues, webhooks and HTTP readers, in addition to 256 KiB per active reader. At the limit, responses get smaller, and a read of a larger record waits or gets BUSY.',
   },
   'limits.tail_cache': {
+    field: 'limits.tailCacheBytes',
     type: size(0, 64 * GIB),
     defaultText: '64MiB',
     text: 'Memory for caching the newest batches, which serves consumers at the end of the log.',
   },
   'limits.compaction_memory': {
+    field: 'limits.compactionMemoryBytes',
     type: size(64 * 1024, 64 * GIB),
     defaultText: '32MiB',
     text: 'Memory for the key map of the log being compacted, at 30 bytes per key. A log with more keys needs several passes. Allocated only during compaction.',
   },
   'limits.compaction_bytes_per_second': {
+    field: 'limits.compactionBytesPerSecond',
     type: size(0, 64 * GIB),
     defaultText: '32MiB',
     text: 'Maximum bytes per second that compaction reads and writes on the node. 0: unlimited.',
   },
   'limits.open_files': {
+    field: 'limits.openFilesMax',
     type: integer(16, 1_000_000),
     defaultText: '4096',
     text: "Maximum number of open segment files. On Linux, capped at half of the process's file descriptor limit (`ulimit -n`).",
   },
   'limits.scrub_bytes_per_second': {
+    field: 'limits.scrubBytesPerSecondMax',
     type: size(64 * 1024, 64 * GIB),
     defaultText: '8MiB',
     text: 'Maximum read rate of scrubbing, even if a pass then takes longer than `scrub_period`.',
   },
   'limits.disk_min_free': {
+    field: 'limits.diskMinFreeBytes',
     type: size(0, 1024 * GIB),
     defaultText: '64MiB',
     text: 'Minimum free disk space. Below it, produce requests are rejected so that metadata can still be written.',
   },
   'limits.handshake_timeout': {
+    field: 'limits.handshakeTimeoutMs',
     type: duration(100, 600_000),
     defaultText: '10s',
     text: 'Time allowed for a new connection to send the first bytes that identify its protocol.',
   },
-  'limits.idle_timeout': { type: duration(1000, DAY_MS), defaultText: '10m', text: 'Connections without calls for this long are closed.' },
+  'limits.idle_timeout': {
+    field: 'limits.idleTimeoutMs',
+    type: duration(1000, DAY_MS),
+    defaultText: '10m',
+    text: 'Connections without calls for this long are closed.',
+  },
   'limits.keepalive_interval': {
+    field: 'limits.keepaliveIntervalMs',
     type: duration(1000, DAY_MS),
     defaultText: '30s',
     text: 'Interval between keepalive pings on a connection.',
   },
   'limits.groups': {
+    field: 'limits.groupsMax',
     type: integer(1, 10_000_000),
     defaultText: '10000',
     text: 'Maximum number of consumer groups that one node coordinates.',
   },
   'limits.group_members': {
+    field: 'limits.groupMembersMax',
     type: integer(1, 100_000),
     defaultText: '1000',
     text: 'Maximum number of members in a consumer group; further members get GROUP_MAX_SIZE_REACHED.',
   },
   'limits.group_offsets': {
+    field: 'limits.groupOffsetsMax',
     type: integer(1, 100_000_000),
     defaultText: '1000000',
     text: 'Maximum number of committed offsets across all groups that one node coordinates. Each uses a few hundred bytes.',
   },
   'limits.group_metrics': {
+    field: 'limits.groupMetricsMax',
     type: integer(0, 1_000_000),
     defaultText: '2000',
     text: "Maximum number of group partitions with their own series in a node's `/metrics`. The rest are only counted.",
   },
   'limits.keepalive_timeout': {
+    field: 'limits.keepaliveTimeoutMs',
     type: duration(100, 600_000),
     defaultText: '10s',
     text: 'How long a connection can stay silent after a keepalive ping before it is closed.',
   },
-}
+} satisfies Record<string, NodeSetting>
+
+type FieldWithoutRow = Exclude<Field, Extract<(typeof ROWS)[keyof typeof ROWS], { field: Field }>['field']>
+
+/** The annotation fails to compile if a field of `NodeConfig` has no row. */
+const COMPLETE_ROWS: typeof ROWS & Record<FieldWithoutRow, never> = ROWS
+
+export const NODE_SETTINGS: Readonly<Record<string, NodeSetting>> = COMPLETE_ROWS

@@ -1,7 +1,7 @@
 /** The types of node settings and their parsers. Sizes are parsed to bytes, durations to milliseconds. */
 import { isIP } from 'node:net'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { formatDuration, formatSize, parseDuration, parseSize } from '../../protocol/units.ts'
+import { parseSetting, type SettingType } from '../../protocol/setting-types.ts'
 
 export type Role = 'broker' | 'controller'
 
@@ -21,16 +21,8 @@ const PORTS_MAX = 9
 
 export type NodeSettingType =
   | { readonly kind: 'string' }
-  | { readonly kind: 'boolean' }
+  | SettingType
   | { readonly kind: 'roles' | 'voters' | 'addresses' | 'ports' | 'names' | 'origins' | 'destinations' | 'networks' }
-  | { readonly kind: 'choice'; readonly values: readonly string[] }
-  | { readonly kind: 'integer' | 'duration' | 'size'; readonly min: number; readonly max: number }
-
-export interface NodeSetting {
-  readonly type: NodeSettingType
-  readonly defaultText: string
-  readonly text: string
-}
 
 export const duration = (min: number, max: number): NodeSettingType => ({ kind: 'duration', min, max })
 export const size = (min: number, max: number): NodeSettingType => ({ kind: 'size', min, max })
@@ -40,12 +32,6 @@ export const integer = (min: number, max: number): NodeSettingType => ({ kind: '
 export function parseValue(key: string, type: NodeSettingType, text: string): unknown {
   switch (type.kind) {
     case 'string':
-      return text
-    case 'boolean':
-      if (text !== 'true' && text !== 'false') throw invalidValue(key, text, 'true or false')
-      return text === 'true'
-    case 'choice':
-      if (!type.values.includes(text)) throw invalidValue(key, text, `one of ${type.values.join(', ')}`)
       return text
     case 'roles':
       return parseRoles(key, text)
@@ -64,13 +50,13 @@ export function parseValue(key: string, type: NodeSettingType, text: string): un
       return listOf(text).map((part) => parseDestination(key, part))
     case 'networks':
       return listOf(text).map((part) => parseNetwork(key, part))
+    case 'boolean':
+    case 'choice':
     case 'integer':
-      if (!/^\d+$/.test(text)) throw invalidValue(key, text, 'a whole number')
-      return within(key, Number(text), type, String)
+    case 'ratio':
     case 'duration':
-      return within(key, parseDuration(text, key), type, formatDuration)
     case 'size':
-      return within(key, parseSize(text, key), type, formatSize)
+      return parseSetting(key, { type }, text)
   }
 }
 
@@ -151,17 +137,6 @@ function listOf(text: string, separator = ','): string[] {
     .split(separator)
     .map((part) => part.trim())
     .filter((part) => part !== '')
-}
-
-function within(
-  key: string,
-  value: number,
-  range: { readonly min: number; readonly max: number },
-  format: (value: number) => string,
-): number {
-  if (value < range.min || value > range.max)
-    throw new TidemarkError('INVALID_CONFIG', `${key} is ${format(value)}, expected ${format(range.min)} to ${format(range.max)}`)
-  return value
 }
 
 function invalidValue(key: string, text: string, expected: string): TidemarkError {

@@ -1,7 +1,7 @@
 /** Opens the controller on a node with the controller role: the quorum's Raft log and the state machine that applies it. */
 import { Controller, type ControllerParts } from '../../controller/controller.ts'
 import { GrpcQuorumTransport } from '../../controller/grpc-quorum-transport.ts'
-import { isOlderDisk } from '../../controller/metadata/nodes.ts'
+import { isOutdatedDirectory } from '../../controller/metadata/nodes.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { PeerAddress, PeerChannels } from '../../controller/peer-channels.ts'
 import type { QuorumSender } from '../../controller/quorum-transport.ts'
@@ -9,7 +9,7 @@ import { openRaftLog, type RaftLog } from '../../controller/raft-log.ts'
 import type { RaftStore } from '../../controller/raft-store.ts'
 import type { VoterDescription } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
-import type { NodeConfig } from '../config/config.ts'
+import type { NodeConfig } from '../config/node-config.ts'
 
 export interface ControllerNode {
   readonly log: RaftLog
@@ -46,7 +46,7 @@ export async function openControllerNode(parts: ControllerNodeParts): Promise<Co
     run,
     isOlderDisk: (nodeId, sender) => {
       const known = view.image.nodes.get(nodeId)
-      return known !== undefined && isOlderDisk(known, sender)
+      return known !== undefined && isOutdatedDirectory(known, sender)
     },
     clusterId: parts.clusterId,
     store,

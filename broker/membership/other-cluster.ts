@@ -17,7 +17,7 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { ControllerService } from '../../protocol/gen/tidemark/v1/controller.ts'
 import type { Runtime, Timer } from '../../runtime/runtime.ts'
-import type { NodeConfig } from '../config/config.ts'
+import type { NodeConfig } from '../config/node-config.ts'
 import { isWildcard } from '../config/setting-values.ts'
 
 /**

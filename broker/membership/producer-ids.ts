@@ -1,17 +1,17 @@
 /** Issues producer ids to this node's clients from blocks that the controller allocates. */
 import type { ActiveController } from '../../controller/active-controller.ts'
-import type { NodeRun } from '../../controller/requests.ts'
+import type { NodeIncarnation } from '../../controller/requests.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 export class ProducerIds {
   readonly #controller: ActiveController
-  readonly #node: () => NodeRun
+  readonly #node: () => NodeIncarnation
   #next = 0
   /** Exclusive end of the current block. */
   #end = 0
   #refill: Promise<void> | undefined
 
-  constructor(controller: ActiveController, node: () => NodeRun) {
+  constructor(controller: ActiveController, node: () => NodeIncarnation) {
     this.#controller = controller
     this.#node = node
   }

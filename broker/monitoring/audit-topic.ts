@@ -5,8 +5,8 @@ import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
-import type { NodeConfig } from '../config/config.ts'
-import { copiesWanted, InternalTopic } from '../coordinator/internal-topic.ts'
+import type { NodeConfig } from '../config/node-config.ts'
+import { replicationSettings, InternalTopic } from '../coordinator/internal-topic.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import { type Router, THIS_NODE } from '../records/router.ts'
 import type { AuditRecord, WriteAudit } from '../access/audit/audit.ts'
@@ -24,7 +24,7 @@ export interface AuditTopicParts {
 
 export function auditTopic({ config, clock, view, controller, broker }: AuditTopicParts): WriteAudit {
   // A single partition keeps all audit records in one order.
-  const topic = new InternalTopic({ name: AUDIT_TOPIC, view, controller, partitions: 1, ...copiesWanted(config) })
+  const topic = new InternalTopic({ name: AUDIT_TOPIC, view, controller, partitions: 1, ...replicationSettings(config) })
   return async (records) => {
     const node = broker()
     if (node === undefined) throw new TidemarkError('UNAVAILABLE', 'the node is starting')

@@ -3,7 +3,7 @@ import { createRequire } from 'node:module'
 import type { DestinationStream, Logger } from 'pino'
 import { printable } from '../../protocol/printable.ts'
 import type { Log } from '../../runtime/runtime.ts'
-import type { LogLevel, NodeConfig } from '../config/config.ts'
+import type { LogLevel, NodeConfig } from '../config/node-config.ts'
 
 const LEVELS: readonly LogLevel[] = ['debug', 'info', 'warn', 'error', 'silent']
 

@@ -28,11 +28,12 @@ import { createDeferred, type Deferred } from '../../runtime/deferred.ts'
 import { invariant } from '../../runtime/invariant.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { ClusterTime } from '../membership/cluster-time.ts'
-import type { NodeConfig } from '../config/config.ts'
+import type { NodeConfig } from '../config/node-config.ts'
 import { type ControllerNode, openControllerNode } from '../membership/controller-node.ts'
 import { type ClaimedDirectory, OtherCluster } from '../membership/other-cluster.ts'
 import { Registration } from '../membership/registration.ts'
 import { isWildcard } from '../config/setting-values.ts'
+import { sleep } from '../../protocol/retry.ts'
 
 /** Interval between `quorum.awaited` log events during startup. */
 const WAIT_LOG_INTERVAL_MS = 5000
@@ -305,7 +306,7 @@ export class NodeLifecycle {
         if (this.#stopSignal.aborted) break
         if (attempt % CONTACTS_PER_REPORT === 0)
           log.info('cluster.unreached', { address: formatAddress(address.host, address.port), error: known.message })
-        await new Promise<void>((resolve) => timers.after(CONTACT_RETRY_MS, resolve))
+        await sleep(CONTACT_RETRY_MS, timers)
       }
     }
     throw new TidemarkError('SHUTTING_DOWN')
@@ -328,7 +329,7 @@ export class NodeLifecycle {
       } catch (error) {
         const known = TidemarkError.from(error)
         log.debug('quorum.joining', { error: known })
-        await new Promise<void>((resolve) => timers.after(known.retryAfterMs ?? JOIN_RETRY_MS, resolve))
+        await sleep(known.retryAfterMs ?? JOIN_RETRY_MS, timers)
       }
     }
   }

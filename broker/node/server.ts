@@ -23,7 +23,8 @@ import { Broker } from '../broker.ts'
 import { NodeLifecycle } from './node-lifecycle.ts'
 import { ClusterTime } from '../membership/cluster-time.ts'
 import { CompactionLoop } from '../partitions/compaction-loop.ts'
-import type { ConfigSourceEntry, NodeConfig } from '../config/config.ts'
+import type { ConfigSourceEntry } from '../config/config.ts'
+import type { NodeConfig } from '../config/node-config.ts'
 import type { LagHistory } from '../monitoring/lag-history.ts'
 import type { ConsoleFiles, Listening, NodeNetwork } from '../transport/node-network.ts'
 import type { Partition } from '../partitions/partition.ts'
@@ -40,6 +41,7 @@ import { Traffic } from '../monitoring/traffic.ts'
 import { tcpNetwork } from '../transport/tcp-network.ts'
 import type { NodeTls } from '../transport/tls/node-tls.ts'
 import type { NodeStatus, PortStats } from '../monitoring/node-status.ts'
+import { sleep } from '../../protocol/retry.ts'
 
 /** Grace period for in-flight calls at shutdown, after parked requests have been completed. */
 const CALL_GRACE_MS = 2000
@@ -293,7 +295,7 @@ class Node implements RunningNode {
   async #waitForDiskSpace(error: unknown): Promise<void> {
     if (this.#closing !== undefined) throw error
     this.#dataDir?.health.markFull(error)
-    await new Promise<void>((resolve) => void this.#runtime.timers.after(DISK_FULL_RETRY_MS, resolve))
+    await sleep(DISK_FULL_RETRY_MS, this.#runtime.timers)
   }
 
   async #listen(cluster: NodeLifecycle): Promise<void> {

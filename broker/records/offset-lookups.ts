@@ -5,12 +5,12 @@
 import { freeRead } from '../../log/read-memory.ts'
 import type { TimedOffset } from '../../log/time-lookup.ts'
 import { codecOf, readAttributes, readLastOffset } from '../../protocol/batch-header.ts'
-import { splitBatches } from '../../protocol/batch-reader.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
+import { readLog } from '../partitions/log-reads.ts'
 
 const CONCURRENT_MAX = 4
 const RESULTS_MAX = 10_000
@@ -67,7 +67,7 @@ export class OffsetLookups {
     // Compaction may have removed every record of a batch.
     for (let next = from, isMissing = true; isMissing; ) {
       next = Math.max(next, log.logStartOffset)
-      const [batch] = next < highWatermark ? (await log.read(next, 1, highWatermark)).flatMap(splitBatches) : []
+      const [batch] = next < highWatermark ? await readLog(log, next, highWatermark, 1) : []
       if (batch === undefined) break
       isMissing = await scanBatch(batch, { select }, this.#memory.scannerOptions)
       next = readLastOffset(batch) + 1

@@ -12,11 +12,9 @@ import { decodeRecords, type Selection, WINDOW_BYTES } from './decode-records.ts
 import { type Target, THIS_NODE } from './router.ts'
 import type { LogPositionsDeps } from './log-positions.ts'
 import type { PartitionServices } from '../partitions/services.ts'
+import { READ_STEP_BYTES, readLog } from '../partitions/log-reads.ts'
 
 const TIMEOUT_MS = 10_000
-
-/** Bytes per read. */
-export const READ_STEP_BYTES: number = 256 * 1024
 
 const UNREADABLE: ReadonlySet<ErrorCode> = new Set(['CORRUPT_BATCH', 'LIMIT_EXCEEDED'])
 
@@ -63,7 +61,7 @@ export function requireLeaderPartition(broker: Pick<PartitionServices, 'partitio
 /** Rejects with a retriable error if retention has just deleted the offset. */
 export async function readLocalBatches(partition: Partition, offset: number, maxBytes: number, endOffset: number): Promise<Buffer[]> {
   try {
-    return (await partition.log.read(offset, maxBytes, endOffset)).flatMap(splitBatches)
+    return await readLog(partition.log, offset, endOffset, maxBytes)
   } catch (error) {
     throw TidemarkError.from(error).code === 'OFFSET_OUT_OF_RANGE' ? notAvailable(partition, offset) : error
   }

@@ -1,12 +1,12 @@
 /** `tidemark context`: saves the connection settings of clusters under names. */
 import type { Command } from 'commander'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { nearestName } from '../../protocol/topic-config.ts'
 import { BOOTSTRAP_DEFAULT, type GlobalOptions, COMMANDS_WITHOUT_CONTEXT } from './connect.ts'
 import { type Contexts, type KnownCluster, readContexts, writeContexts } from './contexts-file.ts'
 import { selectCredentials, type AuthFlags, readCredentials, explicitAuthFlags } from './auth-options.ts'
 import { note, printRows } from '../terminal/output.ts'
 import { readTlsFiles, type TlsFiles, tlsFilesOf, explicitTlsFlags } from './tls-options.ts'
+import { nearestName } from '../../protocol/nearest-name.ts'
 
 export function addContexts(program: Command): void {
   const context = program.command('context').description('manage saved connection settings for clusters')

@@ -12,7 +12,7 @@ const cli = (args: string, more: Readonly<Record<string, string>> = {}): Promise
   runCli(args.split(' '), { env: { ...env, ...more } })
 /** Nobody listens at these ports: the message of the failure names the address that was tried. */
 const tried = async (args: string, more?: Readonly<Record<string, string>>): Promise<string | undefined> =>
-  /no node answered at (\S+):/.exec((await cli(`${args} --timeout 1s`, more)).stderr)?.[1]
+  /cannot connect to (\S+):/.exec((await cli(`${args} --timeout 1s`, more)).stderr)?.[1]
 
 beforeEach(() => rmSync(join(config, 'tidemark'), { recursive: true, force: true }))
 afterAll(() => rmSync(config, { recursive: true, force: true }))

@@ -52,7 +52,7 @@ describe('a node that is not there', () => {
   it('is one sentence with the code, and 1', async () => {
     const { code, stdout, stderr } = await cli('topic', 'list', '--timeout', '1s')
     expect({ code, stdout }).toEqual({ code: 1, stdout: '' })
-    expect(stderr).toMatch(/^error: no node answered at 127\.0\.0\.1:1: .*[^.\s] \[UNAVAILABLE\]\. [A-Z].*\.\n$/)
+    expect(stderr).toMatch(/^error: cannot connect to 127\.0\.0\.1:1: .*[^.\s] \[UNAVAILABLE\]\. [A-Z].*\.\n$/)
   })
 
   it('shows a stack only with --debug', async () => {
@@ -62,7 +62,7 @@ describe('a node that is not there', () => {
   it('is an unhealthy cluster: 10, and the reason as data', async () => {
     const { code, stdout } = await cli('cluster', 'health', '-o', 'json', '--timeout', '1s')
     expect(code).toBe(10)
-    expect(JSON.parse(stdout)).toEqual({ status: 'unhealthy', reasons: [expect.stringContaining('no node answered')] })
+    expect(JSON.parse(stdout)).toEqual({ status: 'unhealthy', reasons: [expect.stringContaining('cannot connect to')] })
   })
 })
 
@@ -72,7 +72,8 @@ describe('a full disk behind the output', () => {
     expect(await runCli(args, { env: nobody, stdout })).toEqual({
       code: 1,
       stdout: '',
-      stderr: 'error: standard output cannot be written: no space left on device [ENOSPC]. Check the disk that the output is redirected to.\n',
+      stderr:
+        'error: standard output cannot be written: no space left on device [ENOSPC]. Check the disk that the output is redirected to.\n',
     })
     closeSync(stdout)
   })

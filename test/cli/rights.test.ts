@@ -45,7 +45,11 @@ describe('tidemark user', () => {
     ['a file in UTF-16', ['--new-password-file', file('utf16', Buffer.from('\uFEFFp w\r\n', 'utf16le'))], {}],
     ['the environment', [], { env: { TIDEMARK_NEW_PASSWORD: 'p w' } }],
   ])('takes a password from %s', async (_, from, options: CliOptions) => {
-    expect(await as(ADMIN, ['user', 'create', 'app', ...from], options)).toMatchObject({ code: 0, stderr: 'app can log in\n', stdout: '' })
+    expect(await as(ADMIN, ['user', 'create', 'app', ...from], options)).toMatchObject({
+      code: 0,
+      stderr: 'user app created\n',
+      stdout: '',
+    })
     expect(await as(['--user', 'app'], 'topic list', { env: { TIDEMARK_PASSWORD: 'p w' } })).toMatchObject({ code: 0 })
     expect(await as(ADMIN, 'user delete app --yes')).toMatchObject({ code: 0 })
   })
@@ -117,7 +121,7 @@ describe('tidemark acl', () => {
     expect(rules.map(({ operation }) => operation)).toEqual(['read', 'write'])
     await as(ADMIN, 'acl revoke app --yes')
     expect((await as(ADMIN, 'acl list -o jsonl')).stdout).toMatch(/^\{.*"operation":"write".*"denied":true\}\n$/)
-    expect((await as(ADMIN, 'acl revoke app --deny --topic orders.secret')).stderr).toContain('no longer: app may not write')
+    expect((await as(ADMIN, 'acl revoke app --deny --topic orders.secret')).stderr).toContain('removed: app may not write')
   })
 
   it('asks whether a name is right that nobody can log in by, and takes names as Kafka writes them', async () => {

@@ -81,7 +81,9 @@ describe('lines', () => {
       /orders.txt is not valid utf-16le: pass --encoding bytes/,
     )
     await expect(decoded(windows1252('größer'), 'utf-8')).rejects.toThrow(/orders.txt is not valid utf-8/)
-    await expect(decoded(Buffer.from('a'), 'klingon')).rejects.toThrow(/--encoding is "klingon", expected bytes or an encoding such as utf-8/)
+    await expect(decoded(Buffer.from('a'), 'klingon')).rejects.toThrow(
+      /--encoding is "klingon", expected bytes or an encoding such as utf-8/,
+    )
   })
 })
 

@@ -73,10 +73,10 @@ describe('a command', () => {
 
   it.each([
     [[], 'TLS_REQUIRED'],
-    [['--tls'], 'its certificate is of an unknown CA: name the one that made it'],
+    [['--tls'], 'its certificate is signed by an unknown CA: pass the CA certificate'],
     [['--tls-ca', file('ca.pem')], 'requires a client certificate [UNAUTHENTICATED]'],
     [['--tls-ca', '/nowhere'], '--tls-ca: /nowhere cannot be read'],
-    [['--tls-ca', file('ca.key')], 'tls.ca has no certificate'],
+    [['--tls-ca', file('ca.key')], 'tls.ca contains no certificate'],
   ])('says what is missing: %j', async (args, message) => {
     expect((await list(args)).stderr).toContain(message)
   })

@@ -11,10 +11,11 @@ import { VERSION } from '../../protocol/version.ts'
 import { freePort } from '../support/node-process.ts'
 import { startTidemark } from '../../testing/index.ts'
 import { parseSource } from '../architecture/source.ts'
+import { checkLinks } from '../architecture/text-rules.ts'
 import { environmentWithNode, fetchNode, olderNode, root, run, runOk, Server, temporaryDirectory } from './support.ts'
 
 /** Some room above what it has: a package that came along by mistake shows. */
-const PACKED_MAX_BYTES = 1_750_000
+const PACKED_MAX_BYTES = 2_100_000
 
 /** The Node that `engines` names, exactly. */
 const OLDEST_NODE = '22.15.0'
@@ -71,9 +72,16 @@ describe('the packed package', () => {
       expect(files).toContain(file)
     }
     const expected =
-      /^(LICENSE|README\.md|CHANGELOG\.md|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
+      /^(LICENSE|README\.md|(CHANGELOG|CONTRIBUTING|SECURITY)\.md|docs\/.+\.(md|png)|package\.json|dist\/.+\.(js|d\.ts|mjs|cjs)|dist\/cli\/licenses\.txt|dist\/console\/.+\.(html|js|css|svg)\.(br|gz)|protocol\/proto\/.+\.(proto|yaml))$/
     expect(files.filter((file) => !expected.test(file))).toEqual([])
     expect((await stat(tarball)).size).toBeLessThan(PACKED_MAX_BYTES)
+  })
+
+  it('has no broken link in its pages', async () => {
+    const pages = (await readdir(installed, { recursive: true })).filter((path) => /^([^/]+|docs\/.+)\.md$/.test(path))
+    expect(pages).toContain('docs/client.md')
+    const isPacked = (path: string): boolean => existsSync(join(installed, path))
+    for (const page of pages) expect(checkLinks(page, await readFile(join(installed, page), 'utf8'), isPacked)).toEqual([])
   })
 
   it('brings every package that its code imports and asks for none that it does not', async () => {
@@ -271,9 +279,7 @@ await startTidemark({ storage: 'disk' }).catch((error) => console.log(error.code
     await writeFile(join(lean.path, 'program.js'), program)
     const { code, stdout, stderr } = await run(oldest, ['program.js'], { cwd: lean.path, env })
     expect({ code, stderr }).toEqual({ code: 0, stderr: '' })
-    expect(stdout).toMatch(
-      /^1\nDATA_DIR_INVALID a node that keeps its data on disk needs the package level, .*: run `npm install level`\n$/,
-    )
+    expect(stdout).toMatch(/^1\nDATA_DIR_INVALID storing data on disk requires the package level, .*: run `npm install level`\n$/)
   })
 
   it('serves TLS, authentication, HTTP, server-sent events and a queue on the oldest supported Node', async () => {

@@ -79,9 +79,7 @@ it(
     await one.stop()
     two.launch()
     const recover = () => quorum('recover', '1', '--data-dir', dataOf(1))
-    await expect
-      .poll(async () => (await recover()).stderr, { timeout: START_MAX_MS })
-      .toMatch(/controller 2 is reachable.*start this node/)
+    await expect.poll(async () => (await recover()).stderr, { timeout: START_MAX_MS }).toMatch(/controller 2 is reachable.*start this node/)
     await two.stop('SIGKILL')
     const misnamed = await quorum('recover', '2', '--data-dir', dataOf(1), '--yes')
     expect(misnamed).toMatchObject({ code: 2, stderr: expect.stringMatching(/belongs to node 1, not to node 2/) })
@@ -89,7 +87,10 @@ it(
     const empty = await quorum('recover', '1', '--data-dir', join(directory, 'empty'), '--yes')
     expect(empty).toMatchObject({ code: 1, stderr: expect.stringMatching(/is not the data directory of a node/) })
     const unsure = await recover()
-    expect(unsure).toMatchObject({ code: 2, stderr: expect.stringMatching(/controllers 2, 3 will be removed from the quorum[^]*pass --yes/) })
+    expect(unsure).toMatchObject({
+      code: 2,
+      stderr: expect.stringMatching(/controllers 2, 3 will be removed from the quorum[^]*pass --yes/),
+    })
 
     const seen = await quorum('inspect', '--data-dir', dataOf(1), '-o', 'json')
     expect(JSON.parse(seen.stdout)).toMatchObject({ node: 1, voters: '1, 2, 3', topics: 1, recoveries: 0 })
@@ -110,7 +111,7 @@ it(
     expect(last.stderr).toMatch(/QUORUM_REPLACED/)
     last.launch()
     expect(await last.ended()).toBe(1)
-    expect(last.stderr).toMatch(/start it again with `join`/)
+    expect(last.stderr).toMatch(/restart it with `join`/)
 
     // The other is replaced.
     rmSync(dataOf(2), { recursive: true })

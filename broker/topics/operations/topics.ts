@@ -1,6 +1,6 @@
 /** Topic and cluster metadata operations. Changes go through the active controller; reads use the local metadata image. */
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../../controller/metadata/image.ts'
-import { stayingBrokers } from '../../../controller/metadata/lookup.ts'
+import { undrainedBrokers } from '../../../controller/metadata/lookup.ts'
 import { REPLICAS_USUAL } from '../../../controller/metadata/topic-defaults.ts'
 import type {
   CreateTopicResult,
@@ -197,7 +197,7 @@ function creationRefusal(access: Access, name: string): TidemarkError | undefine
 /** The replication factor of a new topic if neither the request nor `default.replication.factor` sets one. */
 export function defaultReplicas({ config, view }: Pick<NodeServices, 'config' | 'view'>): number {
   if (config.defaultReplicas > 0) return config.defaultReplicas
-  return stayingBrokers(view.image).length >= REPLICAS_USUAL ? REPLICAS_USUAL : 1
+  return undrainedBrokers(view.image).length >= REPLICAS_USUAL ? REPLICAS_USUAL : 1
 }
 
 async function createMissing(

@@ -62,7 +62,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await expect.poll(async () => values(await get(cluster, '/topics/later/records'))).toEqual(['a', 'c', 'b'])
     expect((await post(cluster, '/topics/later/records', { value: 'x', delay: '-5m' })).body).toMatchObject({
       code: 'USAGE',
-      message: expect.stringMatching(/delay is "-5m": a record cannot be written in the past/),
+      message: expect.stringMatching(/delay is "-5m": it must not be negative/),
     })
   })
 

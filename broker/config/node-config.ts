@@ -1,0 +1,143 @@
+/** The parsed settings of a node. `node-settings.ts` defines their names, types and defaults. */
+import type { ListenAddress, Role, VoterAddress } from './setting-values.ts'
+
+export type LogLevel = 'debug' | 'info' | 'warn' | 'error' | 'silent'
+export type LogFormat = 'auto' | 'json' | 'pretty'
+
+export interface Limits {
+  readonly connectionsMax: number
+  /** 0 means 90% of `connectionsMax`. */
+  readonly connectionsPerAddressMax: number
+  /** Per second. */
+  readonly newConnectionsPerAddressMax: number
+  readonly streamsPerConnectionMax: number
+  readonly requestsPerStreamMax: number
+  readonly flowControlWindowBytes: number
+  readonly requestBytesMax: number
+  readonly produceInflightBytesMax: number
+  readonly produceInflightBytesPerConnectionMax: number
+  readonly produceInflightBytesPerPartitionMax: number
+  readonly fetchBytesMax: number
+  readonly fetchMaxWaitMs: number
+  readonly fetchParkedMax: number
+  readonly readMemoryBytes: number
+  readonly tailCacheBytes: number
+  readonly compactionMemoryBytes: number
+  readonly compactionBytesPerSecond: number
+  readonly openFilesMax: number
+  readonly scrubBytesPerSecondMax: number
+  readonly diskMinFreeBytes: number
+  readonly handshakeTimeoutMs: number
+  readonly idleTimeoutMs: number
+  readonly keepaliveIntervalMs: number
+  readonly keepaliveTimeoutMs: number
+  readonly groupsMax: number
+  readonly groupMembersMax: number
+  readonly groupOffsetsMax: number
+  readonly groupMetricsMax: number
+}
+
+export interface GroupSettings {
+  /** The default for members that request no timeout. The next two fields bound a requested timeout. */
+  readonly sessionTimeoutMs: number
+  readonly sessionTimeoutMinMs: number
+  readonly sessionTimeoutMaxMs: number
+  readonly rebalanceTimeoutMs: number
+  readonly rebalanceTimeoutMaxMs: number
+  readonly heartbeatIntervalMs: number
+  /** How long a new group of Kafka consumers waits for more members before the first assignment. */
+  readonly joinDelayMs: number
+  readonly offsetsRetentionMs: number
+  /** Partition count used when `__consumer_offsets` is created. */
+  readonly offsetsPartitions: number
+}
+
+export interface QueueSettings {
+  /** Maximum number of queues that one node coordinates. Each combination of group and partition is one queue. */
+  readonly max: number
+  /** Maximum number of concurrent leases per queue. */
+  readonly leases: number
+  /** Maximum number of unfinished jobs tracked per queue. */
+  readonly unfinished: number
+  /** Partition count used when `__queue_state` is created. */
+  readonly statePartitions: number
+}
+
+/** TLS for the node's listeners and its connections to other nodes. `cert`, `key` and `ca` are file paths. */
+export interface TlsSettings {
+  readonly cert: string
+  readonly key: string
+  /** If empty, the CAs built into Node.js are trusted. */
+  readonly ca: string
+  /** If false, plaintext is accepted from clients and used for nodes that do not support TLS. */
+  readonly isRequired: boolean
+  readonly clientAuth: 'none' | 'want' | 'need'
+}
+
+/** The OIDC provider whose tokens are trusted. */
+export interface OidcSettings {
+  readonly issuer: string
+  /** The audience that tokens must be issued for. */
+  readonly audience: string
+  /** The claim that contains the user name. */
+  readonly userClaim: string
+}
+
+/** Authentication and authorization settings. The files are read at startup. */
+export interface AuthSettings {
+  readonly mode: 'off' | 'optional' | 'required'
+  /** Superusers. */
+  readonly admins: readonly string[]
+  /** File with the password of the first superuser. Empty if not set. */
+  readonly adminPasswordFile: string
+  /** File with the secret that nodes use to authenticate each other. Empty if not set. */
+  readonly clusterSecretFile: string
+  /** File with a second secret that is accepted during a rotation. Empty if not set. */
+  readonly secondaryClusterSecretFile: string
+  /** Addresses and networks of TLS-terminating proxies. Their connections are treated as encrypted. */
+  readonly tlsProxies: readonly string[]
+  readonly certificateUser: 'common-name' | 'subject'
+  readonly oidc: OidcSettings | undefined
+}
+
+export interface NodeConfig {
+  /** Never empty. */
+  readonly listen: readonly ListenAddress[]
+  /** Advertised addresses; other nodes use the first. If empty, the `listen` addresses are used. */
+  readonly advertise: readonly ListenAddress[]
+  readonly dataDir: string
+  readonly nodeId: number
+  readonly rack: string
+  readonly roles: readonly Role[]
+  readonly insecure: boolean
+  /** Undefined if TLS is off. */
+  readonly tls: TlsSettings | undefined
+  readonly auth: AuthSettings
+  readonly audit: 'auto' | 'on' | 'off'
+  /** Origins allowed by CORS, in addition to the node's own. */
+  readonly corsOrigins: readonly string[]
+  /** Non-public destinations that webhooks may use. */
+  readonly pushAllow: readonly string[]
+  readonly logLevel: LogLevel
+  readonly logFormat: LogFormat
+  readonly console: 'on' | 'read-only' | 'off'
+  readonly autoCreateTopics: boolean
+  readonly defaultPartitions: number
+  readonly defaultReplicas: number
+  readonly retentionCheckMs: number
+  readonly compactionCheckMs: number
+  /** 0 disables scrubbing. */
+  readonly scrubPeriodMs: number
+  readonly shutdownTimeoutMs: number
+  /** The initial quorum. If this and `join` are empty, the node is the only voter. */
+  readonly voters: readonly VoterAddress[]
+  readonly join: readonly ListenAddress[]
+  readonly sessionTimeoutMs: number
+  readonly heartbeatIntervalMs: number
+  readonly electionTimeoutMs: number
+  readonly electionHeartbeatIntervalMs: number
+  readonly replicaLagMaxMs: number
+  readonly groups: GroupSettings
+  readonly queues: QueueSettings
+  readonly limits: Limits
+}
