@@ -30,7 +30,7 @@ beforeEach(async () => {
 
 afterEach(() => node.close())
 
-/** The node still does its work: a record goes in and comes out. */
+/** Asserts that a record can still be produced and consumed. */
 async function expectNodeWorks(): Promise<void> {
   const { offset } = await tm.producer().send('t', { value: 'still here' })
   const [message] = await Array.fromAsync(tm.consumer('t', { start: { offset: () => offset }, end: 'now' }))
@@ -51,7 +51,7 @@ async function readToEnd(socket: net.Socket): Promise<Buffer> {
   return Buffer.concat(chunks)
 }
 
-/** A call on a connection of its own, as bytes. */
+/** Opens a raw gRPC call on a new HTTP/2 connection. */
 function openCall(call: string, headers: http2.OutgoingHttpHeaders = {}): http2.ClientHttp2Stream {
   const session = http2.connect(`http://${node.address}`)
   session.on('error', () => {})
@@ -84,7 +84,7 @@ async function refusalOf(call: string, message: Uint8Array): Promise<Refusal> {
   return refusalFrom(stream)
 }
 
-/** The status that ends a call, wherever it stands, and the error in its trailer. */
+/** Returns the call's gRPC status, from either the headers or the trailers, and the error detail. */
 async function refusalFrom(stream: http2.ClientHttp2Stream): Promise<Refusal> {
   const ended = Promise.withResolvers<http2.IncomingHttpHeaders>()
   const look = (headers: http2.IncomingHttpHeaders): void => {
@@ -113,7 +113,7 @@ function aBatch(): Buffer {
   return Buffer.from(builder.buildSync())
 }
 
-/** Sends one batch as it is and returns the code of the answer. */
+/** Produces one batch unmodified and returns the error code of the response. */
 async function produceRaw(batch: Buffer, topic = 't'): Promise<string> {
   const transport = createGrpcTransport(nodeClock)
   const answered = Promise.withResolvers<ProduceResponseMessage>()
@@ -128,12 +128,12 @@ async function produceRaw(batch: Buffer, topic = 't'): Promise<string> {
   return partitions[0]?.error?.code ?? 'none'
 }
 
-describe('E07 E08 bytes on the port that are no protocol', () => {
+describe('E07 E08 bytes that match no supported protocol', () => {
   it.each([
     ['a line of text', Buffer.from('hello there\r\n')],
-    ['a TLS greeting', Buffer.from('16030100c8010000c40303', 'hex')],
+    ['a TLS ClientHello', Buffer.from('16030100c8010000c40303', 'hex')],
     ['a Kafka frame that claims 2 GiB', Buffer.from('7fffffff00120000', 'hex')],
-  ])('%s: the connection is closed with a word of explanation', async (_what, bytes) => {
+  ])('%s: the connection is closed with an explanation', async (_what, bytes) => {
     const socket = await rawConnection()
     socket.write(bytes)
     expect(String(await readToEnd(socket))).toContain('this port serves gRPC')
@@ -143,21 +143,21 @@ describe('E07 E08 bytes on the port that are no protocol', () => {
   it.each([
     ['zeros', Buffer.alloc(64)],
     ['a Kafka frame that claims 100 MiB', Buffer.from('0640000000120000', 'hex')],
-    ['a Kafka request that does not exist', Buffer.from('0000000e7fff00000000000100046e6f6e65', 'hex')],
-  ])('%s: the connection is closed, for want of an answer in that protocol', async (_what, bytes) => {
+    ['a Kafka request with an unknown API key', Buffer.from('0000000e7fff00000000000100046e6f6e65', 'hex')],
+  ])('%s: the connection is closed without a response', async (_what, bytes) => {
     const socket = await rawConnection()
     socket.write(bytes)
     expect(await readToEnd(socket)).toHaveLength(0)
     await expectNodeWorks()
   })
 
-  it('silence: the connection is closed after the handshake time-out', async () => {
+  it('no bytes: the connection is closed after the handshake timeout', async () => {
     const socket = await rawConnection()
     expect(await readToEnd(socket)).toHaveLength(0)
     await expectNodeWorks()
   })
 
-  it('an HTTP/2 preface with garbage behind it: the connection is closed', async () => {
+  it('an HTTP/2 preface followed by garbage: the connection is closed', async () => {
     const socket = await rawConnection()
     socket.write('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n')
     socket.write(Buffer.alloc(4096, 0xff))
@@ -166,11 +166,11 @@ describe('E07 E08 bytes on the port that are no protocol', () => {
   })
 })
 
-describe('S05 calls as bytes', () => {
+describe('S05 raw HTTP/2 frames', () => {
   const settings = Buffer.from('000000040000000000', 'hex')
   const reset = Buffer.from('00000403000000000100000008', 'hex')
 
-  /** The headers of a call on stream 1, none of them compressed. */
+  /** Builds an uncompressed HEADERS frame for a call on stream 1. */
   function headersOf(path: string, contentType: string, more = ''): Buffer {
     const text = (value: string): Buffer => Buffer.concat([Buffer.from([value.length]), Buffer.from(value, 'latin1')])
     const block = Buffer.concat([
@@ -187,17 +187,17 @@ describe('S05 calls as bytes', () => {
   }
 
   it.each([
-    ['a name it does not know', '/tidemark.v1.Log/Nothing', 'application/grpc'],
-    ['another content type', '/tidemark.v1.Log/Fetch', 'text/plain'],
-    ['nothing against it', '/tidemark.v1.Log/Fetch', 'application/grpc'],
-  ])('over before the node hears of it, with %s: the node lives', async (_what, path, contentType) => {
+    ['an unknown method', '/tidemark.v1.Log/Nothing', 'application/grpc'],
+    ['a wrong content type', '/tidemark.v1.Log/Fetch', 'text/plain'],
+    ['valid headers', '/tidemark.v1.Log/Fetch', 'application/grpc'],
+  ])('the node survives a call with %s that is reset before it is handled', async (_what, path, contentType) => {
     const socket = await rawConnection()
     socket.end(Buffer.concat([Buffer.from('PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'), settings, headersOf(path, contentType), reset]))
     await readToEnd(socket)
     await expectNodeWorks()
   })
 
-  it('headers with bytes that gRPC has no room for are answered, and written nowhere', async () => {
+  it('a call with header bytes that are invalid in gRPC metadata gets a response, and nothing is printed', async () => {
     const said = vi.spyOn(console, 'error').mockImplementation(() => {})
     const socket = await rawConnection()
     socket.write(
@@ -207,10 +207,10 @@ describe('S05 calls as bytes', () => {
         headersOf('/tidemark.v1.Log/Fetch', 'application/grpc', '\xff'),
       ]),
     )
-    // An empty message, and the end.
+    // An empty message with END_STREAM.
     socket.end(Buffer.from('00000500010000000100000000' + '00', 'hex'))
     const answer = await readToEnd(socket)
-    // A frame of headers for the call.
+    // The response contains a HEADERS frame for the call.
     expect(answer.includes(Buffer.from('010500000001', 'hex')) || answer.includes(Buffer.from('010400000001', 'hex'))).toBe(true)
     expect(said).not.toHaveBeenCalled()
     said.mockRestore()
@@ -218,7 +218,7 @@ describe('S05 calls as bytes', () => {
   })
 })
 
-describe('E07 messages that claim more than they are', () => {
+describe('E07 messages with oversized or false lengths', () => {
   it('S01 a gRPC message that claims 2 GiB is refused before it is buffered', async () => {
     const stream = openCall('Log/Produce')
     const rssBefore = process.memoryUsage().rss
@@ -228,7 +228,7 @@ describe('E07 messages that claim more than they are', () => {
     await expectNodeWorks()
   })
 
-  it('S03 a compressed gRPC message that unfolds to a thousand times its size is refused', async () => {
+  it('S03 a compressed gRPC message that expands to a thousand times its size is rejected', async () => {
     const packed = framed(gzipSync(Buffer.alloc(200 * 1024 * 1024)))
     packed[0] = 1
     const rssBefore = process.memoryUsage().rss
@@ -248,7 +248,7 @@ describe('E07 messages that claim more than they are', () => {
     ['Controller/RegisterNode', '0affffffff07'],
     ['Quorum/Send', '0affffffff07'],
     ['Cluster/DescribeCluster', 'ffffffffffffffffffffff'],
-  ])('a field of %s that claims 2 GiB, or no field at all: INVALID_REQUEST', async (call, hex) => {
+  ])('a %s request with a field length of 2 GiB or an invalid field tag: INVALID_REQUEST', async (call, hex) => {
     expect(await refusalOf(call, Buffer.from(hex, 'hex'))).toMatchObject({
       status: 3,
       error: { code: 'INVALID_REQUEST', message: expect.stringContaining(call) },
@@ -256,7 +256,7 @@ describe('E07 messages that claim more than they are', () => {
     await expectNodeWorks()
   })
 
-  it('a request of very many very small partitions is refused before they are made', async () => {
+  it('a request with a huge number of empty partition entries is rejected before they are allocated', async () => {
     const rssBefore = process.memoryUsage().rss
     const partitions = Buffer.alloc(1_000_000 / 2, Buffer.from('2a00', 'hex'))
     for (const call of ['Log/Fetch', 'Log/FetchStream', 'Cluster/DescribeTopics'])
@@ -265,7 +265,7 @@ describe('E07 messages that claim more than they are', () => {
     await expectNodeWorks()
   })
 
-  it('garbage behind a fetch that is parked ends the stream and frees what it held', async () => {
+  it('garbage after a parked fetch ends the stream and releases the fetch', async () => {
     const fetchRequest = FetchRequest.encode(
       FetchRequest.fromPartial({ correlationId: 1, maxWaitMs: 300_000, minBytes: 1, partitions: [{ topic: 't' }] }),
     ).finish()
@@ -279,12 +279,12 @@ describe('E07 messages that claim more than they are', () => {
   })
 })
 
-describe('batches that are not what they should be', () => {
-  it('accepts the sound one that the others are made from', async () => {
+describe('invalid batches', () => {
+  it('accepts the valid batch from which the other cases are derived', async () => {
     expect(await produceRaw(aBatch())).toBe('none')
   })
 
-  it('a flipped bit anywhere is noticed', async () => {
+  it('detects a flipped bit anywhere after the base offset, except in the leader epoch', async () => {
     for (let bit = 8 * 8; bit < aBatch().length * 8; bit += 37) {
       const batch = aBatch()
       batch[bit >> 3] = (batch[bit >> 3] as number) ^ (1 << (bit & 7))
@@ -293,7 +293,7 @@ describe('batches that are not what they should be', () => {
     }
   })
 
-  it('a cut batch, two batches in one, nothing at all', async () => {
+  it('rejects a truncated batch, two concatenated batches and an empty buffer', async () => {
     expect(await produceRaw(aBatch().subarray(0, 40))).toBe('CORRUPT_BATCH')
     expect(await produceRaw(aBatch().subarray(0, 65))).toBe('CORRUPT_BATCH')
     expect(await produceRaw(Buffer.concat([aBatch(), aBatch()]))).toBe('CORRUPT_BATCH')
@@ -301,7 +301,7 @@ describe('batches that are not what they should be', () => {
     expect(await tm.admin.offsets('t')).toMatchObject([{ highWatermark: 0n }])
   })
 
-  it('a timestamp far in the future', async () => {
+  it('rejects a timestamp far in the future', async () => {
     const error: unknown = await tm
       .producer()
       .send('t', { value: 'x', timestamp: Date.now() + 365 * 86_400_000 })
@@ -311,7 +311,7 @@ describe('batches that are not what they should be', () => {
   })
 })
 
-describe('E08 clients that vanish', () => {
+describe('E08 clients that disconnect abruptly', () => {
   it('in the middle of a message: nothing of it is written', async () => {
     const socket = await rawConnection()
     const session = http2.connect(`http://${node.address}`, { createConnection: () => socket })
@@ -338,7 +338,7 @@ describe('E08 clients that vanish', () => {
     expect(await tm.admin.offsets('t')).toMatchObject([{ highWatermark: 1n }])
   })
 
-  it('while their fetch is parked: the parked fetch goes with them', async () => {
+  it('while their fetch is parked: the fetch is released', async () => {
     const transport = createGrpcTransport(nodeClock)
     const stream = transport.connection(node.address).openFetch({ message: () => {}, closed: () => {} })
     stream.send({
@@ -366,7 +366,7 @@ describe('E08 clients that vanish', () => {
 })
 
 describe('E01 a full disk', () => {
-  it('refuses writes with DISK_FULL, goes on reading, and recovers by itself', async () => {
+  it('rejects writes with DISK_FULL, keeps serving reads, and recovers automatically', async () => {
     const files = new MemoryFiles()
     const config = defaultNodeConfig({ dataDir: '/data', listen: [{ host: '127.0.0.1', port: 0 }], limits: { diskMinFreeBytes: 0 } })
     const full = await startNode(config, { ...nodeRuntime(), files }, { quorumStore: new MemoryRaftStore() })
@@ -389,7 +389,7 @@ describe('E01 a full disk', () => {
     }
   })
 
-  it('that keeps a node from stopping in order does not keep its connections', async () => {
+  it('fails a clean shutdown, but the node still closes its connections', async () => {
     const files = new MemoryFiles()
     const config = defaultNodeConfig({ dataDir: '/data', listen: [{ host: '127.0.0.1', port: 0 }], limits: { diskMinFreeBytes: 0 } })
     const full = await startNode(config, { ...nodeRuntime(), files }, { quorumStore: new MemoryRaftStore() })
@@ -405,7 +405,7 @@ describe('E01 a full disk', () => {
   })
 })
 
-describe('what there is not', () => {
+describe('unknown names and invalid values', () => {
   const codeOf = async (work: () => unknown): Promise<unknown> => {
     try {
       await work()
@@ -415,7 +415,7 @@ describe('what there is not', () => {
     }
   }
 
-  it('a topic: UNKNOWN_TOPIC, whoever asks for it and how', async () => {
+  it('an unknown topic: UNKNOWN_TOPIC from the producer, the consumer and the admin client', async () => {
     expect(await codeOf(() => tm.producer().send('nowhere', { value: 'x' }))).toBe('UNKNOWN_TOPIC')
     expect(await codeOf(() => Array.fromAsync(tm.consumer('nowhere', { start: 'earliest', end: 'now' })))).toBe('UNKNOWN_TOPIC')
     expect(await codeOf(() => tm.admin.describeTopic('nowhere'))).toBe('UNKNOWN_TOPIC')
@@ -424,7 +424,7 @@ describe('what there is not', () => {
     await expectNodeWorks()
   })
 
-  it('S12 an option of the library, or a setting of a topic: USAGE or INVALID_CONFIG, with the one that was perhaps meant', async () => {
+  it('S12 an unknown client option or topic setting: USAGE or INVALID_CONFIG, with a suggestion', async () => {
     const misspelt = (name: string): object => ({ [name]: '1s' })
     await expect(connect(node.address, misspelt('requestTimout'))).rejects.toMatchObject({
       code: 'USAGE',
@@ -439,7 +439,7 @@ describe('what there is not', () => {
     })
   })
 
-  it('S13 a name that cannot be one: INVALID_TOPIC_NAME', async () => {
+  it('S13 an invalid topic name: INVALID_TOPIC_NAME', async () => {
     for (const name of ['', '.', '..', 'a b', 'ä', 'a/b', '../t', 'x'.repeat(250)])
       expect.soft(await codeOf(() => tm.admin.createTopic(name)), name).toBe('INVALID_TOPIC_NAME')
     expect(await codeOf(() => tm.admin.createTopic('a.b'))).toBe('none')
@@ -447,7 +447,7 @@ describe('what there is not', () => {
     await expectNodeWorks()
   })
 
-  it('E07 a record larger than its topic takes: RECORD_TOO_LARGE, from the client and from the node', async () => {
+  it('E07 a record above the size limit of its topic: RECORD_TOO_LARGE, from the client and from the node', async () => {
     const large = Buffer.alloc(2 * 1024 * 1024)
     expect(await codeOf(() => tm.producer().send('t', { value: large }))).toBe('RECORD_TOO_LARGE')
     await tm.admin.createTopic('small', { configs: { 'max.message.bytes': '1KiB' } })
@@ -458,8 +458,8 @@ describe('what there is not', () => {
   })
 })
 
-describe('E14 starting where one cannot start', () => {
-  it('a port that is taken: ADDRESS_IN_USE, and the data directory is free again', async () => {
+describe('E14 startup failures', () => {
+  it('a port that is in use: ADDRESS_IN_USE, and the data directory is unlocked', async () => {
     const dataDir = await mkdtemp(join(tmpdir(), 'tidemark-'))
     try {
       const config = defaultNodeConfig({ dataDir, listen: [{ host: node.host, port: node.port }] })
@@ -483,12 +483,12 @@ describe('E14 starting where one cannot start', () => {
     }
   })
 
-  it('beyond this machine without authentication: INSECURE_LISTEN, unless it is meant', () => {
+  it('a non-loopback listener without authentication: INSECURE_LISTEN, unless `insecure` is set', () => {
     expect(() => loadNodeConfig({ flags: { listen: '0.0.0.0:9092' } })).toThrow(expect.objectContaining({ code: 'INSECURE_LISTEN' }))
     expect(loadNodeConfig({ flags: { listen: '0.0.0.0:9092', insecure: 'true' } }).config.listen).toEqual([{ host: '0.0.0.0', port: 9092 }])
   })
 
-  it('an unknown setting: INVALID_CONFIG with the nearest one', () => {
+  it('an unknown setting: INVALID_CONFIG with a suggestion', () => {
     expect(() => loadNodeConfig({ flags: { listne: ':1' } })).toThrow(/did you mean listen/)
   })
 })

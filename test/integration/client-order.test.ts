@@ -38,7 +38,7 @@ it('a handler that stops its consumer gets no further message', async () => {
   expect(seen).toEqual(['0', '1', '2'])
 })
 
-it('records offered before their topic is known are delivered once it is', async () => {
+it('records enqueued before the topic metadata is loaded are delivered afterwards', async () => {
   await using node = await startTidemark()
   const tm = await node.connect()
   await tm.admin.createTopic('t', { partitions: 1 })

@@ -1,6 +1,7 @@
-/** Real nodes in one process, on real sockets and files in memory. All are stopped after each test. */
+/** Runs real nodes in one process, with real sockets and in-memory files. All nodes are stopped after each test. */
 import { afterEach } from 'vitest'
-import { defaultNodeConfig, type NodeConfig } from '../../broker/config/config.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import type { NodeConfig } from '../../broker/config/node-config.ts'
 import { memoryQuorum, type RaftStore, type RunningNode, startNode, type StartOptions } from '../../broker/node/server.ts'
 import { connect, type Tidemark } from '../../client/index.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
@@ -10,7 +11,7 @@ import { MemoryFiles } from '../../testing/memory-files.ts'
 
 const DISCARD_TIMEOUT_MS = 50
 
-/** A node with what outlives its process. */
+/** A node and the state that persists across its restarts. */
 export class TestNode {
   readonly nodeId: number
   port: number
@@ -20,7 +21,7 @@ export class TestNode {
   settings: Partial<NodeConfig>
   limits: Partial<NodeConfig['limits']> = {}
   log: Log | undefined
-  /** How far its clock is ahead: what happens by the clock can be made to happen soon. */
+  /** Offset added to the node's wall clock, to trigger time-based behaviour early. */
   aheadMs = 0
   #timeoutMaxMs = Number.POSITIVE_INFINITY
 
@@ -58,13 +59,13 @@ export class TestNode {
     this.running = undefined
   }
 
-  /** Stops the node for good, without its grace periods: when all nodes stop at once, they would wait seconds for each other. */
+  /** Stops the node permanently, skipping its grace periods: nodes that all stop at once would wait seconds for each other. */
   async discard(): Promise<void> {
     this.#timeoutMaxMs = DISCARD_TIMEOUT_MS
     await this.stop()
   }
 
-  /** Its disk is empty when it comes back. */
+  /** Erases the node's disk, so that it restarts empty. */
   wipe(): void {
     this.files = new MemoryFiles()
     this.quorum = memoryQuorum()
@@ -79,7 +80,7 @@ afterEach(async () => {
   await Promise.all(nodes.splice(0).map((node) => node.discard()))
 })
 
-/** Nodes of one cluster, not started. */
+/** Creates the nodes of one cluster without starting them. */
 export async function clusterOf(count: number, settings: Partial<NodeConfig> = {}): Promise<TestNode[]> {
   const ports = await Promise.all(Array.from({ length: count }, () => freePort()))
   const voters = ports.map((port, at) => ({ nodeId: at + 1, host: '127.0.0.1', port }))
@@ -113,7 +114,7 @@ export function numbers(count: number): string[] {
   return Array.from({ length: count }, (_, at) => `${at}`)
 }
 
-/** The codes of what is wrong, by the node's own word. */
+/** Returns the reason codes from the node's `/healthz`. */
 export async function healthOf({ address }: TestNode): Promise<string[]> {
   const { reasons } = (await (await fetch(`http://${address}/healthz`)).json()) as { reasons: { code: string }[] }
   return reasons.map(({ code }) => code)

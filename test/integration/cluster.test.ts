@@ -1,4 +1,4 @@
-/** What clusters do as they grow, move, lose nodes and have them back. */
+/** Cluster growth, address changes, node loss and recovery. */
 import { describe, expect, it } from 'vitest'
 import { connect } from '../../client/index.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
@@ -7,7 +7,7 @@ import { nodeClock } from '../../runtime/node.ts'
 import { freePort } from '../support/node-process.ts'
 import { client, clients, clusterOf, healthOf, isrOf, nodes, numbers, send, startAll, TestNode, valuesIn } from './cluster-support.ts'
 
-/** Stops a controller and starts it with an empty disk, as if nothing had happened: it is turned away. */
+/** Restarts a controller with an empty disk and unchanged settings, and asserts that it is rejected. */
 async function loseDisk(node: TestNode): Promise<void> {
   await node.stop()
   node.wipe()
@@ -19,7 +19,7 @@ async function loseDisk(node: TestNode): Promise<void> {
 }
 
 describe('three nodes', () => {
-  it('form a cluster, put topics on all of them, and answer at any of them', async () => {
+  it('form a cluster, spread partitions over all nodes, and serve requests at any node', async () => {
     const made = await clusterOf(3)
     await startAll(made)
     for (const node of made) {
@@ -35,7 +35,7 @@ describe('three nodes', () => {
     expect(new Map(cluster.nodes.map(({ nodeId, alive }) => [nodeId, alive]))).toEqual(new Map([1, 2, 3].map((nodeId) => [nodeId, true])))
   })
 
-  it('go on without one, which has everything again when it is back (K37)', async () => {
+  it('keep working while one is down, and that node catches up when it restarts (K37)', async () => {
     const made = await clusterOf(3)
     await startAll(made)
     const tm = await client(...made)
@@ -52,7 +52,7 @@ describe('three nodes', () => {
     expect((await tm.admin.describeTopic('orders')).configs['min.insync.replicas']).toBe('2')
   })
 
-  it('refuse writes when only one is left, and take them again when the others are back', async () => {
+  it('reject writes when only one is left, and accept them again when the others restart', async () => {
     const made = await clusterOf(3)
     await startAll(made)
     const tm = await client(...made)
@@ -60,12 +60,12 @@ describe('three nodes', () => {
     await send(tm, 'orders', 0, 10)
     const { leader } = (await tm.admin.describeTopic('orders')).partitions[0] as { leader: number }
     const others = made.filter(({ nodeId }) => nodeId !== leader)
-    // As a crash: nobody hands anything over.
+    // Like a crash: no leadership is handed over.
     for (const node of others) await node.stop()
     const producer = tm.producer({ deliveryTimeout: '2s' })
     await expect(producer.send('orders', { value: 'too few' })).rejects.toMatchObject({ code: 'DELIVERY_TIMED_OUT' })
     await producer.close()
-    // What is committed can still be read.
+    // Committed records can still be read.
     expect(await valuesIn(tm, 'orders')).toEqual(numbers(10))
     const left = made.find(({ nodeId }) => nodeId === leader) as TestNode
     await expect.poll(() => healthOf(left)).toContain('NO_CONTROLLER')
@@ -76,7 +76,7 @@ describe('three nodes', () => {
     await expect.poll(() => healthOf(left)).toEqual([])
   })
 
-  it('R-id turn away a voter that lost its disk, and let it in as one that joins', async () => {
+  it('R-id reject a voter that lost its disk, and admit it when it uses `join`', async () => {
     const made = await clusterOf(3)
     await startAll(made)
     const tm = await client(...made)
@@ -85,7 +85,7 @@ describe('three nodes', () => {
     const wiped = made[2] as TestNode
     await loseDisk(wiped)
     expect(await valuesIn(tm, 'orders')).toEqual(numbers(50))
-    // What the error says to do: the same directory, which has been a voter's for a moment, joins.
+    // Follow the advice in the error: join with the same directory, which briefly belonged to a voter.
     await wiped.stop()
     await tm.admin.cluster.removeController(3)
     wiped.settings = { join: made.slice(0, 2).map(({ port }) => ({ host: '127.0.0.1', port })) }
@@ -96,7 +96,7 @@ describe('three nodes', () => {
     expect(await valuesIn(tm, 'orders')).toEqual(numbers(50))
   })
 
-  it('let a voter that lost its disk in that was started with voters, in vain, before it was told to join', async () => {
+  it('admit a voter that lost its disk and failed to start with `voters` before it was restarted with `join`', async () => {
     const made = await clusterOf(3)
     await startAll(made)
     const wiped = made[2] as TestNode
@@ -113,14 +113,14 @@ describe('three nodes', () => {
   })
 })
 
-describe('controllers that have moved', () => {
+describe('controllers whose addresses changed', () => {
   const NEW = 0
-  /** Where each is from now on: at a new address, or at the one that a node had before. */
+  /** Columns: each node's address (NEW, or the id of the node that had it before), and the nodes configured with the new addresses. */
   it.each([
-    ['all of them, each told of the new places', [NEW, NEW, NEW], [1, 2, 3]],
-    ['all of them, each to where another one was', [2, 3, 1], [1, 2, 3]],
-    ['most of them, one of which is told', [1, NEW, NEW], [2]],
-    ['one, of which nobody is told', [1, 2, NEW], []],
+    ['all changed, and all are configured with the new addresses', [NEW, NEW, NEW], [1, 2, 3]],
+    ['all changed, each to the former address of another', [2, 3, 1], [1, 2, 3]],
+    ['two changed, and one of them is configured with the new addresses', [1, NEW, NEW], [2]],
+    ['one changed, and none is configured with the new address', [1, 2, NEW], []],
   ])('find each other again: %s', async (_what, places, told) => {
     const made = await clusterOf(3)
     await startAll(made)
@@ -139,7 +139,7 @@ describe('controllers that have moved', () => {
 })
 
 describe('a controller that was removed from the quorum', () => {
-  it('says that it does not vote, and is healthy once it was let in again', async () => {
+  it('reports NOT_A_VOTER, and is healthy after it rejoins', async () => {
     const made = await clusterOf(3)
     await startAll(made)
     const tm = await client(...made)
@@ -155,7 +155,7 @@ describe('a controller that was removed from the quorum', () => {
 })
 
 describe('a node of one cluster', () => {
-  it('is turned away by another (K26)', async () => {
+  it('is rejected by another cluster (K26)', async () => {
     const [home] = (await clusterOf(1, { voters: [] })) as [TestNode]
     await home.start()
     await home.stop()
@@ -173,8 +173,8 @@ describe('a node of one cluster', () => {
   })
 })
 
-describe('a node that is alone', () => {
-  it('grows to three while it works, and nothing is lost', async () => {
+describe('a single node', () => {
+  it('grows to three nodes online without losing data', async () => {
     const [first] = (await clusterOf(1, { voters: [] })) as [TestNode]
     await first.start()
     const tm = await client(first)
@@ -206,16 +206,16 @@ describe('a node that is alone', () => {
     await tm.admin.createTopic('replicated', { partitions: 3 })
     expect((await tm.admin.describeTopic('replicated')).replicas).toBe(3)
     await send(tm, 'replicated', 0, 100)
-    // What was there is spread over the new nodes unasked, and every record comes along.
+    // Existing partitions are spread over the new nodes automatically, with all their records.
     const leadersOf = async (): Promise<number[]> =>
       (await tm.admin.describeTopic('orders')).partitions.map(({ leader }) => leader).sort((a, b) => a - b)
     await expect.poll(leadersOf, { timeout: 30_000 }).toEqual(expect.arrayContaining([2, 3]))
     expect(await valuesIn(tm, 'orders')).toEqual(numbers(100))
-    // What keeps the groups was made on the first node alone; nobody has to think of it.
+    // The offsets topic was created with one replica. Its replication factor is raised automatically.
     await expect.poll(async () => new Set(await isrOf(tm, '__consumer_offsets')), { timeout: 30_000 }).toEqual(new Set([3]))
     const configs = async () => (await tm.admin.describeTopic('__consumer_offsets')).configs
     await expect.poll(configs, { timeout: 30_000 }).toMatchObject({ 'min.insync.replicas': '2' })
-    // The first of them may go now.
+    // The cluster no longer depends on the first node.
     await first.stop()
     const left = await client(nodes[1] as TestNode)
     expect(await valuesIn(left, 'replicated')).toEqual(numbers(100))
@@ -224,7 +224,7 @@ describe('a node that is alone', () => {
 })
 
 describe('a node that joins', () => {
-  it('gets replicas and leaders by itself, gives them up when it is drained, and loses nothing on the way', async () => {
+  it('receives replicas and leaderships automatically, releases them when it is drained, and loses no records', async () => {
     const made = await clusterOf(3)
     await startAll(made)
     const tm = await client(...made)
@@ -259,7 +259,7 @@ describe('a node that joins', () => {
     expect(await valuesIn(tm, 'orders')).toEqual(numbers(300))
   })
 
-  it('finds the cluster where it is told, also when it was removed and everybody it knew has moved', async () => {
+  it('finds the cluster at its `join` address, even after it was removed and all addresses it had stored have changed', async () => {
     const [first, second] = (await clusterOf(2, { voters: [] })) as [TestNode, TestNode]
     await first.start()
     second.settings = { join: [{ host: '127.0.0.1', port: first.port }] }
@@ -283,7 +283,7 @@ describe('a node that joins', () => {
 })
 
 describe('a node that listens on every address of its machine', () => {
-  it('tells each client the address it dialled, and is no cluster for others until it has one to tell them', async () => {
+  it('advertises to each client the address it dialled, and lets no node join until `advertise` is set', async () => {
     const [first, second] = [await freePort(), await freePort()]
     const alone = new TestNode(1, first, { listen: [{ host: '0.0.0.0', port: first }] })
     nodes.push(alone)
@@ -310,7 +310,7 @@ describe('a node that listens on every address of its machine', () => {
     expect((await tm.admin.describeCluster()).nodes).toMatchObject([{ port: first }, { port: second }])
   })
 
-  it('is reached at its address among the voters', async () => {
+  it('advertises its address from `voters`', async () => {
     const made = await clusterOf(3)
     const everywhere = made.map((node) => {
       const listening = new TestNode(node.nodeId, node.port, {
@@ -327,10 +327,10 @@ describe('a node that listens on every address of its machine', () => {
   })
 })
 
-describe('nodes that are reached by two ways', () => {
-  it('tell each client the addresses it can reach: those of the way it came', async () => {
+describe('nodes with two advertised addresses', () => {
+  it('advertise to each client the addresses of the network through which it connected', async () => {
     const made = await clusterOf(3)
-    // The same port by another name: two networks, as far as a client can tell.
+    // Two host names for the same port look like two networks to a client.
     const reached = made.map((node) => {
       const both = [
         { host: '127.0.0.1', port: node.port },

@@ -1,4 +1,4 @@
-/** A compacted topic on a real node, through the client: what is left is the newest record of each key. */
+/** Compaction on a real node, tested through the client: the newest record of each key remains. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Message, Tidemark } from '../../client/index.ts'
 import { type Log, startTidemark, type TestTidemark } from '../../testing/index.ts'
@@ -11,10 +11,10 @@ const SETTINGS = {
   'file.delete.delay.ms': '0ms',
 }
 
-/** What the node says. */
+/** Captures the node's log events. */
 class Events implements Log {
   readonly errors: string[] = []
-  /** Up to where the log is compacted, as the last event said. */
+  /** The offset up to which the log is compacted, from the last `log.compacted` event. */
   cleanOffset = 0
   #changed = Promise.withResolvers<void>()
 
@@ -40,7 +40,7 @@ class Events implements Log {
 
 type Bytes = Message<Buffer, Buffer>
 
-/** What the keys are worth. */
+/** The latest value of each key. */
 class State {
   readonly values = new Map<string, string>()
   readonly offsets: bigint[] = []
@@ -74,7 +74,7 @@ async function readAll(client: Tidemark): Promise<State> {
 describe.each(['memory', 'disk'] as const)('a compacted topic (%s)', (storage) => {
   beforeEach(() => begin(storage))
 
-  it('is left with the newest record of each key, also while it is written and read, and after a restart', async () => {
+  it('retains the newest record of each key, during concurrent writes and reads and after a restart', async () => {
     const expected = new State()
     const tail = new State()
     const consumer = tm.consumer('prices', { start: 'earliest' })
@@ -116,7 +116,7 @@ describe.each(['memory', 'disk'] as const)('a compacted topic (%s)', (storage) =
     expect(log.errors).toEqual([])
   })
 
-  it('takes no record without a key', async () => {
+  it('rejects a record without a key', async () => {
     await expect(tm.producer().send('prices', { value: '1' })).rejects.toMatchObject({ code: 'INVALID_RECORD', outcome: 'failed' })
     await tm.producer({ compression: 'gzip' }).send('prices', { key: 'a', value: '1' })
     await expect(tm.producer({ compression: 'gzip' }).send('prices', { value: '1' })).rejects.toMatchObject({ code: 'INVALID_RECORD' })

@@ -56,7 +56,7 @@ async function start(): Promise<{
 }
 
 describe('a node whose data was damaged while it was down', () => {
-  it('refuses a partition that lost durable bytes, says where, and serves the others', async () => {
+  it('refuses to serve a partition that lost durable bytes, names the file, and serves the other partitions', async () => {
     const [last = ''] = (await filesOf('.log')).slice(-1)
     await truncate(fileOf(last), 100)
     const before = await readFile(fileOf(last))
@@ -64,7 +64,7 @@ describe('a node whose data was damaged while it was down', () => {
     expect(health).toMatchObject({ status: 'unhealthy', reasons: [{ code: 'CORRUPT_LOG', message: expect.stringContaining(last) }] })
     await expect(read('hurt')).rejects.toMatchObject({ code: 'CORRUPT_LOG' })
     expect(await read('well')).toBe(150)
-    // Nothing was shortened or repaired behind the owner's back.
+    // The node did not truncate or repair the file on its own.
     expect(await readFile(fileOf(last))).toEqual(before)
   })
 
@@ -76,7 +76,7 @@ describe('a node whose data was damaged while it was down', () => {
     expect(await read('well')).toBe(150)
   })
 
-  it('does not hand out a flipped bit as data', async () => {
+  it('does not deliver a batch with a flipped bit', async () => {
     const [first = ''] = await filesOf('.log')
     await flip(first, 1000)
     const { read } = await start()
@@ -99,14 +99,14 @@ describe('a node whose data was damaged while it was down', () => {
     expect(await tm.admin.offsetsForTimestamp('hurt', 0)).toEqual([{ partition: 0, offset: 0n }])
   })
 
-  it('starts although a producer snapshot is garbage, and still knows its producers', async () => {
+  it('starts and serves all records although the producer snapshots are corrupt', async () => {
     for (const name of await filesOf('.snapshot')) await writeFile(fileOf(name), 'garbage')
     const { health, read } = await start()
     expect(health.status).toBe('healthy')
     expect(await read('hurt')).toBe(150)
   })
 
-  it('cuts a torn tail that was never acknowledged', async () => {
+  it('truncates a torn tail that was never acknowledged', async () => {
     const [last = ''] = (await filesOf('.log')).slice(-1)
     await writeFile(fileOf(last), Buffer.concat([await readFile(fileOf(last)), Buffer.alloc(300, 7)]))
     const { health, read } = await start()

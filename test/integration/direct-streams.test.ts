@@ -1,4 +1,4 @@
-/** Streams of our client that go past HTTP/2: see `OpenStream` in the contract. */
+/** Direct streams, with which the tidemark client bypasses HTTP/2. See `OpenStream` in the gRPC API. */
 import { once } from 'node:events'
 import net from 'node:net'
 import { describe, expect, it } from 'vitest'
@@ -23,7 +23,7 @@ async function writeAndRead(address: string): Promise<void> {
 }
 
 describe('a client', () => {
-  it('writes and reads past HTTP/2', async () => {
+  it('produces and fetches over direct streams', async () => {
     let directCount = 0
     await using node = await ProxiedNode.start({}, (chunk) => {
       if (chunk.toString('latin1', 0, 4) === DIRECT_PREFACE) directCount++
@@ -32,16 +32,16 @@ describe('a client', () => {
     expect(directCount).toBe(2)
   })
 
-  it('writes and reads through gRPC where the node knows nothing else', async () => {
+  it('falls back to gRPC if the node does not accept direct streams', async () => {
     await using node = await ProxiedNode.start()
     node.proxy.isDirectRefused = true
     await writeAndRead(node.proxy.address)
-    // Asked once: it is not asked again for a while.
+    // After one refusal, the client does not try a direct stream again for a while.
     expect(node.proxy.refusedCount).toBe(1)
   })
 })
 
-/** What a node answers to these bytes before it hangs up. */
+/** Sends the bytes and returns the messages that the node sends before it closes the connection. */
 async function answerTo(port: number, bytes: Buffer): Promise<{ flags: number; bytes: Buffer }[]> {
   const answers: { flags: number; bytes: Buffer }[] = []
   const failed = (error: unknown): void => {
@@ -72,15 +72,15 @@ describe('a node', () => {
   }
 
   it.each([
-    ['a stream that there is not', opening('Delete'), 'UNSUPPORTED', 'unknown direct stream method "Delete"'],
-    ['what is no request', Buffer.concat([opening('FetchStream'), claims(1), Buffer.from([0xff])]), 'INVALID_REQUEST', 'cannot be decoded'],
+    ['an unknown stream method', opening('Delete'), 'UNSUPPORTED', 'unknown direct stream method "Delete"'],
     [
-      'a request larger than any may be',
-      Buffer.concat([opening('ProduceStream'), claims(2 ** 31)]),
+      'an undecodable request',
+      Buffer.concat([opening('FetchStream'), claims(1), Buffer.from([0xff])]),
       'INVALID_REQUEST',
-      'claims 2147483648 bytes',
+      'cannot be decoded',
     ],
-  ])('says why it hangs up on %s', async (_what, bytes, code, message) => {
+    ['an oversized request', Buffer.concat([opening('ProduceStream'), claims(2 ** 31)]), 'INVALID_REQUEST', 'claims 2147483648 bytes'],
+  ])('sends an error before it closes the connection on %s', async (_what, bytes, code, message) => {
     await using node = await startTidemark()
     const last = (await answerTo(node.port, bytes)).at(-1)
     expect(last?.flags).toBe(ENDS_WITH_ERROR)

@@ -1,6 +1,6 @@
 /**
- * A file system that takes writes and then cannot keep them: ext4 in a sparse file on a disk that is smaller. The kernel says so once, when
- * asked to sync, and has forgotten the bytes by the next time. (Its twin in memory: E02 in test/log/faults.test.ts.)
+ * Tests a file system that accepts writes but cannot persist them: ext4 in a sparse file on a smaller disk. The kernel reports the error
+ * once, on fsync, and the next fsync succeeds although the bytes are lost. The in-memory equivalent is E02 in test/log/faults.test.ts.
  */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,13 +19,13 @@ let place: string | undefined
 
 afterEach(() => {
   if (place === undefined) return
-  // A test that failed may have files open there.
+  // Unmount lazily, because a failed test may still have files open.
   for (const mounted of ['files', 'disk']) canRun('umount', '--lazy', join(place, mounted))
   rmSync(place, { recursive: true })
   place = undefined
 })
 
-/** Where the files are; undefined where this process may not mount anything. */
+/** Returns the mount point, or undefined if this process lacks permission to mount. */
 function mountLyingDisk(): string | undefined {
   place = mkdtempSync(join(tmpdir(), 'tidemark-failed-sync-'))
   const disk = join(place, 'disk')
@@ -43,7 +43,7 @@ function mountFiles(at: string): boolean {
   return canRun('mount', '-o', 'loop', join(at, 'disk/image'), join(at, 'files'))
 }
 
-/** What the kernel had in memory only is gone; what it wrote is there. */
+/** Remounts the file system to drop the page cache, so that only data on disk remains. */
 function forgetMemory(at: string): void {
   expect(canRun('umount', join(at, 'files'))).toBe(true)
   expect(mountFiles(at)).toBe(true)
@@ -58,7 +58,7 @@ const config = configOf({ segmentBytes: 1024 * 1024 })
 
 const valueOf = (offset: number): string => `${offset}:`.padEnd(VALUE_BYTES, 'x')
 
-/** How many records were acknowledged before something failed. */
+/** Appends until a write fails. Returns the number of acknowledged records and the error. */
 async function fill(log: PartitionLog): Promise<{ acknowledged: number; error: unknown }> {
   for (let offset = 0; ; offset++) {
     try {
@@ -70,7 +70,7 @@ async function fill(log: PartitionLog): Promise<{ acknowledged: number; error: u
   }
 }
 
-it('E02 a sync that failed is the end of the directory, and what a restart finds and calls durable is on the disk', async (context) => {
+it('E02 a failed fsync fails the data directory, and the records that a restart reports as durable are on disk', async (context) => {
   const path = mountLyingDisk()
   if (path === undefined || place === undefined) return context.skip('needs the right to mount file systems, and mkfs.ext4')
   const data = join(path, 'data')
@@ -84,7 +84,7 @@ it('E02 a sync that failed is the end of the directory, and what a restart finds
   expect(() => log.append(batchOf(['refused']), { leaderEpoch: 0 })).toThrow(expect.objectContaining({ code: 'STORAGE_FAILED' }))
   await dir.close()
 
-  // The disk has room again; the kernel still shows what it failed to write, and takes it for written.
+  // The disk has free space again. The page cache still holds the pages that failed to be written, marked as clean.
   expect(canRun('mount', '-o', 'remount,size=100M', join(place, 'disk'))).toBe(true)
   const again = await open(data)
   expect(again.owner.wasCleanShutdown).toBe(false)
@@ -93,7 +93,7 @@ it('E02 a sync that failed is the end of the directory, and what a restart finds
   expect(claimed.length).toBeGreaterThanOrEqual(acknowledged)
   for (const [offset, value] of claimed) expect(value === valueOf(offset), `offset ${offset}`).toBe(true)
 
-  // What was never written to the disk again goes with the kernel's memory.
+  // Any data that recovery did not rewrite to disk is lost with the page cache.
   await again.close()
   forgetMemory(place)
   const last = await open(data)

@@ -5,7 +5,7 @@ import { startTidemark } from '../../testing/index.ts'
 
 const WINDOW_BYTES = 8 * 1024 * 1024
 
-it('a node gives senders the credit that is configured, per stream and per connection', async () => {
+it('a node grants the configured HTTP/2 flow-control window, per stream and per connection', async () => {
   await using node = await startTidemark()
   const session = http2.connect(`http://${node.address}`)
   await once(session, 'remoteSettings')

@@ -1,4 +1,4 @@
-/** A node on a real file system that is really full. */
+/** A node on a real file system that runs out of space. */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -24,7 +24,7 @@ afterEach(async () => {
   node = mounted = undefined
 })
 
-/** Undefined where this process may not mount anything. */
+/** Returns the mount point, or undefined if this process lacks permission to mount. */
 function mountSmallDisk(): string | undefined {
   const path = mkdtempSync(join(tmpdir(), 'tidemark-full-'))
   if (canRun('mount', '-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', path)) return (mounted = path)
@@ -32,7 +32,7 @@ function mountSmallDisk(): string | undefined {
   return undefined
 }
 
-/** Sends until the disk is full; the offsets of what was acknowledged. */
+/** Produces until the disk is full and returns the acknowledged offsets. */
 async function fill(tm: Tidemark): Promise<bigint[]> {
   const acknowledged: bigint[] = []
   const producer = tm.producer({ deliveryTimeout: '10s' })
@@ -48,7 +48,7 @@ async function fill(tm: Tidemark): Promise<bigint[]> {
   }
 }
 
-it('a quorum store that finds no room to be opened says that, and not that it cannot be used', async (context) => {
+it('opening a quorum store on a full disk fails with DISK_FULL rather than as an unusable store', async (context) => {
   const path = mountSmallDisk()
   if (path === undefined) return context.skip('needs the right to mount a file system')
   const open = (): ReturnType<typeof openLevelRaftStore> => openLevelRaftStore(join(path, 'controller'), nodeFiles)
@@ -60,13 +60,13 @@ it('a quorum store that finds no room to be opened says that, and not that it ca
   await (await open()).close()
 })
 
-it('a quorum store makes a save that found no room as soon as there is some, and has everything from before', async (context) => {
+it('a quorum store retries a save until there is free space, and keeps its earlier entries', async (context) => {
   const path = mountSmallDisk()
   if (path === undefined) return context.skip('needs the right to mount a file system')
   const rest = join(path, 'rest')
   let fullCount = 0
   const whenFull = async (): Promise<void> => {
-    // The second attempt finds none either, and then there is some.
+    // Free the space only after the second attempt has also failed.
     if (++fullCount === 2) rmSync(rest)
   }
   const open = (): ReturnType<typeof openLevelRaftStore> => openLevelRaftStore(join(path, 'controller'), nodeFiles, whenFull)
@@ -85,7 +85,7 @@ it('a quorum store makes a save that found no room as soon as there is some, and
   await again.close()
 })
 
-it('E01 refuses writes, says why, reads and deletes, goes on when there is room, and has lost nothing after a restart', async (context) => {
+it('E01 rejects writes with DISK_FULL, serves reads and deletions, resumes when space is freed, and loses nothing across a restart', async (context) => {
   const path = mountSmallDisk()
   if (path === undefined) return context.skip('needs the right to mount a file system')
   node = await startTidemark({ storage: { path: join(path, 'data') }, config: { limits: { diskMinFreeBytes: 1024 * 1024 } } })
@@ -115,7 +115,7 @@ it('E01 refuses writes, says why, reads and deletes, goes on when there is room,
   expect(await read(again)).toEqual([...acknowledged, BigInt(acknowledged.length)].filter((offset) => offset >= 150n))
 })
 
-it('E01 with nothing left at all lives, can be read, and decides what it was asked for once there is room', async (context) => {
+it('E01 with zero free bytes, keeps running, serves reads, and commits a pending metadata change when space is freed', async (context) => {
   const path = mountSmallDisk()
   if (path === undefined) return context.skip('needs the right to mount a file system')
   node = await startTidemark({ storage: { path: join(path, 'data') }, config: { limits: { diskMinFreeBytes: 1024 * 1024 } } })
@@ -124,7 +124,7 @@ it('E01 with nothing left at all lives, can be read, and decides what it was ask
   await tm.producer().send('full', { value: VALUE })
   const rest = join(path, 'rest')
   expect(() => writeFileSync(rest, Buffer.alloc(DISK_BYTES))).toThrow(/ENOSPC/)
-  // More than there is room for in what the quorum's store has of its file.
+  // The change is larger than the space already allocated to the quorum store's file.
   const created = tm.admin.createTopic('wide', { partitions: 300 }).then(() => 'created')
   const address = node.address
   const reasons = async (): Promise<unknown> => ((await (await fetch(`http://${address}/healthz`)).json()) as { reasons: unknown }).reasons

@@ -1,4 +1,4 @@
-/** Groups of three nodes in processes of their own, which are killed and paused while members commit. */
+/** Consumer groups on three node processes, which are killed and paused while members commit. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -48,10 +48,10 @@ async function offsetsOf(calls: GroupCalls): Promise<Map<string, number>> {
   return new Map(partitions.map(({ topic, partition, offset }) => [`${topic}-${partition}`, offset ?? 0]))
 }
 
-/** Members that commit as fast as they are answered, and someone who watches what is committed; what must hold of it is looked at all the while. */
+/** Runs members that commit in a closed loop and an observer that fetches the committed offsets, and checks the invariants continuously. */
 class Traffic {
   readonly acknowledged = new Map<string, number>()
-  /** A partition in an epoch has one owner. */
+  /** Invariant: a partition has one owner per epoch. */
   readonly #owners = new Map<string, string>()
   readonly #calls: GroupCalls
   readonly #running: Promise<void>[]
@@ -63,8 +63,8 @@ class Traffic {
     this.#running = [...members.flatMap((member) => [this.#commit(member), this.#beat(member)]), this.#watch()]
   }
 
-  /** Resolves when so many commits more have been acknowledged. */
-  async goOn(count: number): Promise<void> {
+  /** Resolves when more than `count` further commits have been acknowledged. */
+  async awaitCommits(count: number): Promise<void> {
     const goal = this.commitCount + count
     await expect.poll(() => this.commitCount, { timeout: 40_000, interval: 20 }).toBeGreaterThan(goal)
   }
@@ -110,38 +110,38 @@ class Traffic {
   }
 }
 
-describe('a group of a cluster', () => {
-  it('loses no acknowledged commit, and none goes back, when its coordinator is killed or stops answering (K41, J24)', async () => {
+describe('a group in a cluster', () => {
+  it('loses no acknowledged commit, and no offset decreases, when its coordinator is killed or paused (K41, J24)', async () => {
     const { cluster, calls } = await start()
     const members = ['a', 'b', 'c'].map((memberId) => new TestMember(calls, memberId))
     await settle(...members)
     expect(members.map(({ names }) => names.length)).toEqual([2, 2, 2])
     const traffic = new Traffic(calls, members)
-    await traffic.goOn(200)
+    await traffic.awaitCommits(200)
     const killed = await coordinatorOf(cluster, calls)
     await killed.stop('SIGKILL')
-    await traffic.goOn(200)
+    await traffic.awaitCommits(200)
     await killed.start()
-    await traffic.goOn(200)
+    await traffic.awaitCommits(200)
     const paused = await coordinatorOf(cluster, calls)
     paused.signal('SIGSTOP')
-    await traffic.goOn(200)
-    // It takes itself for the coordinator still.
+    await traffic.awaitCommits(200)
+    // On resuming, the node still acts as the coordinator.
     paused.signal('SIGCONT')
-    await traffic.goOn(200)
+    await traffic.awaitCommits(200)
     const stopped = await coordinatorOf(cluster, calls)
     await stopped.stop('SIGTERM')
-    await traffic.goOn(200)
+    await traffic.awaitCommits(200)
     await stopped.start()
-    await traffic.goOn(200)
+    await traffic.awaitCommits(200)
     await traffic.end()
     const offsets = await offsetsOf(calls)
     for (const [name, offset] of traffic.acknowledged) expect(offsets.get(name)).toBeGreaterThanOrEqual(offset)
-    // Nobody was thrown out, and nothing moved.
+    // No member was removed, and each still has two partitions.
     expect(members.map(({ names }) => names.length)).toEqual([2, 2, 2])
   })
 
-  it('has its lag told by whoever coordinates it, whichever nodes lead the partitions', async () => {
+  it('has its lag reported by the coordinator, even for partitions led by other nodes', async () => {
     const { cluster, calls } = await start()
     const tm = await connect(cluster.addresses)
     const producer = tm.producer()

@@ -1,4 +1,4 @@
-/** Lag, resets and expiry of groups through a real node. */
+/** Group lag, offset resets and offset expiry on a real node. */
 import { afterEach, describe, expect, it } from 'vitest'
 import type {
   FetchOffsetsResponse,
@@ -30,7 +30,7 @@ async function start(
   return { node, calls }
 }
 
-/** Each a second older than the next, the last one an hour old. */
+/** Produces records with timestamps one second apart. The last record is one hour old. */
 async function send(node: TestTidemark, topic: string, partition: number, count: number): Promise<void> {
   const producer = (await node.connect()).producer()
   const lastMs = Date.now() - 3_600_000
@@ -55,7 +55,7 @@ async function metrics(node: TestTidemark): Promise<Map<string, number>> {
 }
 
 describe('lag', () => {
-  it('is told in records and in time, of members and of groups without', async () => {
+  it('is reported in records and in time, for groups with and without members', async () => {
     const { node, calls } = await start({ orders: 3 })
     await send(node, 'orders', 0, 10)
     await send(node, 'orders', 1, 5)
@@ -66,7 +66,7 @@ describe('lag', () => {
     await simple.commit({ 'orders-0': 9 })
     const [behind, done, idle] = (await calls.describe('billing')).partitions as [GroupPartition, GroupPartition, GroupPartition]
     expect(behind).toMatchObject({ memberId: 'a', committedOffset: 4, highWatermark: 10, lagRecords: 6, error: undefined })
-    // The oldest of them is five seconds older than the last, which is an hour old.
+    // The oldest unconsumed record is five seconds older than the last, which is an hour old.
     expect(behind.lagMs).toBeGreaterThanOrEqual(3_605_000)
     expect(behind.lagMs).toBeLessThan(3_665_000)
     expect(behind.noProgressMs).toBeLessThan(60_000)
@@ -75,7 +75,7 @@ describe('lag', () => {
     expect((await calls.describe('simple')).partitions[0]).toMatchObject({ lagRecords: 1, memberId: '' })
   })
 
-  it('S19 is the same on the page of metrics, where too many partitions are counted and not named', async () => {
+  it('S19 has the same values in /metrics, where partitions above the limit are counted instead of labelled', async () => {
     const { node, calls } = await start({ orders: 3, payments: 2 })
     await send(node, 'orders', 0, 10)
     await new TestMember(calls, 'a', { group: 'small "one"' }).beat()
@@ -90,13 +90,13 @@ describe('lag', () => {
     expect(found.get('tidemark_group_members')).toBe(1)
     expect(found.get('tidemark_group_partitions_unnamed')).toBe(0)
     await new TestMember(calls, 'b', { group: 'large', topics: ['orders', 'payments'] }).beat()
-    // What was answered within the last second may be told again.
+    // Metrics may be cached for up to one second.
     await expect.poll(async () => (await metrics(node)).get('tidemark_group_partitions_unnamed')).toBe(5)
     expect([...(await metrics(node)).keys()].filter((name) => name.includes('large'))).toEqual([])
   })
 })
 
-describe('a reset', () => {
+describe('an offset reset', () => {
   const reset = (calls: GroupCalls, more: Partial<ResetOffsetsRequest>): Promise<ResetOffsetsResponse> =>
     calls.ask('resetOffsets', { group: 'billing', topics: [], dryRun: false, target: undefined, ...more })
 
@@ -112,7 +112,7 @@ describe('a reset', () => {
 
   const position = (value: OffsetPosition): ResetOffsetsRequest['target'] => ({ $case: 'position', value })
 
-  it('that is only tried changes nothing, and tells all the same', async () => {
+  it('changes nothing in a dry run, but returns the result', async () => {
     const { calls } = await behind()
     const { partitions } = await reset(calls, { target: position(OffsetPosition.LATEST), dryRun: true })
     expect(partitions).toMatchObject([
@@ -122,21 +122,21 @@ describe('a reset', () => {
     expect(await offsetsOf(calls, 'billing')).toEqual({ 'orders-0': 5 })
   })
 
-  it('of a group at work fences its members: what they commit of before is refused, and they begin anew', async () => {
+  it('fences the members of an active group: stale commits are rejected, and the members restart from the new offsets', async () => {
     const { calls, member } = await behind()
     const parked = member.beat({ maxWaitMs: 10_000 })
     const late = member.partition('orders-0', 7)
     await reset(calls, { target: position(OffsetPosition.EARLIEST), topics: [{ topic: 'orders', partitions: [0] }] })
     const commit = { group: 'billing', memberId: 'a', instanceId: '', partitions: [late], rewind: false }
     expect(await calls.ask('commitOffsets', commit)).toMatchObject({ partitions: [{ error: { code: 'STALE_MEMBER_EPOCH' } }] })
-    // The parked heartbeat tells it at once.
+    // The parked heartbeat notifies the member immediately.
     await parked
     expect(member.held.get('orders-0')?.assignedEpoch).not.toBe(late.assignedEpoch)
     expect(await offsetsOf(calls, 'billing')).toEqual({ 'orders-0': 0 })
     expect(await member.commit({ 'orders-0': 1 })).toEqual({ 'orders-0': undefined })
   })
 
-  it('goes by time, by distance, to offsets and to those of another group, and no further than the log', async () => {
+  it('accepts a timestamp, a shift, explicit offsets or another group, and is clamped to the range of the log', async () => {
     const { calls } = await behind()
     const only = [{ topic: 'orders', partitions: [0] }]
     const to = async (target: ResetOffsetsRequest['target']): Promise<unknown> => {
@@ -157,7 +157,7 @@ describe('a reset', () => {
     expect(partitions.map(({ error, offset }) => error?.code ?? offset)).toEqual([9, 'OFFSET_OUT_OF_RANGE'])
   })
 
-  it('can be undone with what it answers', async () => {
+  it('can be undone with the previous offsets in its response', async () => {
     const { calls } = await behind()
     const { partitions } = await reset(calls, { target: position(OffsetPosition.LATEST) })
     const before = partitions.flatMap(({ topic, partition, previousOffset: offset }) =>
@@ -167,13 +167,13 @@ describe('a reset', () => {
     expect(await offsetsOf(calls, 'billing')).toEqual({ 'orders-0': 5, 'orders-1': 10 })
   })
 
-  it('needs to know where to, and of which group', async () => {
+  it('requires a target and an existing group or explicit topics', async () => {
     const { calls } = await behind()
     await expect(reset(calls, {})).rejects.toMatchObject({ code: 'INVALID_REQUEST' })
     await expect(reset(calls, { group: 'unknown', target: position(OffsetPosition.LATEST) })).rejects.toMatchObject({
       code: 'GROUP_ID_NOT_FOUND',
     })
-    // With topics named it is a way to give a group its start.
+    // With explicit topics, a reset sets the initial offsets of a new group.
     const { partitions } = await reset(calls, {
       group: 'new',
       topics: [{ topic: 'orders', partitions: [] }],
@@ -185,7 +185,7 @@ describe('a reset', () => {
 })
 
 describe('offsets', () => {
-  it('of a topic that is deleted are gone, and one created again under its name inherits none', async () => {
+  it('are deleted with their topic, and a recreated topic does not inherit them', async () => {
     const { node, calls } = await start({ orders: 1, payments: 1 })
     const simple = new TestMember(calls, '', { group: 'simple' })
     await simple.commit({ 'orders-0': 4, 'payments-0': 5 })
@@ -197,7 +197,7 @@ describe('offsets', () => {
     expect(await offsetsOf(calls, 'simple')).toEqual({ 'payments-0': 5 })
   })
 
-  it('expire when the group has been empty for long enough, and the group with them', async () => {
+  it('expire together with the group after it has been empty for the retention period', async () => {
     const { calls } = await start({ orders: 1 }, 500)
     const member = new TestMember(calls, 'a')
     await member.beat()
@@ -207,7 +207,7 @@ describe('offsets', () => {
     expect(await offsetsOf(calls, 'billing')).toEqual({})
   })
 
-  it('can be deleted where no member reads the topic', async () => {
+  it('can be deleted if no member subscribes to the topic', async () => {
     const { calls } = await start({ orders: 1, payments: 1 })
     await new TestMember(calls, '').commit({ 'orders-0': 4, 'payments-0': 5 })
     await settle(new TestMember(calls, 'a'))

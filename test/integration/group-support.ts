@@ -1,4 +1,4 @@
-/** Members of groups as raw calls: what a client library does, and nothing it would hide. */
+/** Group members built on raw gRPC calls, to expose the protocol details that a client library hides. */
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import {
@@ -19,10 +19,10 @@ type CallName = keyof typeof GroupsService
 type RequestOf<Name extends CallName> = Parameters<GroupsServer[Name]>[0]['request']
 
 const TIMEOUT_MS = 60_000
-/** A node that hangs is not asked for longer: another may coordinate the group. */
+/** Limits the wait for a hung node, because another node may have become the coordinator. */
 const ATTEMPT_TIMEOUT_MS = 10_000
 
-/** Calls that find the coordinator of their group, wherever it is by now. */
+/** Sends group requests to the group's current coordinator. */
 export class GroupCalls {
   readonly #channels = new PeerChannels(nodeClock)
   readonly #nodes: () => readonly Address[]
@@ -33,13 +33,13 @@ export class GroupCalls {
     this.#nodes = nodes
   }
 
-  /** To one node, once. */
+  /** Sends the request to one node, without retries. */
   async once<Response>(address: Address, name: CallName, request: unknown, timeoutMs = TIMEOUT_MS): Promise<Response> {
     const { response } = await this.#channels.call(address, GroupsService[name] as never, request, { timeoutMs })
     return response as Response
   }
 
-  /** To whichever node coordinates the group, until it answers. Begins with the one that answered last. */
+  /** Sends the request to the group's coordinator and retries until the deadline. Starts with the node that responded last. */
   async ask<Response>(name: CallName, request: unknown, deadlineMs = Date.now() + TIMEOUT_MS): Promise<Response> {
     let address = this.#last ?? this.#other()
     for (;;) {
@@ -75,8 +75,8 @@ export class GroupCalls {
   }
 }
 
-/** A partition, and when it was given. */
-interface Given {
+/** A partition and the epoch in which it was assigned. */
+interface AssignedPartition {
   readonly topic: string
   readonly topicId: Buffer
   readonly partition: number
@@ -89,8 +89,8 @@ export class TestMember {
   readonly #fixed: Partial<HeartbeatRequest>
   epoch = 0
   answer: HeartbeatResponse | undefined
-  /** `topic-partition` → what it was given. */
-  readonly held = new Map<string, Given>()
+  /** The assigned partitions, keyed by `topic-partition`. */
+  readonly held = new Map<string, AssignedPartition>()
 
   constructor(calls: GroupCalls, memberId: string, fixed: Partial<HeartbeatRequest> = {}) {
     this.#calls = calls
@@ -102,7 +102,7 @@ export class TestMember {
     return this.#fixed.group ?? 'billing'
   }
 
-  /** Says what it holds, and takes and lets go of what the answer says. */
+  /** Sends a heartbeat with the owned partitions and applies the assignment in the response. */
   async beat(more: Partial<HeartbeatRequest> = {}): Promise<HeartbeatResponse> {
     const request: HeartbeatRequest = {
       group: 'billing',
@@ -134,7 +134,7 @@ export class TestMember {
     return this.beat({ intent })
   }
 
-  /** Names of what it holds. */
+  /** The sorted names of the assigned partitions. */
   get names(): string[] {
     return [...this.held.keys()].sort()
   }
@@ -149,7 +149,7 @@ export class TestMember {
     return { topic, topicId, partition, assignedEpoch, offset, leaderEpochPlusOne: 0, metadata: '', ...more }
   }
 
-  /** Codes of what could not be committed, by name. */
+  /** Commits the offsets. Returns the error code for each partition name, or undefined on success. */
   async commit(
     offsets: Readonly<Record<string, number>>,
     more: Partial<CommitPartition> = {},
@@ -170,7 +170,7 @@ export class TestMember {
   }
 
   #take(assignment: readonly AssignedPartitions[]): void {
-    const assigned = new Map<string, Given>(
+    const assigned = new Map<string, AssignedPartition>(
       assignment.flatMap(({ topic, topicId, assignedEpoch, partitions }) =>
         partitions.map((partition) => [`${topic}-${partition}`, { topic, topicId, partition, assignedEpoch }] as const),
       ),
@@ -180,7 +180,7 @@ export class TestMember {
   }
 }
 
-/** Each beats in turn until nobody learns anything new. */
+/** Sends heartbeats from each member in turn until the assignment is stable. */
 export async function settle(...members: readonly TestMember[]): Promise<void> {
   for (let quiet = 0; quiet < 2; quiet++) {
     for (const member of members) {

@@ -1,4 +1,4 @@
-/** Consumer groups through a real node, by raw calls. */
+/** Consumer groups on a real node, tested with raw gRPC calls. */
 import { afterEach, describe, expect, it } from 'vitest'
 import type { FetchOffsetsResponse, FindCoordinatorsResponse, ListGroupsResponse } from '../../protocol/gen/tidemark/v1/groups.ts'
 import { GroupState, HeartbeatIntent } from '../../protocol/gen/tidemark/v1/groups.ts'
@@ -39,7 +39,7 @@ function fetched({ partitions }: FetchOffsetsResponse): Record<string, number | 
 }
 
 describe('the first member of the first group', () => {
-  it('makes the internal topic, gets all partitions, commits and reads back', async () => {
+  it('triggers creation of the internal topic, is assigned all partitions, and commits and fetches offsets', async () => {
     const { node, calls } = await start()
     await createTopics(node, { orders: 3 })
     const member = new TestMember(calls, 'a')
@@ -55,7 +55,7 @@ describe('the first member of the first group', () => {
     expect(topic).toMatchObject({ internal: true })
   })
 
-  it('does not need the topics it wants to exist, and is told which do not', async () => {
+  it('can subscribe to topics that do not exist yet, and the response lists them', async () => {
     const { node, calls } = await start()
     const member = new TestMember(calls, 'a', { topics: ['orders', 'payments'], topicPattern: 'audit-.*' })
     expect(await member.beat()).toMatchObject({ assignment: [], unknownTopics: ['orders', 'payments'] })
@@ -71,14 +71,14 @@ describe('the first member of the first group', () => {
 })
 
 describe('members of a group', () => {
-  it('divide the partitions, and hand over what one lets go of while the other waits', async () => {
+  it('share the partitions, and a waiting member receives those that another releases', async () => {
     const { node, calls } = await start()
     await createTopics(node, { orders: 4 })
     const [a, b] = [new TestMember(calls, 'a'), new TestMember(calls, 'b')]
     await a.beat()
     expect(await b.beat()).toMatchObject({ assignment: [], pendingPartitions: 2, idle: false })
     const waiting = b.beat({ maxWaitMs: 10_000 })
-    // It learns what to let go of, and has: the next one says so.
+    // The first heartbeat revokes the partitions, and the second confirms their release.
     await a.beat()
     await a.beat()
     await waiting
@@ -88,7 +88,7 @@ describe('members of a group', () => {
     ])
   })
 
-  it('beyond the number of partitions are told that they wait in reserve', async () => {
+  it('in excess of the partition count are reported as idle', async () => {
     const { node, calls } = await start()
     await createTopics(node, { orders: 2 })
     const members = ['a', 'b', 'c'].map((memberId) => new TestMember(calls, memberId))
@@ -110,7 +110,7 @@ describe('members of a group', () => {
     expect(members[2]?.names).toHaveLength(1)
   })
 
-  it('lose their partitions when they are silent for a session, and are refused when they come back (K41)', async () => {
+  it('lose their partitions when their session times out, and their later requests are rejected (K41)', async () => {
     const { node, calls } = await start({ config: { groups: { sessionTimeoutMinMs: 100 } } })
     await createTopics(node, { orders: 2 })
     const silent = new TestMember(calls, 'silent', { sessionTimeoutMs: 5000 })
@@ -124,16 +124,16 @@ describe('members of a group', () => {
     expect(fetched(await calls.ask('fetchOffsets', { group: 'billing', partitions: [], memberId: '' }))).toEqual({ [taken]: 10 })
   })
 
-  it('are removed when they do not let go in time', async () => {
+  it('are removed if they do not release revoked partitions in time', async () => {
     const { node, calls } = await start()
     await createTopics(node, { orders: 2 })
-    // It is given a session more than its time to let go, in case what says so is on its way.
+    // The member gets one session timeout on top of its rebalance timeout, in case its confirmation is in flight.
     const busy = new TestMember(calls, 'busy', { rebalanceTimeoutMs: 300, sessionTimeoutMs: 6000 })
     await busy.beat()
     const owned = [...busy.held.values()].map(({ topicId, partition }) => ({ topicId, partitions: [partition] }))
     const waiting = new TestMember(calls, 'waiting')
     await waiting.beat()
-    // It is alive, it is told, and it goes on with all it has.
+    // The member keeps sending heartbeats but ignores the revocation.
     const holdOn = async (): Promise<never> => {
       for (;;) await busy.beat({ owned, maxWaitMs: 100 })
     }
@@ -145,7 +145,7 @@ describe('members of a group', () => {
     expect(waiting.names).toEqual(['orders-0', 'orders-1'])
   })
 
-  it('find everything again when the node restarts', async () => {
+  it('keep their assignments and offsets across a node restart', async () => {
     const { node, calls } = await start()
     await createTopics(node, { orders: 4 })
     const [a, b] = [new TestMember(calls, 'a', { instanceId: 'one' }), new TestMember(calls, 'b')]
@@ -200,7 +200,7 @@ function joinOf(memberId: string, instanceId: string) {
   }
 }
 
-describe('requests that make no sense', () => {
+describe('invalid requests', () => {
   it.each([
     [{ group: '' }, 'INVALID_GROUP_ID'],
     [{ group: 'x'.repeat(250) }, 'INVALID_GROUP_ID'],
@@ -216,14 +216,14 @@ describe('requests that make no sense', () => {
   ])('%j is refused with %s', async (more, code) => {
     const { node, calls } = await start()
     const address = { host: node.host, port: node.port }
-    // The topic is made first.
+    // Create the offsets topic first.
     await calls.ask('findCoordinators', { groups: [] })
     await expect(calls.once(address, 'heartbeat', { ...joinOf('a', ''), ...more })).rejects.toMatchObject({ code })
   })
 })
 
 describe('a group that is paused or resumed', () => {
-  it('tells members at once, also those that were not there to hear it, and they keep their partitions and commit', async () => {
+  it('notifies members immediately, with or without a parked heartbeat, and they keep their partitions and can commit', async () => {
     const { node, calls } = await start({ config: { groups: { heartbeatIntervalMs: 60_000, sessionTimeoutMs: 300_000 } } })
     await createTopics(node, { orders: 1 })
     const { groups } = (await node.connect()).admin
@@ -267,7 +267,7 @@ describe('a group without members', () => {
 })
 
 describe('coordinators', () => {
-  it('are found by any node, which makes the internal topic when it is not there', async () => {
+  it('can be looked up at any node, which creates the internal topic if it is missing', async () => {
     const { node, calls } = await start()
     const found = await calls.ask<FindCoordinatorsResponse>('findCoordinators', { groups: ['billing', ''] })
     expect(found.coordinators).toMatchObject([
@@ -279,7 +279,7 @@ describe('coordinators', () => {
 })
 
 describe('the internal topic', () => {
-  it('is written to by nobody else, shortened by nobody, and can be read', async () => {
+  it('rejects writes, deletion and record deletion by clients', async () => {
     const { node, calls } = await start()
     await calls.ask('findCoordinators', { groups: [] })
     const tm = await node.connect()

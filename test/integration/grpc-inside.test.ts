@@ -1,4 +1,4 @@
-/** A grpc-js that keeps its inside to itself, as its next version may: everything works by what is promised, a little slower. */
+/** Simulates a grpc-js version whose internals are inaccessible. Everything must still work through the public API, slightly slower. */
 import { once } from 'node:events'
 import net from 'node:net'
 import { expect, it, vi } from 'vitest'
@@ -16,7 +16,7 @@ vi.mock('../../protocol/grpc-inside.ts', () => ({
   http2ServersOf: vi.fn<() => []>(() => []),
 }))
 
-it('a node and a client work without the inside of grpc-js', async () => {
+it('a node and a client work without access to grpc-js internals', async () => {
   await using node = await ProxiedNode.start()
   node.proxy.isDirectRefused = true
   await using tm = await connect(node.proxy.address)
@@ -34,7 +34,7 @@ it('a node and a client work without the inside of grpc-js', async () => {
   for (const look of Object.values(inside)) expect(look).toHaveBeenCalled()
 }, 60_000)
 
-it('a node that hangs is given up without it too', async () => {
+it('a client drops the connection to a hung node without access to grpc-js internals', async () => {
   await using node = await startTidemark()
   const far = new Set<net.Socket>()
   const gate = net.createServer((near) => {

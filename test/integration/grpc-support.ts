@@ -7,16 +7,16 @@ import type { Deployment } from './topologies.ts'
 
 export interface GrpcTarget {
   readonly address: string
-  /** Undefined: the node has neither TLS nor authentication. */
+  /** Undefined if the node has neither TLS nor authentication. */
   readonly token?: string | undefined
 }
 
-/** The default user at a node of a deployment. */
+/** Returns a target for calling a node of the deployment as the default user. */
 export function targetOf(cluster: Deployment, node: TestNode = cluster.entry): GrpcTarget {
   return { address: node.address, token: cluster.user?.token }
 }
 
-/** Opens a connection of its own. Every call has to carry `metadata`. */
+/** Opens a dedicated connection. Every call must pass the returned `metadata`. */
 export function dial({ address, token }: GrpcTarget): { readonly client: grpc.Client; readonly metadata: grpc.Metadata } {
   const metadata = new grpc.Metadata()
   if (token !== undefined) metadata.set('authorization', `Bearer ${token}`)

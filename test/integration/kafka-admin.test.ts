@@ -1,4 +1,4 @@
-/** What Kafka's admin clients and tools do, against a real node: kafkajs as it is, and single messages where codes and defaults count. */
+/** Kafka admin APIs on a real node, tested with unmodified kafkajs, and with raw requests where error codes and defaults matter. */
 import kafkajs, { type Admin } from 'kafkajs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { Draft, Message } from '../../broker/transport/kafka/schema.ts'
@@ -31,7 +31,7 @@ let tm: Tidemark
 let client: RawClient
 let names = 0
 
-/** A name of its own for each test, because all share the node. */
+/** Returns a unique topic name, because all tests share the node. */
 const newName = (): string => `t${names++}`
 
 beforeAll(async () => {
@@ -45,9 +45,9 @@ afterAll(async () => {
   await node.close()
 })
 
-type WantedTopic = Partial<Draft<typeof CREATE_TOPICS.request>['topics'][number]>
+type TopicSpec = Partial<Draft<typeof CREATE_TOPICS.request>['topics'][number]>
 
-async function create(topic: WantedTopic, validateOnly = false): Promise<Message<typeof CREATE_TOPICS.response>['topics'][number]> {
+async function create(topic: TopicSpec, validateOnly = false): Promise<Message<typeof CREATE_TOPICS.response>['topics'][number]> {
   const wanted = { name: 'x', numPartitions: -1, replicationFactor: -1, assignments: [], configs: [], ...topic }
   const { topics } = await client.ask(CREATE_TOPICS, 7, { topics: [wanted], timeoutMs: 1000, validateOnly })
   return topics[0] as Message<typeof CREATE_TOPICS.response>['topics'][number]
@@ -69,7 +69,7 @@ async function configsOf(resourceName: string, more: { type?: number; keys?: str
   return (await client.ask(DESCRIBE_CONFIGS, 4, request)).results[0] as Described
 }
 
-/** Settings that a topic has of its own, as tools tell them. */
+/** Returns the topic-level overrides, which tools identify by their config source. */
 async function ownConfigs(name: string): Promise<Readonly<Record<string, string | null>>> {
   const { configs } = await configsOf(name)
   return Object.fromEntries(configs.filter(({ configSource }) => configSource === 1).map((one) => [one.name, one.value]))
@@ -117,7 +117,7 @@ describe('kafkajs', () => {
   it('deletes records, and describes the cluster', async () => {
     const topic = await created()
     for (const value of ['a', 'b', 'c']) await tm.producer().send(topic, { value })
-    // Only then does kafkajs know the leader.
+    // This call makes kafkajs load the partition leader.
     await admin.fetchTopicOffsets(topic)
     await admin.deleteTopicRecords({ topic, partitions: [{ partition: 0, offset: '2' }] })
     expect(await admin.fetchTopicOffsets(topic)).toEqual([{ partition: 0, offset: '3', high: '3', low: '2' }])
@@ -127,7 +127,7 @@ describe('kafkajs', () => {
 })
 
 describe('CreateTopics', () => {
-  it('answers with the topic as it is', async () => {
+  it('returns the effective settings of the topic', async () => {
     const name = newName()
     const configs = [{ name: 'cleanup.policy', value: 'compact' }]
     const answer = await create({ name, configs })
@@ -136,14 +136,14 @@ describe('CreateTopics', () => {
     expect(answer.configs?.find((one) => one.name === 'retention.ms')).toMatchObject({ value: '604800000', configSource: 5 })
   })
 
-  it('changes nothing when it only checks', async () => {
+  it('changes nothing with validateOnly', async () => {
     const name = newName()
     expect(await create({ name }, true)).toMatchObject({ errorCode: 0, numPartitions: 1, topicId: NO_ID })
     expect(await create({ name })).toMatchObject({ errorCode: 0 })
     expect(await create({ name }, true)).toMatchObject({ errorCode: 36 })
   })
 
-  it.each<[string, WantedTopic, number]>([
+  it.each<[string, TopicSpec, number]>([
     ['a bad name', { name: 'a b' }, 17],
     ['no partitions', { numPartitions: 0 }, 37],
     ['no replicas', { replicationFactor: 0 }, 38],
@@ -151,14 +151,14 @@ describe('CreateTopics', () => {
     ['an unknown setting', { configs: [{ name: 'colour', value: 'blue' }] }, 40],
     ['a setting without a value', { configs: [{ name: 'retention.ms', value: null }] }, 40],
     ['an unknown codec', { configs: [{ name: 'compression.type', value: 'brotli' }] }, 40],
-    ['a replica on no node', { assignments: [{ partitionIndex: 0, brokerIds: [7] }] }, 39],
+    ['a replica on an unknown node', { assignments: [{ partitionIndex: 0, brokerIds: [7] }] }, 39],
     ['a gap between partitions', { assignments: [{ partitionIndex: 1, brokerIds: [1] }] }, 39],
-    ['replicas both counted and placed', { numPartitions: 1, assignments: [{ partitionIndex: 0, brokerIds: [1] }] }, 42],
+    ['both a partition count and explicit assignments', { numPartitions: 1, assignments: [{ partitionIndex: 0, brokerIds: [1] }] }, 42],
   ])('refuses %s', async (_, topic, errorCode) => {
     expect(await create({ name: newName(), ...topic })).toMatchObject({ errorCode, errorMessage: expect.any(String) })
   })
 
-  it('puts replicas where it is told to, also of further partitions', async () => {
+  it('honours explicit replica assignments, also for added partitions', async () => {
     const name = newName()
     const place = { brokerIds: [1] }
     const assignments = [0, 1].map((partitionIndex) => ({ partitionIndex, ...place }))
@@ -178,7 +178,7 @@ describe('DeleteTopics', () => {
   const remove = async (topics: readonly { name: string | null; topicId: string }[]) =>
     (await client.ask(DELETE_TOPICS, 6, { topics, timeoutMs: 1000 })).responses
 
-  it('goes by names and by ids', async () => {
+  it('deletes by name and by id', async () => {
     const names = [await created(), await created()]
     const { topics } = await client.ask(METADATA, 12, { topics: names.map((name) => ({ name, topicId: NO_ID })) })
     const [first, second] = topics.map(({ topicId }) => topicId) as [string, string]
@@ -237,14 +237,14 @@ describe('settings', () => {
 
   it.each<[string, string, number, number]>([
     ['a topic that is missing', 'missing', TOPIC, 3],
-    ['no name of a topic', 'a b', TOPIC, 17],
+    ['an invalid topic name', 'a b', TOPIC, 17],
     ['an unknown node', '7', NODE, 42],
-    ['something that has none', 'x', 8, 42],
-  ])('are refused of %s', async (_, name, type, errorCode) => {
+    ['a resource type without settings', 'x', 8, 42],
+  ])('cannot be described for %s', async (_, name, type, errorCode) => {
     expect(await configsOf(name, { type })).toMatchObject({ errorCode, resourceType: type, resourceName: name, configs: [] })
   })
 
-  it('are changed one by one, and lists value by value', async () => {
+  it('are altered incrementally, including single values of a list', async () => {
     const name = await created({ 'retention.ms': '1000' })
     const append = { name: 'cleanup.policy', configOperation: 2, value: 'compact' }
     expect(await change(name, [append, { name: 'retention.ms', configOperation: 1, value: null }])).toMatchObject({ errorCode: 0 })
@@ -257,12 +257,12 @@ describe('settings', () => {
   })
 
   it.each<[string, Change[], number]>([
-    ['a setting that there is not', [{ name: 'colour', configOperation: 0, value: 'blue' }], 40],
+    ['an unknown setting', [{ name: 'colour', configOperation: 0, value: 'blue' }], 40],
     ['a value that Kafka rejects', [{ name: 'unclean.leader.election.enable', configOperation: 0, value: 'yes' }], 40],
     ['another partitioner', [{ name: 'partitioner', configOperation: 0, value: 'murmur3' }], 40],
-    ['a second value where there is one', [{ name: 'retention.ms', configOperation: 2, value: '5' }], 40],
+    ['an append to a single-valued setting', [{ name: 'retention.ms', configOperation: 2, value: '5' }], 40],
     ['no value', [{ name: 'retention.ms', configOperation: 0, value: null }], 42],
-    ['an operation that there is not', [{ name: 'retention.ms', configOperation: 9, value: '5' }], 42],
+    ['an unknown operation', [{ name: 'retention.ms', configOperation: 9, value: '5' }], 42],
     ['one setting twice', [1, 0].map((configOperation) => ({ name: 'retention.ms', configOperation, value: '5' })), 42],
   ])('are not changed for %s', async (_, changes, errorCode) => {
     const name = await created({ 'segment.ms': '60000' })
@@ -280,7 +280,7 @@ describe('settings', () => {
     expect((await configsOf('1', { type: NODE, keys: [rate.name] })).configs).toEqual([])
   })
 
-  it('are replaced as a whole by AlterConfigs, with what is described too', async () => {
+  it('are replaced as a whole by AlterConfigs, which accepts the output of DescribeConfigs', async () => {
     const name = await created({ 'segment.ms': '60000', 'flush.ms': '1000' })
     const { configs } = await configsOf(name)
     const replace = async (wanted: readonly { name: string; value: string | null }[]) =>
@@ -300,14 +300,14 @@ describe('settings', () => {
     ['missing', 3],
     ['a b', 17],
     ['', 42],
-  ])('are not replaced of a topic named %j', async (resourceName, errorCode) => {
+  ])('cannot be replaced for a topic named %j', async (resourceName, errorCode) => {
     const resources = [{ resourceType: TOPIC, resourceName, configs: [] }]
     expect((await client.ask(ALTER_CONFIGS, 2, { resources, validateOnly: false })).responses).toMatchObject([{ errorCode }])
   })
 })
 
 describe('records and replicas', () => {
-  it('DeleteRecords goes up to what is committed', async () => {
+  it('DeleteRecords deletes up to the high watermark', async () => {
     const name = await created()
     for (const value of ['a', 'b', 'c']) await tm.producer().send(name, { value })
     const before = async (offset: number, partitionIndex = 0) => {
@@ -321,7 +321,7 @@ describe('records and replicas', () => {
     expect(await before(0, 7)).toMatchObject({ errorCode: 3 })
   })
 
-  it('DescribeLogDirs says how large logs are', async () => {
+  it('DescribeLogDirs reports log sizes', async () => {
     const name = await created()
     await tm.producer().send(name, { value: 'a' })
     const ask = async (topics: Draft<typeof DESCRIBE_LOG_DIRS.request>['topics']) =>
@@ -335,7 +335,7 @@ describe('records and replicas', () => {
     expect((await ask([]))?.totalBytes).toBeGreaterThan(0)
   })
 
-  it('ElectLeaders says where no election is needed', async () => {
+  it('ElectLeaders reports partitions that need no election', async () => {
     const topic = await created()
     const elect = (topicPartitions: Draft<typeof ELECT_LEADERS.request>['topicPartitions'], electionType = 0) =>
       client.ask(ELECT_LEADERS, 2, { electionType, topicPartitions, timeoutMs: 1000 })
@@ -355,7 +355,7 @@ describe('records and replicas', () => {
     expect(await elect(null, 5)).toMatchObject({ errorCode: 42 })
   })
 
-  it('reassignments are begun, given up and listed', async () => {
+  it('reassignments can be started, cancelled and listed', async () => {
     const name = await created()
     const move = async (replicas: readonly number[] | null) => {
       const topics = [{ name, partitions: [{ partitionIndex: 0, replicas }] }]
@@ -365,7 +365,7 @@ describe('records and replicas', () => {
     expect(await client.ask(LIST_PARTITION_REASSIGNMENTS, 0, { timeoutMs: 1000, topics: null })).toMatchObject({ errorCode: 0, topics: [] })
   })
 
-  it('DescribeCluster names those that serve clients', async () => {
+  it('DescribeCluster lists brokers and rejects other endpoint types', async () => {
     const ask = (endpointType: number) => client.ask(DESCRIBE_CLUSTER, 1, { endpointType, includeClusterAuthorizedOperations: true })
     expect(await ask(1)).toMatchObject({ errorCode: 0, controllerId: 1, brokers: [{ brokerId: 1, port: node.port, rack: null }] })
     expect((await ask(1)).clusterAuthorizedOperations).toBeGreaterThan(0)

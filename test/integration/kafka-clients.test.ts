@@ -1,4 +1,4 @@
-/** Unmodified Kafka clients against real nodes: kafkajs sends old, plain messages, @platformatic/kafka new, flexible ones. */
+/** Unmodified Kafka clients against real nodes. kafkajs uses old API versions, and @platformatic/kafka uses the newer flexible versions. */
 import { Consumer, Producer, stringSerializers } from '@platformatic/kafka'
 import kafkajs from 'kafkajs'
 import { describe, expect, it } from 'vitest'
@@ -25,7 +25,7 @@ describe('kafkajs', () => {
   it.each([
     ['plain', {}],
     ['idempotent', { idempotent: true }],
-  ])('writes what a tidemark client reads (%s), and asks where logs begin and end', async (_, options) => {
+  ])('produces records that a tidemark client reads (%s), and lists log start and end offsets', async (_, options) => {
     await using node = await startTidemark()
     const tm = await node.connect()
     await tm.admin.createTopic('t', { partitions: 1 })
@@ -41,7 +41,7 @@ describe('kafkajs', () => {
         { key: 'c', value: null },
       ],
     })
-    // Of such a batch kafkajs gives a latest timestamp that is too early.
+    // For a batch like this, kafkajs sets a max timestamp that is too early.
     await producer.send({
       topic: 't',
       messages: [
@@ -59,7 +59,7 @@ describe('kafkajs', () => {
     await admin.disconnect()
   })
 
-  it('has topics created when it writes to them, where the node does so', async () => {
+  it('creates topics by producing to them if automatic creation is enabled', async () => {
     await using node = await startTidemark({ config: { autoCreateTopics: true } })
     const producer = kafkajsOf(node.address).producer({ createPartitioner: Partitioners.DefaultPartitioner })
     await producer.connect()
@@ -93,7 +93,7 @@ describe('@platformatic/kafka', () => {
 })
 
 describe('a leader that stops', () => {
-  it('costs idempotent Kafka producers no record, no order and no copy', async () => {
+  it('causes no loss, reordering or duplicates for idempotent Kafka producers', async () => {
     const nodes = await clusterOf(3)
     await startAll(nodes)
     const addresses = nodes.map(({ address }) => address)

@@ -1,4 +1,4 @@
-/** Groups of the newer protocol of Kafka's consumers, which tidemark's own consumers may share, against a real node. */
+/** Kafka's newer consumer group protocol (KIP-848) on a real node. These groups can also contain tidemark consumers. */
 import { Consumer, GroupProtocols, stringDeserializers } from '@platformatic/kafka'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { writeSubscription } from '../../broker/groups/consumer-protocol.ts'
@@ -37,16 +37,16 @@ afterEach(async () => {
 })
 
 type Beat = Partial<Draft<typeof CONSUMER_GROUP_HEARTBEAT.request>>
-type Told = Message<typeof CONSUMER_GROUP_HEARTBEAT.response>
+type HeartbeatResponse = Message<typeof CONSUMER_GROUP_HEARTBEAT.response>
 
 const JOINS = { memberEpoch: 0, rebalanceTimeoutMs: 60_000, subscribedTopicNames: ['t'], topicPartitions: [] } as const
 
-function beat(more: Beat, version = 1): Promise<Told> {
+function beat(more: Beat, version = 1): Promise<HeartbeatResponse> {
   return client.ask(CONSUMER_GROUP_HEARTBEAT, version, { groupId: 'g', memberId: 'a', memberEpoch: 0, ...more })
 }
 
-function partitionsOf({ assignment }: Told): readonly number[] | undefined {
-  return (assignment as Told['assignment'] | null)?.topicPartitions.flatMap(({ partitions }) => partitions)
+function partitionsOf({ assignment }: HeartbeatResponse): readonly number[] | undefined {
+  return (assignment as HeartbeatResponse['assignment'] | null)?.topicPartitions.flatMap(({ partitions }) => partitions)
 }
 
 async function commit(memberId: string, epoch: number, partitionIndex = 0): Promise<number | undefined> {
@@ -66,7 +66,7 @@ async function described(groupId = 'g') {
 }
 
 describe('a member', () => {
-  it('is told what it has when that changes, and gets what another has let go of', async () => {
+  it('receives its assignment when it changes, and is assigned partitions that another member has released', async () => {
     const joined = await beat(JOINS)
     expect([joined.errorCode, joined.heartbeatIntervalMs, partitionsOf(joined)]).toEqual([0, 100, [0, 1]])
     const { memberEpoch } = joined
@@ -98,7 +98,8 @@ describe('a member', () => {
     const b = await beat({ ...JOINS, memberId: 'b' })
     const revoked = await beat({ memberEpoch: a.memberEpoch })
     await beat({ memberEpoch: revoked.memberEpoch, topicPartitions: revoked.assignment.topicPartitions })
-    // Partition 1 now belongs to b, which unsubscribes before it learns that. Its assignment never changes, so it never reports it.
+    // Partition 1 now belongs to b, which unsubscribes before it receives that assignment. From b's view the assignment never changes, so b
+    // never reports it.
     const unsubscribed = await beat({ memberId: 'b', memberEpoch: b.memberEpoch, subscribedTopicNames: [] })
     expect(partitionsOf(unsubscribed)).toEqual([])
     await beat({ memberId: 'b', memberEpoch: unsubscribed.memberEpoch })
@@ -117,13 +118,13 @@ describe('a member', () => {
     expect(partitionsOf(subscribed)).toEqual(expected)
   })
 
-  it('reads on while its group is paused, and is shown as one that does', async () => {
+  it('keeps its assignment while its group is paused, and is described as a Kafka member', async () => {
     await tm.admin.groups.pause('g')
     expect(partitionsOf(await beat(JOINS))).toEqual([0, 1])
     expect(await tm.admin.groups.describe('g')).toMatchObject({ paused: true, members: [{ memberId: 'a', isKafka: true }] })
   })
 
-  it('commits and asks where to begin in the epoch that it knows', async () => {
+  it('commits and fetches offsets only with its current member epoch', async () => {
     const { memberEpoch } = await beat(JOINS)
     expect(await Promise.all([commit('a', memberEpoch), commit('a', memberEpoch + 1), commit('b', 1), commit('', -1)])).toEqual([
       0, 113, 25, 25,
@@ -155,7 +156,7 @@ describe('a member', () => {
     await expect.poll(async () => (await tm.admin.groups.describe('g')).members).toEqual([])
   })
 
-  it('that is static comes back to its place, which is kept meanwhile', async () => {
+  it('that is static keeps its assignment while it is down, and gets it back when it rejoins', async () => {
     const instance = { instanceId: 'one' }
     const { memberEpoch } = await beat({ ...JOINS, ...instance })
     expect(await beat({ ...JOINS, ...instance, memberId: 'b' })).toMatchObject({ errorCode: 111 })
@@ -165,13 +166,13 @@ describe('a member', () => {
     expect(await beat({ ...instance, memberEpoch })).toMatchObject({ errorCode: 82 })
   })
 
-  it('is given an id where it does not make one itself', async () => {
+  it('is assigned a member id if it does not generate one', async () => {
     const { memberId, memberEpoch } = await beat({ ...JOINS, memberId: '' }, 0)
     expect(memberId).toHaveLength(22)
     expect(await beat({ memberId: memberId ?? '', memberEpoch }, 0)).toMatchObject({ errorCode: 0, memberEpoch })
   })
 
-  it('subscribes by an expression, or to nothing', async () => {
+  it('subscribes by regular expression, or to no topics', async () => {
     expect(partitionsOf(await beat({ ...JOINS, subscribedTopicNames: null, subscribedTopicRegex: 't|x.*' }))).toEqual([0, 1])
     expect(partitionsOf(await beat({ ...JOINS, memberId: 'b', subscribedTopicNames: [] }))).toEqual([])
   })
@@ -188,7 +189,7 @@ describe('a member', () => {
     expect(partitionsOf(await beat(onlyMatches))).toEqual([0, 1, 2])
   })
 
-  it('is refused when what it says makes no sense', async () => {
+  it('is rejected if its heartbeat is invalid', async () => {
     const wrong: Readonly<Record<string, readonly [Beat, number]>> = {
       'no timeout': [{ ...JOINS, rebalanceTimeoutMs: -1 }, 42],
       'no subscription': [{ ...JOINS, subscribedTopicNames: null }, 42],
@@ -204,7 +205,7 @@ describe('a member', () => {
     for (const [what, [said, errorCode]] of Object.entries(wrong)) expect((await beat(said)).errorCode, what).toBe(errorCode)
   })
 
-  it('begins anew when it comes with an epoch that it cannot have', async () => {
+  it('is rejected if its epoch is too high or its id is unknown', async () => {
     const { memberEpoch } = await beat(JOINS)
     expect(await beat({ memberEpoch: memberEpoch + 1 })).toMatchObject({ errorCode: 110 })
     expect(await beat({ memberId: 'b', memberEpoch })).toMatchObject({ errorCode: 25 })
@@ -212,7 +213,7 @@ describe('a member', () => {
 })
 
 describe('a group', () => {
-  it('has members of the classic protocol or of this one, and keeps its offsets', async () => {
+  it('has members of either the classic or the consumer protocol, and keeps its offsets when the protocol changes', async () => {
     const protocols = [{ name: 'range', metadata: writeSubscription(['t']) }]
     const join = { groupId: 'g', sessionTimeoutMs: 10_000, rebalanceTimeoutMs: 10_000, memberId: '', protocolType: 'consumer', protocols }
     expect(await commit('', -1)).toBe(0)
@@ -250,7 +251,7 @@ describe('a group', () => {
     expect(await described()).toMatchObject({ errorCode: 69 })
   })
 
-  it('of a Kafka consumer and one of tidemark reads each record once', async () => {
+  it('of one Kafka consumer and one tidemark consumer reads each record once', async () => {
     const seen: string[] = []
     const write = async (...values: string[]): Promise<void> => {
       const producer = tm.producer()

@@ -1,4 +1,4 @@
-/** The messages of Kafka's consumer groups, one by one, against a real node. */
+/** Kafka's classic consumer group protocol, tested with raw requests on a real node. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { writeAssignment, writeSubscription } from '../../broker/groups/consumer-protocol.ts'
 import type { Draft, Message } from '../../broker/transport/kafka/schema.ts'
@@ -52,7 +52,7 @@ function sync(
   return client.ask(SYNC_GROUP, 5, { groupId: 'g', generationId, memberId, ...protocol, assignments: [{ memberId, assignment }] })
 }
 
-/** A group of one, with all partitions. */
+/** Forms a group whose only member has all partitions. Returns the member id. */
 async function member(): Promise<string> {
   const { errorCode, memberId } = await join()
   expect(errorCode).toBe(79)
@@ -93,7 +93,7 @@ async function heartbeat(memberId: string, generationId: number): Promise<number
 }
 
 describe('a member', () => {
-  it('joins, lives, commits and leaves', async () => {
+  it('joins, sends heartbeats, commits and leaves', async () => {
     const memberId = await member()
     expect(await heartbeat(memberId, 1)).toBe(0)
     expect(await heartbeat(memberId, 2)).toBe(22)
@@ -110,11 +110,11 @@ describe('a member', () => {
     expect(await commit({})).toBe(0)
   })
 
-  it('is known at once to older clients, which never hear of an id before', async () => {
+  it('joins in one request with older versions, which have no MEMBER_ID_REQUIRED step', async () => {
     expect(await join({}, 3)).toMatchObject({ errorCode: 0, generationId: 1 })
   })
 
-  it('that is static is replaced by another process, which has nothing to divide', async () => {
+  it('that is static is replaced by another process, which skips the assignment', async () => {
     const { memberId } = await join({ groupInstanceId: 'one' })
     await sync(memberId, 1)
     const replacing = await join({ groupInstanceId: 'one' })
@@ -126,7 +126,7 @@ describe('a member', () => {
     expect(old.members).toEqual([])
   })
 
-  it('that leaves the others no time to join again waits for them as long as a session', async () => {
+  it('with a rebalance timeout of 0 waits a session timeout for the others to rejoin', async () => {
     const hasty = { rebalanceTimeoutMs: 0 }
     const first = await join(hasty, 3)
     await sync(first.memberId, 1)
@@ -147,16 +147,16 @@ describe('a member', () => {
   })
 
   it.each<[string, Join, number]>([
-    ['too short a session', { sessionTimeoutMs: 10 }, 26],
+    ['too short a session timeout', { sessionTimeoutMs: 10 }, 26],
     ['no protocol', { protocols: [] }, 23],
-    ['too much to say', { protocols: [{ name: 'range', metadata: Buffer.alloc(300_000) }] }, 42],
-    ['an id that nobody gave it', { memberId: 'mine' }, 25],
-    ['a group that cannot be', { groupId: '' }, 24],
+    ['oversized protocol metadata', { protocols: [{ name: 'range', metadata: Buffer.alloc(300_000) }] }, 42],
+    ['an unknown member id', { memberId: 'mine' }, 25],
+    ['an invalid group id', { groupId: '' }, 24],
   ])('is refused with %s', async (_, more, errorCode) => {
     expect(await join(more)).toMatchObject({ errorCode, protocolName: null })
   })
 
-  it('goes on in its generation after the node has started again', async () => {
+  it('continues in its generation after a node restart', async () => {
     const memberId = await member()
     await commit({ memberId, generation: 1, offset: 7 })
     await node.restart()
@@ -168,7 +168,7 @@ describe('a member', () => {
 })
 
 describe('offsets', () => {
-  it('are given back as they were committed, also when they went backwards', async () => {
+  it('are fetched as they were committed, even after a commit of a lower offset', async () => {
     expect(await commit({ offset: 9 })).toBe(0)
     expect(await commit({ offset: 5, metadata: 'ä' })).toBe(0)
     const nothing = { partitionIndex: 1, committedOffset: -1, committedLeaderEpoch: -1, metadata: '', errorCode: 0 }
@@ -195,13 +195,13 @@ describe('offsets', () => {
     expect(await committed()).toMatchObject([{ committedOffset: 2 }, { committedOffset: -1 }])
   })
 
-  it('are refused where they cannot be', async () => {
+  it('are rejected for oversized metadata, an unknown partition or an invalid offset', async () => {
     expect(await commit({ metadata: 'x'.repeat(4097) })).toBe(12)
     expect(await commit({ partition: 7 })).toBe(3)
     expect(await commit({ offset: -5 })).toBe(42)
   })
 
-  it('are those of an end of the log where that is named instead', async () => {
+  it('of -1 and -2 resolve to the end and the start of the log', async () => {
     await tm.producer().send('t', { value: 'a', partition: 0 })
     expect(await commit({ offset: -1 })).toBe(0)
     expect(await committed()).toMatchObject([{ committedOffset: 1 }, { committedOffset: -1 }])
@@ -210,7 +210,7 @@ describe('offsets', () => {
     expect(await commit({ offset: -1, partition: 7 })).toBe(3)
   })
 
-  it('are deleted, save those of a topic that somebody reads', async () => {
+  it('can be deleted, except while a member subscribes to their topic', async () => {
     const remove = async (): Promise<readonly number[]> => {
       const topics = [{ name: 't', partitions: [{ partitionIndex: 0 }, { partitionIndex: 1 }] }]
       const answer = await client.ask(OFFSET_DELETE, 0, { groupId: 'g', topics })
@@ -249,7 +249,7 @@ describe('groups', () => {
     expect(await remove()).toEqual([0, 69])
   })
 
-  it('have members of one kind, and keep their offsets for the next', async () => {
+  it('have either classic or tidemark members, and keep their offsets when the type changes', async () => {
     const memberId = await member()
     await commit({ memberId, generation: 1, offset: 1 })
     await tm.producer().send('t', { value: 'a', partition: 0 })

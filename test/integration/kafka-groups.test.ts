@@ -12,7 +12,7 @@ const { Kafka, logLevel } = kafkajs
 const GROUPS = { groups: { joinDelayMs: 0, offsetsPartitions: 2, sessionTimeoutMinMs: 100 } }
 const QUICK = { sessionTimeout: 1500, heartbeatInterval: 100, rebalanceTimeout: 3000 }
 
-/** A kafkajs consumer that notes what it reads. */
+/** A kafkajs consumer that records the values it reads. */
 class KafkajsMember implements AsyncDisposable {
   readonly seen: string[] = []
   readonly partitions = new Set<number>()
@@ -54,7 +54,7 @@ async function write(tm: Tidemark, ...values: string[]): Promise<void> {
 }
 
 describe('kafkajs', () => {
-  it('divides the partitions of a topic among members, and goes on where they stopped', async () => {
+  it('divides the partitions of a topic among members, and resumes from their committed offsets', async () => {
     await using node = await startTidemark({ config: GROUPS })
     const tm = await node.connect()
     await tm.admin.createTopic('t', { partitions: 2 })
@@ -81,7 +81,7 @@ describe('kafkajs', () => {
 })
 
 describe('@platformatic/kafka', () => {
-  it('reads as a member of a group, and goes on where that has stopped', async () => {
+  it('consumes as a group member, and resumes from the committed offsets', async () => {
     await using node = await startTidemark({ config: GROUPS })
     const tm = await node.connect()
     await tm.admin.createTopic('t', { partitions: 2 })
@@ -118,7 +118,7 @@ describe('@platformatic/kafka', () => {
 })
 
 describe('a coordinator that stops', () => {
-  it('costs Kafka consumers no record and no offset', async () => {
+  it('causes no loss of records or offsets for Kafka consumers', async () => {
     const nodes = await clusterOf(3, { groups: { ...defaultNodeConfig().groups, ...GROUPS.groups } })
     await startAll(nodes)
     const tm = await client(...nodes)

@@ -1,9 +1,9 @@
-/** Records that are read from the disk, whose memory is freed as soon as an answer has left. */
+/** Fetches of records from disk. Their buffers are freed as soon as the response has been sent. */
 import { expect, it } from 'vitest'
 import { NO_ID } from '../../broker/transport/kafka/schema.ts'
 import { FETCH, PRODUCE } from '../../broker/transport/kafka/schemas/data.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { isChecksumRight, readLastOffset } from '../../protocol/batch-header.ts'
+import { isChecksumValid, readLastOffset } from '../../protocol/batch-header.ts'
 import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { startTidemark } from '../../testing/index.ts'
@@ -11,7 +11,7 @@ import { startTidemark } from '../../testing/index.ts'
 const BATCHES = 40
 const READERS = 4
 
-it('old and new records come as they were written to Kafka clients that read them all at once', async () => {
+it('concurrent Kafka clients fetch cached and uncached records intact', async () => {
   await using node = await startTidemark({ config: { limits: { tailCacheBytes: 200_000 } } })
   const tm = await node.connect()
   await tm.admin.createTopic('t', { partitions: 1 })
@@ -36,7 +36,7 @@ it('old and new records come as they were written to Kafka clients that read the
         topics: [{ topic: 't', topicId: NO_ID, partitions: [{ partition: 0, fetchOffset: offset, partitionMaxBytes }] }],
       })
       for (const batch of splitBatches(responses[0]?.partitions[0]?.records ?? Buffer.alloc(0))) {
-        expect([readLastOffset(batch), isChecksumRight(batch)]).toEqual([offset, true])
+        expect([readLastOffset(batch), isChecksumValid(batch)]).toEqual([offset, true])
         expect((await readRecords(batch)).map(({ value }) => value?.toString())).toEqual([valueOf(offset)])
         offset++
       }

@@ -2,7 +2,7 @@
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { INIT_PRODUCER_ID, PRODUCE } from '../../broker/transport/kafka/schemas/data.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
-import { AT, renewChecksum } from '../../protocol/batch-header.ts'
+import { AT, updateChecksum } from '../../protocol/batch-header.ts'
 import type { CompressionName } from '../../protocol/compression.ts'
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { kafkaClient } from './auth/raw-clients.ts'
@@ -25,7 +25,7 @@ async function batchOf(value: string, { producer, timestamp = Date.now(), compre
   builder.append(null, Buffer.from(value), 0)
   const batch = Buffer.from(await builder.build(compression, producer))
   for (const at of [AT.baseTimestamp, AT.maxTimestamp]) batch.writeBigInt64BE(BigInt(timestamp), at)
-  renewChecksum(batch, 0)
+  updateChecksum(batch, 0)
   return batch
 }
 
@@ -85,7 +85,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await valuesIn(cluster.tm, 'packed')).toEqual(['1'])
   })
 
-  it('timestamps in seconds or microseconds and before 1970 are stored unchanged, and every reader gets past them', async () => {
+  it('timestamps in seconds or microseconds and before 1970 are stored unchanged, and every reader can read them', async () => {
     const timestamps = [-86_400_000, -1, 0, 1_750_000_000, 1_750_000_000_000_000, 8.64e15]
     const { send } = await producerFor('times', UNLIMITED_FUTURE)
     for (const timestamp of timestamps) expect(await send('v', { timestamp })).toMatchObject({ errorCode: CODE.none })

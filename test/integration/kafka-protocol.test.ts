@@ -1,4 +1,4 @@
-/** Kafka's protocol, message by message, against a real node. */
+/** The Kafka protocol, tested with raw requests on a real node. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { APIS } from '../../broker/transport/kafka/apis.ts'
 import { type Draft, type Message, NO_ID } from '../../broker/transport/kafka/schema.ts'
@@ -63,7 +63,7 @@ const SERVED = APIS.flatMap(({ name, schema, versions: [first, last] }) =>
 )
 
 describe('ApiVersions', () => {
-  it('lists what is served, in any version that a client may ask for', async () => {
+  it('lists the supported APIs, and responds even to an unsupported request version', async () => {
     const { apiKeys, errorCode } = await client.ask(API_VERSIONS, 4, { clientSoftwareName: 'test', clientSoftwareVersion: '1' })
     expect(errorCode).toBe(0)
     expect(apiKeys.map(({ apiKey, maxVersion }) => [apiKey, maxVersion])).toEqual(
@@ -75,7 +75,7 @@ describe('ApiVersions', () => {
     expect(await client.ask(API_VERSIONS, 4, nameless)).toMatchObject({ errorCode: 42, apiKeys: [] })
   })
 
-  it.each(SERVED)('lists no version that is not answered: $name $version', async ({ schema, version }) => {
+  it.each(SERVED)('responds to every version that it lists: $name $version', async ({ schema, version }) => {
     const nothing = { clientSoftwareName: '', clientSoftwareVersion: '', acks: 1, timeoutMs: 1, topicData: [], topics: [] }
     const fetching = { maxWaitMs: 0, minBytes: 0, maxBytes: 1, isolationLevel: 0, sessionId: 0, forgottenTopicsData: [], rackId: '' }
     const others = { replicaId: -1, key: 'g', keyType: 0, coordinatorKeys: [], transactionTimeoutMs: 0 }
@@ -94,7 +94,7 @@ describe('ApiVersions', () => {
 })
 
 describe('Produce', () => {
-  it('answers with the offset, and with the same one when the batch comes again', async () => {
+  it('returns the base offset, and the same offset for a duplicate batch', async () => {
     const { producerId, producerEpoch } = await client.ask(INIT_PRODUCER_ID, 4, { transactionTimeoutMs: 0 })
     const builder = new BatchBuilder()
     builder.append(Buffer.from('k'), Buffer.from('v'), TIME_MS)
@@ -104,7 +104,7 @@ describe('Produce', () => {
     expect(await produce(batch)).toMatchObject({ errorCode: 0, baseOffset: 1 })
   })
 
-  it('answers nothing when nothing is asked for, and ends the connection when that fails', async () => {
+  it('sends no response with acks=0, and closes the connection if such a request fails', async () => {
     const unanswered = [produce(batchOf('a'), { acks: 0 })]
     expect(await produce(batchOf('b'))).toMatchObject({ baseOffset: 1 })
     expect(client.answered).toEqual([2])
@@ -115,25 +115,25 @@ describe('Produce', () => {
 
   it.each([
     ['a topic that does not exist', { topic: 'missing' }, 3],
-    ['a topic of the node itself', { topic: '__consumer_offsets' }, 17],
-    ['an acknowledgement that there is not', { acks: 2 }, 21],
+    ['an internal topic', { topic: '__consumer_offsets' }, 17],
+    ['an invalid acks value', { acks: 2 }, 21],
     ['a transaction', { transactionalId: 'x' }, 42],
   ])('refuses %s', async (_, more, errorCode) => {
     expect(await produce(batchOf('a'), more)).toMatchObject({ errorCode, baseOffset: -1 })
   })
 
-  // Clients send what has the code 2 again, and give up what has 87.
+  // Clients retry code 2 (CORRUPT_MESSAGE) but not code 87 (INVALID_RECORD).
   it.each<[string, (batch: Buffer) => Buffer, number]>([
-    ['was damaged on the way', (batch) => (batch.writeUInt8(0x7f, batch.length - 1), batch), 2],
-    ['is one of two', (batch) => Buffer.concat([batch, batch]), 87],
-    ['is cut off', (batch) => batch.subarray(0, -1), 87],
-    ['is none', () => Buffer.alloc(0), 87],
+    ['was corrupted in transit', (batch) => (batch.writeUInt8(0x7f, batch.length - 1), batch), 2],
+    ['is followed by a second batch', (batch) => Buffer.concat([batch, batch]), 87],
+    ['is truncated', (batch) => batch.subarray(0, -1), 87],
+    ['is empty', () => Buffer.alloc(0), 87],
     ['has another format', (batch) => (batch.writeUInt8(1, 16), batch), 87],
   ])('refuses a batch that %s', async (_, spoil, errorCode) => {
     expect(await produce(spoil(batchOf('a')))).toMatchObject({ errorCode, baseOffset: -1 })
   })
 
-  it('waits for the disk also when a client does not want to wait for other nodes', async () => {
+  it('waits for the disk even with a timeout of 0', async () => {
     expect(await produce(batchOf('a'), { timeoutMs: 0 })).toMatchObject({ errorCode: 0, baseOffset: 0 })
   })
 
@@ -159,7 +159,7 @@ describe('Produce', () => {
     expect(recordErrors.map(({ batchIndex }) => batchIndex)).toEqual([1, 3])
   })
 
-  it('makes a producer wait that sends more than the node may have in hand, and refuses nothing', async () => {
+  it('applies backpressure, and rejects nothing, when a producer exceeds the in-flight limit', async () => {
     const value = 'x'.repeat(20_000)
     const answers = await Promise.all(Array.from({ length: 50 }, () => produce(batchOf(value))))
     expect(answers.map(({ errorCode, baseOffset }) => [errorCode, baseOffset])).toEqual(answers.map((_, at) => [0, at]))
@@ -167,7 +167,7 @@ describe('Produce', () => {
 })
 
 describe('Fetch', () => {
-  it('gives the whole batch that holds the offset, as it lies in the log', async () => {
+  it('returns the whole stored batch that contains the offset', async () => {
     await produce(batchOf('a', 'b', 'c'))
     await produce(batchOf('d'))
     const answer = await fetched({ fetchOffset: 1 })
@@ -176,12 +176,12 @@ describe('Fetch', () => {
     expect(splitBatches((await fetched({ partitionMaxBytes: 1 })).records)).toHaveLength(1)
   })
 
-  it('gives no records at the end, and none to wait for when nobody wants to', async () => {
+  it('returns no records at the log end, and does not wait if maxWaitMs or minBytes is 0', async () => {
     expect(await fetched({})).toMatchObject({ errorCode: 0, records: Buffer.alloc(0) })
     expect(await fetched({}, { maxWaitMs: 60_000, minBytes: 0, isolationLevel: 0 })).toMatchObject({ abortedTransactions: null })
   })
 
-  it('waits for records, and no longer when another request comes', async () => {
+  it('waits for records, and returns early when another request arrives', async () => {
     const waiting = fetched({}, { maxWaitMs: 60_000 })
     await tm.producer().send('t', { value: 'late' })
     expect((await waiting).highWatermark).toBe(1)
@@ -191,7 +191,7 @@ describe('Fetch', () => {
     expect((await metadata).brokers).toHaveLength(1)
   })
 
-  it('holds memory only until its answer has left, also when another request came along with it', async () => {
+  it('releases its memory when the response is sent, even if another request was pipelined with it', async () => {
     await produce(batchOf('x'.repeat(40_000)))
     for (let n = 0; n < 5; n++) {
       client.socket.cork()
@@ -204,19 +204,19 @@ describe('Fetch', () => {
   it.each<[string, FetchPartition, object, number]>([
     ['an offset beyond the end', { fetchOffset: 9 }, {}, 1],
     ['a partition that does not exist', { partition: 7 }, {}, 3],
-    ['an epoch that has yet to come', { currentLeaderEpoch: 9 }, {}, 75],
+    ['a future leader epoch', { currentLeaderEpoch: 9 }, {}, 75],
   ])('refuses %s', async (_, partition, more, errorCode) => {
     expect(await fetched(partition, more)).toMatchObject({ errorCode, records: Buffer.alloc(0) })
   })
 
-  it('knows no session, and gives everything to who begins one', async () => {
+  it('does not support fetch sessions, and returns a full response to a request that opens one', async () => {
     const ask = (sessionId: number, sessionEpoch: number) => client.ask(FETCH, 12, fetchOf({}, { sessionId, sessionEpoch }))
     expect(await ask(7, 1)).toMatchObject({ errorCode: 70, responses: [] })
     for (const sessionEpoch of [0, -1])
       expect(await ask(7, sessionEpoch)).toMatchObject({ errorCode: 0, sessionId: 0, responses: [{ topic: 't' }] })
   })
 
-  it('goes by the id of a topic in newer versions', async () => {
+  it('identifies topics by id in newer versions', async () => {
     await produce(batchOf('a'))
     const { topics } = await client.ask(METADATA, 12, { topics: [{ topicId: NO_ID, name: 't' }] })
     const fetchById = async (topicId: string): Promise<Fetched | undefined> => {
@@ -228,7 +228,7 @@ describe('Fetch', () => {
     expect(await fetchById('b'.repeat(21).concat('A'))).toMatchObject({ errorCode: 100 })
   })
 
-  it('says where the log parts from what a reader has of an epoch', async () => {
+  it("reports where the log diverges from the consumer's last fetched epoch", async () => {
     await produce(batchOf('a'))
     expect(await fetched({ fetchOffset: 1, lastFetchedEpoch: 3 })).toMatchObject({
       errorCode: 0,
@@ -240,8 +240,8 @@ describe('Fetch', () => {
   })
 })
 
-describe('questions', () => {
-  it('about offsets are answered to the record', async () => {
+describe('lookups', () => {
+  it('of offsets are exact to the record', async () => {
     await produce(batchOf('a', 'b', 'c'))
     const lookup = async (timestamp: number): Promise<readonly number[]> => {
       const topics = [{ name: 't', partitions: [{ partitionIndex: 0, timestamp }] }]
@@ -259,7 +259,7 @@ describe('questions', () => {
     expect(await lookup(-6)).toEqual([35, -1, -1])
   })
 
-  it('about the end of an epoch are answered by the log', async () => {
+  it('of the end offset of a leader epoch return it from the log', async () => {
     await produce(batchOf('a'))
     const partitions = [0, 5].map((leaderEpoch) => ({ partition: 0, leaderEpoch }))
     const { topics } = await client.ask(OFFSET_FOR_LEADER_EPOCH, 4, { topics: [{ topic: 't', partitions }] })
@@ -269,7 +269,7 @@ describe('questions', () => {
     ])
   })
 
-  it('about the coordinator of a group lead to its node, those about transactions nowhere yet', async () => {
+  it('of a group coordinator return its node, and transactions are rejected', async () => {
     const ask = (keyType: number) => client.ask(FIND_COORDINATOR, 5, { keyType, coordinatorKeys: ['g'] })
     expect((await ask(0)).coordinators).toMatchObject([{ key: 'g', errorCode: 0, nodeId: 1, port: node.port }])
     expect((await ask(1)).coordinators).toMatchObject([{ errorCode: 53, errorMessage: 'tidemark does not support transactions yet' }])
@@ -277,7 +277,7 @@ describe('questions', () => {
       expect(await client.ask(INIT_PRODUCER_ID, 4, { transactionTimeoutMs: 0, ...more })).toMatchObject({ errorCode: 42 })
   })
 
-  it('about topics are answered for each, also for those that are not there', async () => {
+  it('of topic metadata return a result for each topic, including unknown and invalid ones', async () => {
     const names = ['t', 'missing', 'not a name'].map((name) => ({ topicId: NO_ID, name }))
     const { topics, controllerId } = await client.ask(METADATA, 12, { topics: names })
     expect(controllerId).toBe(1)

@@ -1,4 +1,4 @@
-/** Share groups: Kafka's consumers that take records as jobs, alone and beside tidemark's own workers, against a real node. */
+/** Share groups on a real node: Kafka consumers that process records as jobs, alone or alongside tidemark workers. */
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import type { Draft, Message } from '../../broker/transport/kafka/schema.ts'
 import { DESCRIBE_CONFIGS, INCREMENTAL_ALTER_CONFIGS } from '../../broker/transport/kafka/schemas/admin.ts'
@@ -37,7 +37,7 @@ const RENEW = 4
 
 type Acknowledged = readonly [first: number, last: number, ...types: number[]]
 
-/** A member of a share group, as far as it takes records. The session goes on by itself. */
+/** The fetch and acknowledge side of a share group member. Increments the share session epoch automatically. */
 class Member {
   readonly client: RawClient
   readonly #who: { readonly groupId: string; readonly memberId: string }
@@ -56,7 +56,7 @@ class Member {
     return new Member(client, group, memberId, (await tm.admin.describeTopic(topic)).topicId)
   }
 
-  /** The partition that it works on. */
+  /** The partition that the member fetches from. */
   partition = 0
 
   async fetch(more: Partial<Draft<typeof SHARE_FETCH.request>> = {}, ...acknowledged: Acknowledged[]) {
@@ -77,7 +77,7 @@ class Member {
     return { ...answer, ...(await this.#taken(answer)) }
   }
 
-  /** Returns the code of the partition, or that of the whole request. */
+  /** Returns the error code of the request or, if that is 0, of the partition. */
   async acknowledge(...acknowledged: Acknowledged[]): Promise<number> {
     const request = { ...this.#who, shareSessionEpoch: this.#epoch++, topics: this.#topics(acknowledged) }
     const answer = await this.client.ask(SHARE_ACKNOWLEDGE, 2, request)
@@ -97,7 +97,7 @@ class Member {
     return [{ topicId: this.#topicId, partitions: [{ partitionIndex: this.partition, acknowledgementBatches }] }]
   }
 
-  /** As `first-last×deliveries`, and the values of these records. */
+  /** Returns the acquired ranges as `first-last×deliveries`, and the values of their records. */
   async #taken({ responses }: Message<typeof SHARE_FETCH.response>): Promise<{ ranges: string[]; values: string[] }> {
     const [partition] = responses.flatMap(({ partitions }) => partitions)
     const acquired = partition?.acquiredRecords ?? []
@@ -110,7 +110,7 @@ class Member {
   }
 }
 
-/** A topic with so many records, and a group that begins with the first of them. */
+/** Creates a topic with `count` records, and a group of the same name that starts at the earliest offset. */
 async function filled(topic: string, count: number, settings: Readonly<Record<string, string>> = {}): Promise<void> {
   await tm.admin.createTopic(topic, { partitions: 1 })
   await tm.producer().send(
@@ -140,7 +140,7 @@ describe('a member of a share group', () => {
     expect(await later.fetch({ maxWaitMs: 30_000 })).toMatchObject({ values: ['new'] })
   })
 
-  it('takes whole batches, with what is its own in them, and shares a batch with others', async () => {
+  it('receives whole batches with its acquired ranges, and shares a batch with other members', async () => {
     await filled('shared', 10)
     const [one, other] = await Promise.all([Member.of('shared', 'one', 'shared'), Member.of('shared', 'other', 'shared')])
     const first = await one.fetch({ maxRecords: 4 })
@@ -149,7 +149,7 @@ describe('a member of a share group', () => {
     expect(await one.fetch()).toMatchObject({ responses: [] })
   })
 
-  it('takes the rest of a batch as well, unless it insists on its limit', async () => {
+  it('acquires the rest of a batch too, unless its acquire mode enforces the record limit', async () => {
     await filled('rest', 0)
     const member = await Member.of('rest', 'm', 'rest')
     const batch = new BatchBuilder()
@@ -162,9 +162,9 @@ describe('a member of a share group', () => {
     expect(await other.fetch({ maxRecords: 1, shareAcquireMode: 0 })).toMatchObject({ values: ['a', 'b', 'c'] })
   })
 
-  it('accepts, releases and rejects records, each as often as it is handed out', async () => {
+  it('accepts, releases and rejects records, once per delivery', async () => {
     await filled('settled', 5, { 'share.delivery.count.limit': '2' })
-    // Made by itself with the first dead letter, which may be after somebody wants to read it.
+    // The first dead letter would create this topic, but possibly after the test starts to read it.
     await tm.admin.createTopic('settled.settled.dead')
     const member = await Member.of('settled', 'm', 'settled')
     expect(await member.fetch()).toMatchObject({ ranges: ['0-4×1'] })
@@ -180,7 +180,7 @@ describe('a member of a share group', () => {
     expect(await member.fetch()).toMatchObject({ ranges: [] })
   })
 
-  it('has a record from its renewal on for as long as the group then says', async () => {
+  it("renews a record lock for the group's current lock duration", async () => {
     await filled('renewed', 2, { 'share.record.lock.duration.ms': '3600000' })
     const [member, other] = await Promise.all([Member.of('renewed', 'm', 'renewed'), Member.of('renewed', 'other', 'renewed')])
     expect(await member.fetch()).toMatchObject({ ranges: ['0-1×1'], acquisitionLockTimeoutMs: 3_600_000 })
@@ -190,7 +190,7 @@ describe('a member of a share group', () => {
     expect(await member.acknowledge([0, 0, ACCEPT])).toBe(0)
   })
 
-  it('leaves to others what it has not settled when it ends its session, and that was no delivery', async () => {
+  it('releases its unacknowledged records when it closes its session, without counting the delivery', async () => {
     await filled('left', 3)
     const [member, other] = await Promise.all([Member.of('left', 'm', 'left'), Member.of('left', 'other', 'left')])
     await member.fetch({ maxRecords: 2 })
@@ -200,7 +200,7 @@ describe('a member of a share group', () => {
     expect(await member.acknowledge([1, 1, ACCEPT])).toBe(122)
   })
 
-  it('is held to the quota of what it reads', async () => {
+  it('is throttled by its consume quota', async () => {
     await filled('limited', 0)
     await tm.producer().send('limited', { value: 'x'.repeat(10_000) })
     const member = await Member.of('limited', 'm', 'limited')
@@ -214,7 +214,7 @@ describe('a member of a share group', () => {
     }
   })
 
-  it('waits for records, and is answered when another request comes behind', async () => {
+  it('waits for records, and gets an early response when another request is pipelined behind the fetch', async () => {
     await filled('awaited', 0)
     const member = await Member.of('awaited', 'm', 'awaited')
     const waiting = member.fetch({ maxWaitMs: 30_000 })
@@ -225,7 +225,7 @@ describe('a member of a share group', () => {
     expect(await parked).toMatchObject({ errorCode: 0, ranges: [] })
   })
 
-  it('is told when its session is not what it takes it for, and what makes no sense', async () => {
+  it('gets errors for an unknown session, a wrong session epoch, invalid acknowledgements and an unknown topic', async () => {
     await filled('odd', 1)
     const member = await Member.of('odd', 'm', 'odd')
     expect(await member.fetch({ shareSessionEpoch: 7 })).toMatchObject({ errorCode: 122 })
@@ -241,7 +241,7 @@ describe('a member of a share group', () => {
     expect(await other.fetch({ topics: unknown })).toMatchObject({ responses: [{ partitions: [{ errorCode: 100 }] }] })
   })
 
-  it("shares the jobs with tidemark's workers: each is done by one of them", async () => {
+  it('shares jobs with tidemark workers, and each job is processed once', async () => {
     await filled('mixed', 200)
     const member = await Member.of('mixed', 'm', 'mixed')
     const done: string[] = []
@@ -261,7 +261,7 @@ describe('a member of a share group', () => {
     expect((await member.fetch()).ranges).toEqual([])
   })
 
-  it('waits while its group is paused, and may acknowledge what it has', async () => {
+  it('waits while its group is paused, and can acknowledge the records it has acquired', async () => {
     await filled('paused', 1)
     const member = await Member.of('paused', 'a', 'paused')
     expect(await member.fetch()).toMatchObject({ values: ['0'] })
@@ -283,7 +283,7 @@ describe('a share group', () => {
     return { ...answer, partitions: assignment?.topicPartitions.flatMap(({ partitions }) => partitions) }
   }
 
-  it('divides the partitions among its members, some of which share one, and is shown to tools', async () => {
+  it('divides the partitions among its members, some of which share one, and can be listed and described', async () => {
     await tm.admin.createTopic('divided', { partitions: 2 })
     const client = await RawClient.connect(node.port)
     clients.push(client)
@@ -310,7 +310,7 @@ describe('a share group', () => {
     expect(await beat(client, { memberEpoch: 1 })).toMatchObject({ errorCode: 25 })
   })
 
-  it('has settings, and tells how far it has come', async () => {
+  it('reports its settings, start offsets and lag', async () => {
     await filled('placed', 5)
     const member = await Member.of('placed', 'm', 'placed')
     await member.fetch()

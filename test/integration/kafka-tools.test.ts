@@ -172,36 +172,39 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect([await asDeleter.deleteOffsets('jobs'), await asDeleter.delete()]).toEqual([[CODE.topicRefused], 0])
   })
 
-  it.runIf(isSecured)("throttles a reassignment by Kafka's settings, and shows that in the list of moves and in the metrics", async () => {
-    const [rate, batchCount, batchBytes] = [100_000, 20, 10_000]
-    const { admin } = cluster.tm
-    await cluster.createTopic('moved', { partitions: 1, replicas: 1 })
-    const producer = cluster.tm.producer({ compression: 'none' })
-    for (let sent = 0; sent < batchCount; sent++) await producer.send('moved', { value: Buffer.alloc(batchBytes) })
-    const source = await cluster.leaderOf('moved')
-    const target = cluster.nodes.find((node) => node !== source && node !== cluster.entry) as TestNode
-    const client = await kafkaClient()
-    const configure = async (resourceType: number, resourceName: string, name: string, value: string): Promise<void> => {
-      const resources = [{ resourceType, resourceName, configs: [{ name, configOperation: 0, value }] }]
-      expect(await client.ask(INCREMENTAL_ALTER_CONFIGS, 1, { resources, validateOnly: false })).toMatchObject({
-        responses: [{ errorCode: 0 }],
-      })
-    }
-    await configure(2, 'moved', 'leader.replication.throttled.replicas', `0:${source.nodeId}`)
-    await configure(4, String(source.nodeId), 'leader.replication.throttled.rate', '1')
-    const topics = [{ name: 'moved', partitions: [{ partitionIndex: 0, replicas: [target.nodeId] }] }]
-    await client.ask(ALTER_PARTITION_REASSIGNMENTS, 0, { topics, timeoutMs: 30_000 })
-    expect(await admin.cluster.reassignments()).toMatchObject([{ topic: 'moved', throttleBytesPerSecond: 1 }])
-    const metrics = async (): Promise<string> =>
-      (await fetch(cluster.url('/metrics', source), { headers: { ...cluster.user?.headers } })).text()
-    await expect.poll(metrics).toContain('tidemark_replication_throttle_bytes_per_second{direction="leader"} 1\n')
+  it.runIf(isSecured)(
+    "throttles a reassignment with Kafka's settings, and reports the throttle in the reassignment list and the metrics",
+    async () => {
+      const [rate, batchCount, batchBytes] = [100_000, 20, 10_000]
+      const { admin } = cluster.tm
+      await cluster.createTopic('moved', { partitions: 1, replicas: 1 })
+      const producer = cluster.tm.producer({ compression: 'none' })
+      for (let sent = 0; sent < batchCount; sent++) await producer.send('moved', { value: Buffer.alloc(batchBytes) })
+      const source = await cluster.leaderOf('moved')
+      const target = cluster.nodes.find((node) => node !== source && node !== cluster.entry) as TestNode
+      const client = await kafkaClient()
+      const configure = async (resourceType: number, resourceName: string, name: string, value: string): Promise<void> => {
+        const resources = [{ resourceType, resourceName, configs: [{ name, configOperation: 0, value }] }]
+        expect(await client.ask(INCREMENTAL_ALTER_CONFIGS, 1, { resources, validateOnly: false })).toMatchObject({
+          responses: [{ errorCode: 0 }],
+        })
+      }
+      await configure(2, 'moved', 'leader.replication.throttled.replicas', `0:${source.nodeId}`)
+      await configure(4, String(source.nodeId), 'leader.replication.throttled.rate', '1')
+      const topics = [{ name: 'moved', partitions: [{ partitionIndex: 0, replicas: [target.nodeId] }] }]
+      await client.ask(ALTER_PARTITION_REASSIGNMENTS, 0, { topics, timeoutMs: 30_000 })
+      expect(await admin.cluster.reassignments()).toMatchObject([{ topic: 'moved', throttleBytesPerSecond: 1 }])
+      const metrics = async (): Promise<string> =>
+        (await fetch(cluster.url('/metrics', source), { headers: { ...cluster.user?.headers } })).text()
+      await expect.poll(metrics).toContain('tidemark_replication_throttle_bytes_per_second{direction="leader"} 1\n')
 
-    const startMs = performance.now()
-    await configure(4, String(source.nodeId), 'leader.replication.throttled.rate', String(rate))
-    await expect.poll(() => admin.cluster.reassignments()).toEqual([])
-    // The last allowance, of at most 0.6 s, is not waited for.
-    expect(performance.now() - startMs).toBeGreaterThan((1000 * (batchCount - 2) * batchBytes) / rate - 600)
-    const sentBytes = Number(/throttled_bytes_total\{direction="leader"\} (\d+)/.exec(await metrics())?.[1])
-    expect(sentBytes).toBeGreaterThan(batchBytes)
-  })
+      const startMs = performance.now()
+      await configure(4, String(source.nodeId), 'leader.replication.throttled.rate', String(rate))
+      await expect.poll(() => admin.cluster.reassignments()).toEqual([])
+      // The final throttle allowance, at most 0.6 s, is sent without a wait.
+      expect(performance.now() - startMs).toBeGreaterThan((1000 * (batchCount - 2) * batchBytes) / rate - 600)
+      const sentBytes = Number(/throttled_bytes_total\{direction="leader"\} (\d+)/.exec(await metrics())?.[1])
+      expect(sentBytes).toBeGreaterThan(batchBytes)
+    },
+  )
 })

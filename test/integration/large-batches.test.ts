@@ -1,4 +1,4 @@
-/** The memory that a node spends on large produce requests. The node is a process of its own, so that the clients' memory does not count. */
+/** A node's memory use for large produce requests. The node runs in its own process, so that the clients' memory is not counted. */
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
 import net from 'node:net'

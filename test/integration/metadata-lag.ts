@@ -4,7 +4,10 @@ import { MetadataCatchUp } from '../../broker/membership/metadata-catch-up.ts'
 import type { TestNode } from './cluster-support.ts'
 
 export interface MetadataLag extends Disposable {
-  /** Ends the lag as soon as a node asks the controller for the current version. A request that does not ask sees stale metadata. */
+  /**
+   * Ends the lag as soon as a node requests the current metadata version from the controller. Requests that skip this step see stale
+   * metadata.
+   */
   endOnCatchUp(): void
 }
 
@@ -12,9 +15,9 @@ export interface MetadataLag extends Disposable {
 export function lagMetadata(node: TestNode): MetadataLag {
   const released = Promise.withResolvers<void>()
   const save = node.quorum.save.bind(node.quorum)
-  const { present } = MetadataCatchUp.prototype
+  const { sync: present } = MetadataCatchUp.prototype
   const saving = vi.spyOn(node.quorum, 'save').mockImplementation((change) => released.promise.then(() => save(change)))
-  const catchingUp = vi.spyOn(MetadataCatchUp.prototype, 'present')
+  const catchingUp = vi.spyOn(MetadataCatchUp.prototype, 'sync')
   return {
     endOnCatchUp() {
       catchingUp.mockImplementation(function (this: MetadataCatchUp) {

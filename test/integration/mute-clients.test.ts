@@ -1,4 +1,4 @@
-/** Many connections that do nothing, beside a client that works. */
+/** Many silent connections alongside an active client. */
 import net from 'node:net'
 import { expect, it } from 'vitest'
 import { METADATA } from '../../broker/transport/kafka/schemas/metadata.ts'
@@ -8,7 +8,7 @@ import { startTidemark } from '../../testing/index.ts'
 
 const MUTE = 1000
 
-it('a thousand mute connections are closed, cost one line in the log, and keep nobody waiting', async () => {
+it('a thousand silent connections are closed, produce one log line, and do not block other clients', async () => {
   const lines: string[] = []
   const log = { ...silentLog, info: (event: string) => void lines.push(event) }
   await using node = await startTidemark({ log, config: { limits: { handshakeTimeoutMs: 1000 } } })

@@ -1,4 +1,4 @@
-/** What a client meets that was made from the contract, or is new here, and has set nothing. */
+/** Behaviour with default settings, as seen by a generated gRPC client or a first-time user. */
 import * as grpc from '@grpc/grpc-js'
 import { afterEach, expect, it } from 'vitest'
 import { defaultNodeConfig } from '../../broker/config/config.ts'
@@ -17,11 +17,11 @@ afterEach(() => {
   for (const client of clients.splice(0)) client.close()
 })
 
-interface Wanted {
+interface FetchOptions {
   readonly partitions: { topic: string; offset?: number }[]
   readonly maxBytes?: number
 }
-type Fetch = (request: Wanted) => Promise<FetchResponse>
+type Fetch = (request: FetchOptions) => Promise<FetchResponse>
 
 function plainClient(address: string, options: grpc.ChannelOptions = {}): Fetch {
   const client = new grpc.Client(address, grpc.credentials.createInsecure(), options)
@@ -36,7 +36,7 @@ function plainClient(address: string, options: grpc.ChannelOptions = {}): Fetch 
     })
 }
 
-it('a gRPC client that sets nothing reads a topic of any size', async () => {
+it('a gRPC client with default settings reads a topic larger than its message size limit', async () => {
   await using node = await startTidemark()
   await using tm = await connect(node.address)
   await tm.admin.createTopic('t', { partitions: 1 })
@@ -54,7 +54,7 @@ it('a gRPC client that sets nothing reads a topic of any size', async () => {
   expect(offset).toBe(100)
 })
 
-it('a record that is too large for it is refused by itself with both sizes, and comes when it is told to take more', async () => {
+it('a default gRPC client rejects an oversized record and reports both sizes, and receives it with a higher limit', async () => {
   await using node = await startTidemark()
   await using tm = await connect(node.address)
   await tm.admin.createTopic('large', { partitions: 1, configs: { 'max.message.bytes': '8MiB' } })
@@ -71,7 +71,7 @@ it('a record that is too large for it is refused by itself with both sizes, and 
   expect(read.map(({ value }) => value?.length)).toEqual([5_000_000])
 })
 
-it('an address that only the node knows of is named with the setting it comes from', async () => {
+it('the error for an unreachable advertised address names the `advertise` setting', async () => {
   const config = defaultNodeConfig({
     dataDir: '/data',
     listen: [{ host: '127.0.0.1', port: 0 }],

@@ -1,4 +1,4 @@
-/** A real node on a real file system whose power goes. Two hundred times: `npm run crash:power`. */
+/** Simulated power loss for a real node on a real file system. `npm run crash:power` runs 200 power cuts. */
 import { afterEach, expect, it } from 'vitest'
 import { CuttableDisk } from '../crash/cuttable-disk.ts'
 import { cutPower } from '../crash/power-cuts.ts'
@@ -12,13 +12,13 @@ afterEach(() => {
   disk = undefined
 })
 
-it('K13 loses nothing that it acknowledged when its power goes, three times', async (context) => {
+it('K13 loses no acknowledged record in three power cuts', async (context) => {
   disk = CuttableDisk.make()
   if (disk === undefined) return context.skip(NEEDS)
   expect(await cutPower(disk, { seed: 1, cuts: 3 })).toMatchObject({ cuts: 3, problems: [] })
 })
 
-it('loses some that were not to be synced: these cuts do cut', async (context) => {
+it('loses records that were acknowledged without fsync, which shows that the power cuts are effective', async (context) => {
   disk = CuttableDisk.make()
   if (disk === undefined) return context.skip(NEEDS)
   const { problems } = await cutPower(disk, { seed: 1, cuts: 5, durability: 'replicated' })

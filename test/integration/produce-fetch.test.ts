@@ -25,7 +25,7 @@ async function codeOf(work: Promise<unknown>): Promise<string> {
 }
 
 describe('producing and consuming', () => {
-  it('gives back every record once, in the order of its key, with key, value, headers and timestamp', async () => {
+  it('returns every record once, in order per key, with key, value, headers and timestamp', async () => {
     await tm.admin.createTopic('t', { partitions: 3 })
     const sent = Array.from({ length: 500 }, (_, n) => ({
       key: `k${n % 7}`,
@@ -47,19 +47,19 @@ describe('producing and consuming', () => {
     expect(String(first?.headers.get('n'))).toBe('0')
   })
 
-  it('refuses a record that no reader would decompress, however small it becomes', async () => {
+  it('rejects a record above the decompressed size limit, however well it compresses', async () => {
     await tm.admin.createTopic('t', { partitions: 1 })
     const sent = tm.producer({ compression: 'zstd', bufferBytes: '128MiB' }).send('t', { value: Buffer.alloc(70 * 1024 * 1024) })
     expect(await codeOf(sent)).toBe('RECORD_TOO_LARGE')
   })
 
-  it('keeps offsets without gaps, from 0', async () => {
+  it('assigns consecutive offsets from 0', async () => {
     await tm.admin.createTopic('t', { partitions: 1 })
     for (let n = 0; n < 20; n++) await tm.producer().send('t', { value: `${n}` })
     expect((await readAll('t')).map((message) => message.offset)).toEqual(Array.from({ length: 20 }, (_, n) => BigInt(n)))
   })
 
-  it.each(['gzip', 'zstd', 'snappy', 'lz4'] as const)('carries batches compressed with %s', async (compression) => {
+  it.each(['gzip', 'zstd', 'snappy', 'lz4'] as const)('round-trips batches compressed with %s', async (compression) => {
     await tm.admin.createTopic('t', { partitions: 1 })
     const value = 'the same words again and again '.repeat(50)
     await tm.producer({ compression }).send(
@@ -72,7 +72,7 @@ describe('producing and consuming', () => {
     expect(read.map((message) => String(message.value))).toEqual(Array.from({ length: 100 }, () => value))
   })
 
-  it('types keys and values by the topic', async () => {
+  it('encodes and decodes keys and values with the codecs of a typed topic', async () => {
     const Orders = topic<string, { id: number }>('orders', { key: 'string', value: json<{ id: number }>() })
     await tm.admin.createTopic(Orders, { partitions: 2 })
     await tm.producer().send(Orders, { key: 'a', value: { id: 7 } })
@@ -80,7 +80,7 @@ describe('producing and consuming', () => {
     expect(message?.value?.id).toBe(7)
   })
 
-  it('wakes a parked consumer when a record comes', async () => {
+  it('wakes a parked consumer when a record arrives', async () => {
     await tm.admin.createTopic('t', { partitions: 1 })
     await using consumer = tm.consumer('t', { start: 'latest', maxWait: '5m' })
     const iterator = consumer[Symbol.asyncIterator]()
@@ -94,7 +94,7 @@ describe('producing and consuming', () => {
   it.each([
     ['memory', {}],
     ['disk', { tailCacheBytes: 1 }],
-  ])('does not wait for minBytes when whole batches stay below them, reading from %s', async (_, limits) => {
+  ])('does not wait for minBytes when the whole batches that fit total less, reading from %s', async (_, limits) => {
     await using other = await startTidemark({ config: { limits } })
     const client = await other.connect()
     await client.admin.createTopic('t', { partitions: 2 })
@@ -106,14 +106,14 @@ describe('producing and consuming', () => {
     expect(count).toBe(16)
   })
 
-  it('does not wait for minBytes where less is left before the end', async () => {
+  it('does not wait for minBytes when fewer bytes remain before the end offset', async () => {
     await tm.admin.createTopic('t', { partitions: 1 })
     await tm.producer().send('t', { value: 'x' })
     const read = await Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now', minBytes: '1MiB', maxWait: '5m' }))
     expect(read).toHaveLength(1)
   })
 
-  it('starts at a time, at the last n, at an offset', async () => {
+  it('starts at a timestamp, at the last n records, or at an offset', async () => {
     await tm.admin.createTopic('t', { partitions: 1 })
     await tm.producer().send(
       't',
@@ -127,7 +127,7 @@ describe('producing and consuming', () => {
     expect(await values('latest')).toEqual([])
   })
 
-  it('stamps append times when the topic asks for it', async () => {
+  it('sets log append timestamps if the topic is configured to', async () => {
     await tm.admin.createTopic('t', { partitions: 1, configs: { 'message.timestamp.type': 'append' } })
     await tm.producer().send('t', { value: 'x', timestamp: 5 })
     const [message] = await readAll('t')
@@ -135,8 +135,8 @@ describe('producing and consuming', () => {
   })
 })
 
-describe('what survives', () => {
-  it('keeps topics, records and the producer window across a restart, and its clients find it again', async () => {
+describe('persistence', () => {
+  it('keeps topics, records and producer state across a restart, and clients reconnect', async () => {
     await tm.admin.createTopic('t', { partitions: 2, retention: '1h' })
     await tm.producer().send('t', [
       { key: 'a', value: '1' },
@@ -162,7 +162,7 @@ describe('topics', () => {
     expect(await codeOf(tm.admin.offsets('a.b'))).toBe('UNKNOWN_TOPIC')
   })
 
-  it('that are created again under their name are empty', async () => {
+  it('that are recreated under the same name are empty', async () => {
     await tm.admin.createTopic('t', { partitions: 1 })
     await tm.producer().send('t', { value: 'old' })
     await tm.admin.deleteTopic('t')
@@ -171,7 +171,7 @@ describe('topics', () => {
     expect((await readAll('t')).map((message) => String(message.value))).toEqual(['new'])
   })
 
-  it('that are created when they are first used stay deleted while somebody reads them', async () => {
+  it('that were auto-created are not recreated by a running consumer after deletion', async () => {
     await using creating = await startTidemark({ config: { autoCreateTopics: true } })
     const client = await creating.connect()
     const reading = client.consumer('used', { start: 'earliest' })[Symbol.asyncIterator]()
@@ -184,7 +184,7 @@ describe('topics', () => {
     expect(await client.admin.listTopics()).toEqual([])
   })
 
-  it('that are created when they are first used are so by who waits to write to them, too', async () => {
+  it('are also auto-created by producer.ready() and enqueue()', async () => {
     await using creating = await startTidemark({ config: { autoCreateTopics: true } })
     const producer = (await creating.connect()).producer()
     await producer.ready({ topic: 'awaited' })
@@ -217,22 +217,22 @@ describe('topics', () => {
     expect(await tm.admin.listTopics()).toEqual([])
   })
 
-  it('refuse a second of the same name, or of one that differs only in dots', async () => {
+  it('refuse a duplicate name, or one that differs only in dots and underscores', async () => {
     await tm.admin.createTopic('a.b')
     expect(await codeOf(tm.admin.createTopic('a.b'))).toBe('TOPIC_ALREADY_EXISTS')
     expect(await codeOf(tm.admin.createTopic('a_b'))).toBe('INVALID_TOPIC_NAME')
   })
 })
 
-describe('requests that make no sense', () => {
-  it('say which topic or partition is unknown', async () => {
+describe('invalid requests', () => {
+  it('fail with UNKNOWN_TOPIC or UNKNOWN_PARTITION', async () => {
     expect(await codeOf(tm.producer().send('nope', { value: 'x' }))).toBe('UNKNOWN_TOPIC')
     await tm.admin.createTopic('t')
     expect(await codeOf(tm.producer().send('t', { value: 'x', partition: 3 }))).toBe('UNKNOWN_PARTITION')
     expect(await codeOf(Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now', partitions: [9] })))).toBe('UNKNOWN_PARTITION')
   })
 
-  it('refuse a record that is too large and accept the next one', async () => {
+  it('fail for an oversized record, and the next record is accepted', async () => {
     await tm.admin.createTopic('t', { configs: { 'max.message.bytes': '2KiB' } })
     expect(await codeOf(tm.producer().send('t', { value: Buffer.alloc(3000) }))).toBe('RECORD_TOO_LARGE')
     await tm.producer().send('t', { value: 'small' })

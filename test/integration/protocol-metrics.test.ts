@@ -3,7 +3,7 @@ import { FIND_COORDINATOR, METADATA } from '../../broker/transport/kafka/schemas
 import { RawClient } from '../support/raw-kafka-client.ts'
 import { startTidemark } from '../../testing/index.ts'
 
-it('counts connections by protocol, and requests of Kafka clients by API, with their errors, bytes and times', async () => {
+it('counts connections by protocol, and Kafka requests by API, with their errors, bytes and latency', async () => {
   await using node = await startTidemark()
   await node.connect()
   using client = await RawClient.connect(node.port)

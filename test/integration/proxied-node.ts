@@ -1,4 +1,4 @@
-/** A node in memory that tells its clients to come through a proxy. */
+/** An in-memory node that advertises the address of a proxy. */
 import { defaultNodeConfig } from '../../broker/config/config.ts'
 import { memoryQuorum, type RunningNode, startNode } from '../../broker/node/server.ts'
 import { nodeRuntime } from '../../runtime/node.ts'
@@ -18,9 +18,9 @@ export class ProxiedNode implements AsyncDisposable {
     this.#limits = limits
   }
 
-  /** `heard` is told of everything that passes, either way. */
-  static async start(limits: Record<string, number> = {}, heard?: (chunk: Buffer) => void): Promise<ProxiedNode> {
-    const one = new ProxiedNode(await TcpProxy.start(await freePort(), heard), limits)
+  /** `onChunk` is called with all proxied data, in both directions. */
+  static async start(limits: Record<string, number> = {}, onChunk?: (chunk: Buffer) => void): Promise<ProxiedNode> {
+    const one = new ProxiedNode(await TcpProxy.start(await freePort(), onChunk), limits)
     await one.startNode()
     return one
   }
@@ -36,7 +36,7 @@ export class ProxiedNode implements AsyncDisposable {
     this.proxy.targetPort = this.#node.port
   }
 
-  /** Past the proxy. */
+  /** The address that bypasses the proxy. */
   get directAddress(): string {
     return `127.0.0.1:${this.#node?.port}`
   }

@@ -1,4 +1,4 @@
-/** What cannot be handled is set aside, and everything else goes on. */
+/** A group consumer dead-letters the records that it cannot process and continues with the rest. */
 import { describe, expect, it } from 'vitest'
 import { json, topic } from '../../client/index.ts'
 import { originOf } from '../../protocol/dead-letters.ts'
@@ -7,7 +7,7 @@ import { TOPOLOGIES } from './topologies.ts'
 const Orders = topic('orders', { key: 'string', value: json<{ n: number }>() })
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
-  it('a consumer of a group sets aside what its handler refuses and what it cannot decode, and goes on', async () => {
+  it('a group consumer dead-letters records that its handler rejects or that cannot be decoded, and continues', async () => {
     const { tm } = await deploy()
     await tm.admin.createTopic(Orders)
     const headers = [

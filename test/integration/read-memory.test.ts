@@ -1,4 +1,4 @@
-/** Every way of reading highly compressed records works within a small `limits.read_memory`, and gives the memory back. */
+/** Every way of reading highly compressed records works within a small `limits.read_memory`, and releases the memory. */
 import { once } from 'node:events'
 import http2 from 'node:http2'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
@@ -19,7 +19,7 @@ interface Item {
 
 describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   let cluster: Deployment
-  /** In one batch, which decompresses to twice the budget. */
+  /** Written as one batch, which decompresses to twice the budget. */
   const values = Array.from({ length: 12 }, (_, at) => `${at}`.padEnd(at % 3 === 0 ? 10 : 500_000))
   const isComplete = (found: readonly string[]): boolean[] => values.map((value, at) => found[at] === value)
   const ALL = values.map(() => true)
@@ -76,7 +76,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await expect.poll(() => metric('bytes')).toBe(0)
   })
 
-  it('lets the consumer take a large batch in parts', async () => {
+  it('delivers a large batch to the consumer in parts', async () => {
     await write('parts', Array(60).fill(Buffer.alloc(500_000)))
     const parts = await Array.fromAsync(cluster.tm.consumer('parts', { start: 'earliest', end: 'now' }).batches())
     expect(parts.flatMap(({ messages }) => messages.map(({ offset }) => Number(offset)))).toEqual([...Array(60).keys()])

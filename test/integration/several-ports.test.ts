@@ -1,4 +1,4 @@
-/** Nodes that listen on several ports: who comes to the n-th of one is told the n-th address of all. */
+/** Nodes with several listeners. A client that connects to a node's n-th listener receives the n-th advertised address of every node. */
 import net from 'node:net'
 import { describe, expect, it } from 'vitest'
 import { DESCRIBE_CLUSTER, FIND_COORDINATOR, METADATA } from '../../broker/transport/kafka/schemas/metadata.ts'
@@ -9,7 +9,7 @@ import { clients, clusterOf, startAll, type TestNode } from './cluster-support.t
 
 const HOST = '127.0.0.1'
 
-/** Three nodes; the last has no address for those who come to the second port. */
+/** Starts three nodes. The last one advertises no address for its second listener. */
 async function twoWayCluster(): Promise<{ readonly made: TestNode[]; readonly second: number[] }> {
   const made = await clusterOf(3)
   const second = await Promise.all(made.map(() => freePort()))
@@ -27,7 +27,7 @@ async function twoWayCluster(): Promise<{ readonly made: TestNode[]; readonly se
 }
 
 describe('a cluster whose nodes listen on two ports', () => {
-  it('tells each client the addresses of the way it came, wherever nodes are named', async () => {
+  it('advertises the addresses of the listener that a client used, in every response that lists nodes', async () => {
     const { made, second } = await twoWayCluster()
     const inside = made.map(({ port }) => `${HOST}:${port}`)
     const outside = [`localhost:${second[0]}`, `localhost:${second[1]}`, inside[2]]
@@ -39,7 +39,7 @@ describe('a cluster whose nodes listen on two ports', () => {
       expect(described.brokers.map(({ host, port: told }) => `${host}:${told}`)).toEqual(expected)
       const { nodeId, host, port: told } = await untilFound(kafka)
       expect(`${host}:${told}`).toBe(expected[nodeId - 1])
-      // By a name that no node has: only the port tells.
+      // No node advertises this host name, so only the port identifies the listener.
       const tm = await connect(`127.1:${port}`)
       clients.push(tm)
       const { nodes } = await tm.admin.describeCluster()
@@ -57,7 +57,7 @@ async function untilFound(kafka: RawClient): Promise<{ readonly nodeId: number; 
 }
 
 describe('a node with several ports', () => {
-  it('is where it listens if it advertises nothing', async () => {
+  it('advertises its listen addresses by default', async () => {
     const listen = [await freePort(), await freePort()].map((port) => ({ host: HOST, port }))
     const [node] = await clusterOf(1, { voters: [], listen })
     await node?.start()
@@ -68,7 +68,7 @@ describe('a node with several ports', () => {
     }
   })
 
-  it('opens none if one is taken', async () => {
+  it('opens no port if one of them is in use', async () => {
     const taken = net.createServer().listen(0, HOST)
     await new Promise((resolve) => taken.once('listening', resolve))
     const { port } = taken.address() as net.AddressInfo

@@ -1,4 +1,4 @@
-/** A node on which the log of one topic takes for ever to be made. */
+/** A node on which creating the log of one topic blocks. */
 import { afterEach, expect, it } from 'vitest'
 import { defaultNodeConfig } from '../../broker/config/config.ts'
 import { memoryQuorum, startNode } from '../../broker/node/server.ts'
@@ -26,7 +26,7 @@ afterEach(async () => {
   for (const close of open.splice(0).reverse()) await close()
 })
 
-it('topics are created and grown, and the first group begins, while another topic is still being created', async () => {
+it('topics are created and grown, and the first group forms, while another topic is still being created', async () => {
   const files = new SlowFiles()
   const config = defaultNodeConfig({ dataDir: '/data', listen: [{ host: '127.0.0.1', port: 0 }], limits: { diskMinFreeBytes: 0 } })
   const node = await startNode(config, { ...nodeRuntime(silentLog), files }, { quorumStore: memoryQuorum() })

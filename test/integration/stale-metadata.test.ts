@@ -73,7 +73,7 @@ async function fetchOffset(name: string, client = kafka): Promise<unknown> {
   return groups[0]?.topics[0]?.partitions[0] ?? groups[0]
 }
 
-/** Gives `name` two partitions, by creating it or by growing it, while the coordinator lags. */
+/** Gives topic `name` two partitions, by creating or growing it, while the coordinator lags. */
 async function changeUnseen(change: 'created' | 'grown', name: string): Promise<MetadataLag> {
   if (change === 'grown') await cluster.createTopic(name, { partitions: 1 })
   await cluster.untilInSync()
@@ -157,7 +157,7 @@ it('deleting offsets does not report a new topic as unknown', async () => {
   expect(response).toMatchObject({ errorCode: 0, topics: [{ partitions: [{ errorCode: 0 }] }] })
 })
 
-it('a node that cannot catch up returns a retriable error, and only for topics that it does not know', async () => {
+it('a node that cannot catch up returns a retriable error, and only for topics missing from its metadata', async () => {
   using _lag = await changeUnseen('created', 'out-of-reach')
   expect(await commit('out-of-reach', 1)).toBe(15)
   expect(await LOG_REQUESTS.ListOffsets?.('out-of-reach', 1)).toBe(6)

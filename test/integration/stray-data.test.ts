@@ -1,4 +1,4 @@
-/** Logs on the disk that the metadata says nothing of. */
+/** Stray logs: partition directories on disk that are not in the metadata. */
 import { cp, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -24,8 +24,8 @@ afterEach(async () => {
   await rm(path, { recursive: true, force: true })
 })
 
-it('J14 are kept as they are and said, at every start, also when a topic of their name is made and deleted', async () => {
-  // As it looks when the metadata is older than the logs: the same name, and an id that nobody knows.
+it('J14 stray logs are left unchanged and logged at every start, and survive creation and deletion of a topic with their name', async () => {
+  // Simulates metadata that is older than the logs: a partition directory with an unknown topic id.
   const stray = join(path, 'topics/ghost-0')
   await cp(join(path, 'topics/orders-0'), stray, { recursive: true })
   const file = join(stray, 'partition.json')
@@ -50,7 +50,7 @@ it('J14 are kept as they are and said, at every start, also when a topic of thei
   }
 
   const tm = await (node as TestTidemark).connect()
-  // Its directory is not the new topic's, and is not taken for it: it makes room.
+  // The new topic does not adopt the stray directory, which is renamed instead.
   await tm.admin.createTopic('ghost', { partitions: 1 })
   await tm.producer().send('ghost', { value: 'new' })
   expect(await valuesIn(tm, 'ghost')).toEqual(['new'])
@@ -60,7 +60,7 @@ it('J14 are kept as they are and said, at every start, also when a topic of thei
   expect(await keptContents()).toEqual([...before.values()])
 })
 
-it('J14 are not given up with a quorum state that is gone: the node does not start under another cluster', async () => {
+it('J14 if the quorum state is lost, the node refuses to start as a new cluster and leaves its logs unchanged', async () => {
   await rm(join(path, 'controller'), { recursive: true })
   const before = await digestsOf(join(path, 'topics'))
   await expect(startTidemark({ storage: { path } })).rejects.toMatchObject({ code: expect.stringMatching(/DATA_DIR_INVALID|CORRUPT_LOG/) })

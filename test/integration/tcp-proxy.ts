@@ -1,4 +1,4 @@
-/** A TCP proxy that cuts connections and slows them down: the network between a client and a node. */
+/** A TCP proxy that simulates an unreliable network between a client and a node by cutting and throttling connections. */
 import { once } from 'node:events'
 import net from 'node:net'
 
@@ -6,30 +6,30 @@ export class TcpProxy {
   readonly #server: net.Server
   readonly #sockets = new Set<net.Socket>()
   #targetPort: number
-  /** Bytes that still pass towards the node before the connection is cut. */
+  /** Bytes left to forward to the node before the connections are cut. */
   #cutAfterBytes = Number.POSITIVE_INFINITY
   #isSwallowing = false
   #swallowsFrom: (request: Buffer) => boolean = () => false
   #bytesPerSecond = Number.POSITIVE_INFINITY
-  /** Made so far. */
+  /** Connections accepted so far. */
   connectionCount = 0
-  /** Of direct streams, which it refuses in the words of a node that does not know them. */
+  /** Direct streams refused so far. The proxy responds like a node that does not support them. */
   refusedCount = 0
   isDirectRefused = false
-  /** Either way, since the proxy was last slowed down. */
+  /** Bytes forwarded in both directions since the last `slowDown`. */
   passedBytes = 0
 
   readonly #heard: (chunk: Buffer) => void
 
-  private constructor(targetPort: number, heard: (chunk: Buffer) => void) {
+  private constructor(targetPort: number, onChunk: (chunk: Buffer) => void) {
     this.#targetPort = targetPort
-    this.#heard = heard
+    this.#heard = onChunk
     this.#server = net.createServer((socket) => this.#relay(socket))
   }
 
-  /** `heard` is told of everything that passes, either way. */
-  static async start(targetPort: number, heard: (chunk: Buffer) => void = () => {}): Promise<TcpProxy> {
-    const proxy = new TcpProxy(targetPort, heard)
+  /** `onChunk` is called with all proxied data, in both directions. */
+  static async start(targetPort: number, onChunk: (chunk: Buffer) => void = () => {}): Promise<TcpProxy> {
+    const proxy = new TcpProxy(targetPort, onChunk)
     proxy.#server.listen(0, '127.0.0.1')
     await once(proxy.#server, 'listening')
     return proxy
@@ -47,12 +47,12 @@ export class TcpProxy {
     this.#targetPort = port
   }
 
-  /** Answers of the node do not get through from the request on that `picks` names, until the connections are cut. */
+  /** Drops the node's responses from the first request that matches `picks` until the connections are cut. */
   swallowAnswers(picks: (request: Buffer) => boolean): void {
     this.#swallowsFrom = picks
   }
 
-  /** So many bytes pass in a second, each way and on each connection. */
+  /** Limits the throughput of each connection, in each direction. */
   slowDown(bytesPerSecond: number): void {
     this.#bytesPerSecond = bytesPerSecond
     this.passedBytes = 0
@@ -65,7 +65,7 @@ export class TcpProxy {
     for (const socket of this.#sockets) socket.destroy()
   }
 
-  /** Cuts every connection once so many more bytes went towards the node. */
+  /** Cuts every connection after `bytes` more bytes have been forwarded to the node. */
   cutAfter(bytes: number): void {
     this.#cutAfterBytes = bytes
   }
@@ -112,7 +112,7 @@ export class TcpProxy {
     })
   }
 
-  /** Takes no more of a socket until what came has had its time. */
+  /** Throttles a socket by pausing it for as long as the received bytes take at the configured rate. */
   #hold(socket: net.Socket, bytes: number): void {
     this.passedBytes += bytes
     if (this.#bytesPerSecond === Number.POSITIVE_INFINITY) return

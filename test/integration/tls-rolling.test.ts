@@ -1,10 +1,10 @@
-/** Turning TLS on in a running cluster, as docs/operations.md describes it. */
+/** Enables TLS in a running cluster with rolling restarts, following the documented procedure. */
 import { expect, it } from 'vitest'
 import type { Tidemark } from '../../client/index.ts'
 import { clusterOf, isrOf, numbers, send, startAll, type TestNode, valuesIn } from './cluster-support.ts'
 import { giveCertificate, secureClient } from './tls-support.ts'
 
-it('a cluster goes from no TLS by optional to required while it is written to', async () => {
+it('a cluster goes from plaintext through optional TLS to required TLS while it accepts writes', async () => {
   const made = await clusterOf(3)
   const [first] = made as [TestNode]
   await startAll(made)

@@ -1,16 +1,16 @@
-/** Nodes with certificates, which lie among the files of the node. */
+/** Helpers for nodes with TLS certificates, which are stored in each node's in-memory file system. */
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
-import type { TlsSettings } from '../../broker/config/config.ts'
-import { createAuthority, issue, type Issued, type Wanted } from '../../cli/security/certificate-maker.ts'
+import type { TlsSettings } from '../../broker/config/node-config.ts'
+import { createAuthority, issue, type Issued, type CertificateOptions } from '../../cli/security/certificate-maker.ts'
 import { connect, type ConnectOptions, type Tidemark } from '../../client/index.ts'
 import type { Files, Log } from '../../runtime/runtime.ts'
 import { clients, type TestNode } from './cluster-support.ts'
 
 export const authority = createAuthority({ commonName: 'test authority', days: 30, nowMs: Date.now() })
 
-export function certificate(wanted: Partial<Wanted> = {}, by: Issued = authority): Issued {
+export function certificate(wanted: Partial<CertificateOptions> = {}, by: Issued = authority): Issued {
   return issue(by, { commonName: 'test node', hosts: ['127.0.0.1', 'localhost'], days: 30, nowMs: Date.now(), ...wanted })
 }
 
@@ -21,7 +21,7 @@ export async function writeFile(files: Files, path: string, text: string): Promi
   await handle.close()
 }
 
-/** Gives a node a certificate. It counts from its next start. */
+/** Installs a certificate on a node. It takes effect at the next start. */
 export async function giveCertificate(node: TestNode, settings: Partial<TlsSettings> = {}, issued: Issued = certificate()): Promise<void> {
   await node.files.makeDirectory('/certs')
   await writeFile(node.files, '/certs/node.pem', issued.cert)
@@ -39,7 +39,7 @@ export async function secureClient(node: TestNode, tls: ConnectOptions['tls'] = 
 
 export interface Page {
   readonly text: string
-  /** The serial number of the certificate that the node showed. */
+  /** The serial number of the certificate that the node presented. */
   readonly serialNumber: string
 }
 

@@ -1,6 +1,6 @@
 /** Certificate warnings in the log, `/healthz` and `/metrics`. test/e2e/package.test.ts also runs this file on the oldest supported Node.js. */
 import { describe, expect, it } from 'vitest'
-import type { TlsSettings } from '../../broker/config/config.ts'
+import type { TlsSettings } from '../../broker/config/node-config.ts'
 import { createAuthority, type Issued } from '../../cli/security/certificate-maker.ts'
 import { connect } from '../../client/index.ts'
 import { intermediateOf, renewedRoot, withoutUsage } from '../broker/access/certificate-support.ts'

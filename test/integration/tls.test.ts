@@ -1,4 +1,4 @@
-/** TLS on the port of a node: who comes in, who does not, and what both are told. */
+/** TLS on a node's listener: which clients are accepted, and which errors the others receive. */
 import { X509Certificate } from 'node:crypto'
 import { once } from 'node:events'
 import net from 'node:net'
@@ -19,7 +19,7 @@ async function oneNode(...given: Parameters<typeof giveCertificate> extends [Tes
 }
 
 describe('a node that requires TLS', () => {
-  it('speaks gRPC, direct streams, HTTP and the protocol of Kafka in it, on one port', async () => {
+  it('serves gRPC, direct streams, HTTP and the Kafka protocol over TLS on one port', async () => {
     const node = await oneNode()
     const tm = await secureClient(node)
     await tm.admin.createTopic('t', { partitions: 1 })
@@ -35,7 +35,7 @@ describe('a node that requires TLS', () => {
     expect((await page(node, '/metrics')).text).toMatch(/^tidemark_node_certificate_days_left 29\.99|30\.00$/m)
   })
 
-  it('tells those without in their own protocol, and hangs up on clients of Kafka', async () => {
+  it('returns TLS_REQUIRED to plaintext gRPC and HTTP clients, and disconnects plaintext Kafka clients', async () => {
     const node = await oneNode()
     await expect(connect(node.address)).rejects.toMatchObject({ code: 'TLS_REQUIRED' })
     const response = await fetch(`http://${node.address}/healthz`)
@@ -45,7 +45,7 @@ describe('a node that requires TLS', () => {
     await once(socket.resume(), 'close')
   })
 
-  it('hangs up on a handshake that does not come to its end', async () => {
+  it('closes a connection whose handshake times out', async () => {
     const [node] = (await clusterOf(1)) as [TestNode]
     await giveCertificate(node)
     node.limits = { handshakeTimeoutMs: 200 }
@@ -57,8 +57,8 @@ describe('a node that requires TLS', () => {
   })
 })
 
-describe('what is no TLS but begins so', () => {
-  it('S04: ends its connection, and harms nobody', async () => {
+describe('garbage after a TLS record header', () => {
+  it('S04: closes its connection and affects no other client', async () => {
     const node = await oneNode()
     const chance = chanceOf(4)
     const starts = Array.from({ length: 100 }, () => Buffer.from(Array.from({ length: 1 + chance() * 600 }, () => chance() * 256)))
@@ -82,7 +82,7 @@ describe('a node where TLS is optional', () => {
   })
 })
 
-describe('certificates of clients', () => {
+describe('client certificates', () => {
   const stranger = createAuthority({ commonName: 'stranger', days: 1, nowMs: Date.now() })
   const own = certificate({ commonName: 'app', hosts: [] })
   const foreign = certificate({ commonName: 'app', hosts: [] }, stranger)
@@ -94,7 +94,7 @@ describe('certificates of clients', () => {
     ['want', own, undefined],
     ['want', undefined, undefined],
     ['want', foreign, 'UNAUTHENTICATED'],
-  ] as const)('are judged as tls.client_auth says: %s', async (clientAuth, shown, code) => {
+  ] as const)('are accepted or rejected according to tls.client_auth: %s', async (clientAuth, shown, code) => {
     const node = await oneNode({ clientAuth })
     const connecting = secureClient(node, { ca: authority.cert, ...shown })
     if (code === undefined) await connecting
@@ -109,9 +109,9 @@ describe('a client', () => {
       certificate({}, createAuthority({ commonName: 'stranger', days: 1, nowMs: Date.now() })),
       /signed by an unknown CA: pass the CA certificate/,
     ],
-    ['another name', certificate({ hosts: ['elsewhere'] }), /for another name$/],
+    ['a host name mismatch', certificate({ hosts: ['elsewhere'] }), /for another name$/],
     ['an expired certificate', certificate({ nowMs: Date.now() - 3 * 86_400_000, days: 1 }), /has expired$/],
-  ])('says at once what is wrong: %s', async (_what, shown, message) => {
+  ])('fails immediately with the reason: %s', async (_what, shown, message) => {
     const server = tls.createServer({ ...shown, ALPNProtocols: ['h2'] }).on('tlsClientError', () => {})
     await once(server.listen(0, '127.0.0.1'), 'listening')
     const { port } = server.address() as net.AddressInfo
@@ -120,7 +120,7 @@ describe('a client', () => {
     server.close()
   })
 
-  it('says at once that a port speaks no TLS', async () => {
+  it('fails immediately if the port does not use TLS', async () => {
     const [node] = (await clusterOf(1)) as [TestNode]
     await node.start()
     const connecting = connect(node.address, { tls: true, connectTimeout: '60s' })
@@ -132,7 +132,7 @@ describe('a client', () => {
     [{ cert: own().cert }, /must be set together/],
     [{ cert: own().cert, key: own().key }, /does not match the certificate/],
     [{ ca: own().key }, /contains no certificate/],
-  ])('refuses options that cannot work', async (options, message) => {
+  ])('rejects invalid TLS options', async (options, message) => {
     await expect(connect(1, { tls: options })).rejects.toMatchObject({ code: 'USAGE', message: expect.stringMatching(message) })
   })
 })
@@ -141,14 +141,14 @@ function own() {
   return certificate()
 }
 
-describe('the files of a certificate', () => {
+describe('certificate files', () => {
   it.each([
     ['/certs/node.pem', undefined, 'tls.cert: /certs/node.pem cannot be read: there is no such file'],
     ['/certs/node.pem', 'nothing', 'tls.cert: /certs/node.pem contains no certificate in PEM format'],
     ['/certs/node.pem', certificate({ nowMs: 0, days: 1 }).cert, 'tls.key: /certs/node.key does not match the certificate'],
     ['/certs/node.key', certificate().key, 'tls.key: /certs/node.key does not match the certificate in /certs/node.pem'],
     ['/certs/ca.pem', '', 'tls.ca: /certs/ca.pem contains no certificate in PEM format'],
-  ])('end the start if they are wrong: %s', async (path, content, message) => {
+  ])('fail startup if they are invalid: %s', async (path, content, message) => {
     const [node] = (await clusterOf(1)) as [TestNode]
     await giveCertificate(node)
     if (content === undefined) await node.files.remove(path)
@@ -156,13 +156,13 @@ describe('the files of a certificate', () => {
     await expect(node.start()).rejects.toMatchObject({ code: 'INVALID_CONFIG', message: expect.stringContaining(message) })
   })
 
-  it('end the start if the certificate has expired', async () => {
+  it('fail startup if the certificate has expired', async () => {
     await expect(oneNode({}, certificate({ nowMs: 0, days: 1 }))).rejects.toMatchObject({
       message: 'tls.cert: /certs/node.pem expired on 1970-01-02T00:00:00.000Z',
     })
   })
 
-  it('are read again when they change, and what cannot be read changes nothing', async () => {
+  it('are reloaded when they change, and invalid files leave the current certificate in use', async () => {
     const node = await oneNode()
     const fresh = certificate({ days: 5 })
     await writeFile(node.files, '/certs/node.pem', fresh.cert)
@@ -181,10 +181,10 @@ describe('the files of a certificate', () => {
   })
 })
 
-async function until<T>(look: () => Promise<T>, isThere: (found: T) => boolean): Promise<T> {
+async function until<T>(poll: () => Promise<T>, isDone: (found: T) => boolean): Promise<T> {
   for (;;) {
-    const found = await look()
-    if (isThere(found)) return found
+    const found = await poll()
+    if (isDone(found)) return found
     await new Promise((resolve) => setTimeout(resolve, 50))
   }
 }

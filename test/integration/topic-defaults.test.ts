@@ -48,7 +48,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     })
   })
 
-  it('a topic with extreme settings takes writes, compacts and expires', async () => {
+  it('a topic with extreme settings accepts writes, compacts and expires', async () => {
     const { tm } = cluster
     const common = {
       'min.insync.replicas': '5',

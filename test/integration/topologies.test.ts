@@ -1,4 +1,4 @@
-/** The fixture itself: tests on the secured cluster only prove something if their requests really are authenticated and forwarded. */
+/** Tests the fixture itself. Tests on the secured cluster are only meaningful if their requests are authenticated and forwarded. */
 import { expect, it } from 'vitest'
 import { SECURED_CLUSTER } from './topologies.ts'
 

@@ -2,7 +2,7 @@
  * The two deployments that every feature is tested on:
  *
  * - one node without TLS or authentication;
- * - three nodes with TLS, authentication and ACLs. Requests enter through a node that leads nothing, as a user who is not a super user.
+ * - three nodes with TLS, authentication and ACLs. Requests enter through a node that leads nothing, as a user who is not a superuser.
  *
  * ```ts
  * describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
@@ -23,7 +23,7 @@
  */
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { expect, vi } from 'vitest'
-import type { NodeConfig } from '../../broker/config/config.ts'
+import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { StartOptions } from '../../broker/node/server.ts'
 import { connect, type ConnectOptions, type CreateTopicOptions, type Rule, type Tidemark } from '../../client/index.ts'
 import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
@@ -56,7 +56,7 @@ export interface User {
 
 type Grant = Rule extends infer One ? (One extends Rule ? Omit<One, 'user'> : never) : never
 
-/** Permissions of the default user: everything, but through ACLs. */
+/** Permissions of the default user: all operations, granted through ACLs. */
 const APP_GRANTS: readonly Grant[] = [
   { operation: 'all', topic: '*' },
   { operation: 'all', group: '*' },
@@ -68,7 +68,7 @@ export class Deployment {
   /** The node that receives all requests. */
   readonly entry: TestNode
   readonly isSecured: boolean
-  /** Connected as the super user. */
+  /** Connected as the superuser. */
   admin!: Tidemark
   /** Connected as the default user, `app`. */
   tm!: Tidemark
@@ -124,7 +124,7 @@ export class Deployment {
     return tm
   }
 
-  /** Creates a user with a token and ACLs. Resolves when every running node knows them. */
+  /** Creates a user with a token and ACLs. Resolves when every running node has applied them. */
   async createUser(name: string, grants: readonly Grant[] = []): Promise<User> {
     const { rules, users } = this.admin.admin
     if (grants.length > 0) await rules.add(grants.map((grant) => ({ ...grant, user: name }) as Rule))

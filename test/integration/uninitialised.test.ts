@@ -1,6 +1,8 @@
 /**
- * S25: nothing that memory held before gets to disk or on the wire. Memory that is given out unfilled is filled here, with something that would be
- * noticed: once with one byte and once with another, after which files that differ tell of a byte nobody wrote; or with a mark to look for.
+ * S25: uninitialised memory never reaches the disk or the network.
+ *
+ * The tests fill unsafe buffer allocations with a known byte. They either run twice with different bytes and compare the files, where any
+ * difference reveals an unwritten byte, or search the output for a marker.
  */
 import { mkdtemp, readdir, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -23,16 +25,16 @@ import { TcpProxy } from './tcp-proxy.ts'
 
 const SEEDS = Array.from({ length: 12 }, (_, at) => at + 1)
 
-/** So many of the mark in a row are no coincidence. */
+/** A run of the fill byte that is too long to occur by chance. */
 const MARK = Buffer.alloc(5, 0xa5)
 
-/** From here on memory that should be written before it is read is full of `byte`. */
+/** Fills all later unsafe buffer allocations with `byte`. */
 function fillUnwritten(byte: number): void {
   for (const name of ['allocUnsafe', 'allocUnsafeSlow'] as const)
     vi.spyOn(Buffer, name).mockImplementation((size) => Buffer.alloc(size, byte))
 }
 
-/** What `work` makes of memory full of one byte, and of another. */
+/** Runs `work` twice, with different fill bytes, and returns both results. */
 async function ofBoth<T>(work: () => Promise<T>): Promise<[T, T]> {
   const both: T[] = []
   for (const byte of [0xa5, 0x5a]) {
@@ -47,21 +49,18 @@ afterEach(() => {
   vi.restoreAllMocks()
 })
 
-describe('S25 memory that was never written stays off the disk:', () => {
-  it.each(SEEDS)(
-    'a log at work, with its indexes, snapshots, checkpoints, what is compacted and what is recovered, as seed %i has it',
-    async (seed) => {
-      const [one, other] = await ofBoth(async () => {
-        const moments: string[] = []
-        await new LogAtWork(seed, (files) => void moments.push(files.digest())).work(60)
-        return moments
-      })
-      expect(one.length).toBeGreaterThan(100)
-      expect(other).toEqual(one)
-    },
-  )
+describe('S25 uninitialised memory does not reach the disk:', () => {
+  it.each(SEEDS)('a log workload with indexes, snapshots, checkpoints, compaction and recovery, seed %i', async (seed) => {
+    const [one, other] = await ofBoth(async () => {
+      const moments: string[] = []
+      await new LogAtWork(seed, (files) => void moments.push(files.digest())).work(60)
+      return moments
+    })
+    expect(one.length).toBeGreaterThan(100)
+    expect(other).toEqual(one)
+  })
 
-  it.each(COMPRESSIONS)('batches that are %s, read from the disk and compacted', async (compression) => {
+  it.each(COMPRESSIONS)('batches with compression %s, read from disk and compacted', async (compression) => {
     const [one, other] = await ofBoth(async () => {
       const world = createWorld()
       const log = await openOrders(await openDir(world), compactedConfig())
@@ -87,7 +86,7 @@ describe('S25 memory that was never written stays off the disk:', () => {
     expect(other).toEqual(one)
   })
 
-  it('would be noticed, a single byte of it', async () => {
+  it('the check detects a single uninitialised byte', async () => {
     const [one, other] = await ofBoth(async () => {
       const files = new MemoryFiles()
       const handle = await files.open('/file', 'create')
@@ -116,7 +115,7 @@ describe('S25 on a real disk and a real connection:', () => {
     return contents.filter(([, content]) => content.includes(MARK)).map(([name]) => name)
   }
 
-  /** A node, and a client whose every byte from and to it is heard. Without a cache what is read comes from the disk. */
+  /** Starts a node and a client, and captures all traffic between them. The tail cache is disabled, so reads come from disk. */
   async function overWire(): Promise<{ tm: Tidemark; wire: TcpProxy; node: RunningNode; heard: readonly Buffer[] }> {
     const heard: Buffer[] = []
     const wire = await TcpProxy.start(0, (chunk) => void heard.push(chunk))
@@ -131,7 +130,7 @@ describe('S25 on a real disk and a real connection:', () => {
     return { tm: await connect(wire.address), wire, node, heard }
   }
 
-  it('the store of the quorum and its snapshots', async () => {
+  it('the quorum store and its snapshots', async () => {
     fillUnwritten(MARK[0] as number)
     const store = await openLevelRaftStore(directory, nodeFiles)
     await store.load()
@@ -141,7 +140,7 @@ describe('S25 on a real disk and a real connection:', () => {
     expect(await markedFiles()).toEqual([])
   })
 
-  it('what producers send, what consumers are answered, and all that a node keeps', async () => {
+  it("produce requests, fetch responses and all of a node's files", async () => {
     fillUnwritten(MARK[0] as number)
     const { tm, wire, node, heard } = await overWire()
     await tm.admin.createTopic('t', { partitions: 2, configs: { 'segment.bytes': '64KiB' } })
@@ -162,7 +161,7 @@ describe('S25 on a real disk and a real connection:', () => {
     expect(await markedFiles()).toEqual([])
   })
 
-  it('would be noticed, a few bytes of it', async () => {
+  it('the check detects a few uninitialised bytes', async () => {
     fillUnwritten(MARK[0] as number)
     const { tm, wire, node, heard } = await overWire()
     await tm.admin.createTopic('t')

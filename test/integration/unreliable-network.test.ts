@@ -16,7 +16,7 @@ afterEach(async () => {
   await node.close()
 })
 
-/** Every value once, those of a key in the order they were sent, offsets without gaps. */
+/** Asserts that every value was written once, in send order per key, at the offset in its receipt. */
 async function expectExactlyOnce(
   sent: readonly { readonly key: string; readonly value: string }[],
   receipts: readonly Receipt[],
@@ -39,7 +39,7 @@ function records(count: number): { key: string; value: string }[] {
 describe('a producer whose connection is cut', () => {
   beforeEach(() => begin())
 
-  it('after every so many bytes still writes each record once and in order', async () => {
+  it('repeatedly after a number of bytes still writes each record once and in order', async () => {
     const sent = records(3000)
     const producer = tm.producer({ batchBytes: '4KiB' })
     const receipts: Receipt[] = []
@@ -50,7 +50,7 @@ describe('a producer whose connection is cut', () => {
     await expectExactlyOnce(sent, receipts)
   })
 
-  it('while answers are on their way still writes each record once', async () => {
+  it('while responses are in flight still writes each record once', async () => {
     const sent = records(2000)
     const producer = tm.producer({ batchBytes: '2KiB' })
     const sends = producer.send('t', sent)
@@ -61,7 +61,7 @@ describe('a producer whose connection is cut', () => {
     await expectExactlyOnce(sent, await sends)
   })
 
-  it('and whose node restarts goes on where it was', async () => {
+  it('by a node restart resumes without loss or duplicates', async () => {
     const sent = records(1500)
     const producer = tm.producer({ batchBytes: '4KiB' })
     const first = await producer.send('t', sent.slice(0, 500))
@@ -74,13 +74,13 @@ describe('a producer whose connection is cut', () => {
 })
 
 describe('E06 a producer that is faster than the node allows', () => {
-  it('is told to wait, and loses and doubles nothing', async () => {
+  it('is slowed by backpressure, without loss or duplicates', async () => {
     await begin({ produceInflightBytesMax: 16 * 1024, produceInflightBytesPerPartitionMax: 8 * 1024 })
     const sent = records(4000)
     await expectExactlyOnce(sent, await tm.producer({ batchBytes: '4KiB' }).send('t', sent))
   })
 
-  it('waits for room in its own buffer, in the order of its sends', async () => {
+  it('waits for space in its own buffer, and keeps the send order', async () => {
     await begin()
     const sent = records(2000)
     const producer = tm.producer({ bufferBytes: '8KiB', batchBytes: '2KiB' })
@@ -91,10 +91,10 @@ describe('E06 a producer that is faster than the node allows', () => {
 })
 
 describe('a producer whose records are refused', () => {
-  it('fails those, with the outcome, and delivers the ones around them', async () => {
+  it('fails those records with an outcome, and delivers the records before and after them', async () => {
     await begin()
     await tm.admin.createTopic('small', { configs: { 'max.message.bytes': '1KiB' } })
-    // Compressed, so that only the node can tell that it is too large.
+    // Compressed, so that only the node can detect that the record is too large.
     const producer = tm.producer({ compression: 'gzip' })
     const random = Buffer.from(Array.from({ length: 4000 }, (_, n) => (n * 7919 * (n % 13)) & 255))
     const before = producer.send('small', { value: 'before' })
@@ -107,7 +107,7 @@ describe('a producer whose records are refused', () => {
     expect(read.map((message) => String(message.value))).toEqual(['before', 'after'])
   })
 
-  it('gives up after the delivery time-out when no node answers, and says that nobody knows', async () => {
+  it('fails with DELIVERY_TIMED_OUT when no node responds', async () => {
     await begin()
     await tm.producer().send('t', { value: 'x' })
     await node.stopNode()
@@ -117,7 +117,7 @@ describe('a producer whose records are refused', () => {
 })
 
 describe('a consumer whose connection is cut', () => {
-  it('reads on without a gap and without repeating', async () => {
+  it('continues without gaps or duplicates', async () => {
     await begin()
     const sent = records(3000)
     await tm.producer().send('t', sent)
@@ -135,7 +135,7 @@ describe('a consumer whose connection is cut', () => {
 describe('waiting', () => {
   beforeEach(() => begin())
 
-  it('ends when the signal says so', async () => {
+  it('ends when the signal is aborted', async () => {
     const abort = new AbortController()
     const consumer = tm.consumer('t', { start: 'latest', signal: abort.signal })
     const next = consumer[Symbol.asyncIterator]().next()
@@ -176,7 +176,7 @@ describe('reading', () => {
     expect(lag.find((one) => one.partition === 0)?.lag).toBe(0n)
   })
 
-  it('as a handler ends with its rejection, and as a stream gives the same messages', async () => {
+  it('with a handler stops at its error, and with a stream yields the same messages', async () => {
     await tm.producer().send('t', [
       { value: 'a', partition: 0 },
       { value: 'b', partition: 0 },
@@ -192,24 +192,24 @@ describe('reading', () => {
     expect(values).toEqual(['a', 'b'])
   })
 
-  it('needs to be told where to start', () => {
+  it('requires a start position', () => {
     expect(() => tm.consumer('t', {} as { start: 'earliest' })).toThrow(expect.objectContaining({ code: 'USAGE' }))
   })
 })
 
-describe('a change of topics whose answer is lost', () => {
+describe('a topic change whose response is lost', () => {
   /**
-   * Begins `change`, waits until the node has done it, and cuts the connection before the client hears of that. `lookCount`: so many requests name
-   * the topic before the one that changes it.
+   * Starts `change`, waits until the node has applied it, and cuts the connection before the client receives the response. `lookupCount` is
+   * the number of requests that name the topic before the one that changes it.
    */
-  async function withoutAnswer<T>(
+  async function withLostResponse<T>(
     change: () => Promise<T>,
     isDone: (topics: readonly TopicDescription[]) => boolean,
-    lookCount = 0,
+    lookupCount = 0,
   ): Promise<T> {
     await using direct = await connect(node.directAddress)
     let requestCount = 0
-    node.proxy.swallowAnswers((request) => request.includes('again') && requestCount++ === lookCount)
+    node.proxy.swallowAnswers((request) => request.includes('again') && requestCount++ === lookupCount)
     const changed = change()
     await expect.poll(async () => isDone(await direct.admin.listTopics())).toBe(true)
     node.proxy.cut()
@@ -218,19 +218,19 @@ describe('a change of topics whose answer is lost', () => {
   const partitionsOf = (topics: readonly TopicDescription[], name: string): number | undefined =>
     topics.find((topic) => topic.name === name)?.partitions.length
 
-  it('is done once, and what the next attempt finds is no failure', async () => {
+  it('is applied once, and the retry succeeds', async () => {
     await begin()
-    const made = await withoutAnswer(
+    const made = await withLostResponse(
       () => tm.admin.createTopic('again', { partitions: 2, retention: '3h' }),
       (topics) => partitionsOf(topics, 'again') === 2,
     )
     expect(await tm.admin.describeTopic('again')).toMatchObject({ topicId: made.topicId, partitions: [{}, {}] })
-    await withoutAnswer(
+    await withLostResponse(
       () => tm.admin.growTopic('again', 5),
       (topics) => partitionsOf(topics, 'again') === 5,
       1,
     )
-    await withoutAnswer(
+    await withLostResponse(
       () => tm.admin.deleteTopic('again'),
       (topics) => partitionsOf(topics, 'again') === undefined,
       1,
@@ -238,14 +238,14 @@ describe('a change of topics whose answer is lost', () => {
     expect((await tm.admin.listTopics()).map(({ name }) => name)).toEqual(['t'])
   })
 
-  it('that was the first attempt fails as it should, and so does one that asked for something else', async () => {
+  it('still fails if it conflicts on the first attempt, or if the existing topic differs from the request', async () => {
     await begin()
     await tm.admin.createTopic('again')
     await expect(tm.admin.createTopic('t')).rejects.toMatchObject({ code: 'TOPIC_ALREADY_EXISTS', outcome: 'failed' })
     await expect(tm.admin.growTopic('t', 3)).rejects.toMatchObject({ code: 'INVALID_PARTITIONS', outcome: 'failed' })
     await expect(tm.admin.deleteTopic('u')).rejects.toMatchObject({ code: 'UNKNOWN_TOPIC', outcome: 'failed' })
     for (const asked of [{ partitions: 7 }, { configs: { 'retention.ms': '5000' } }]) {
-      const other = withoutAnswer(
+      const other = withLostResponse(
         () => tm.admin.createTopic('again', asked),
         () => true,
       )
@@ -258,7 +258,7 @@ describe('over a slow link', () => {
   const values = (count: number): { value: string }[] => Array.from({ length: count }, (_, n) => ({ value: String(n).padStart(1000, '.') }))
   beforeEach(() => begin())
 
-  it('a consumer gets records while others are on their way, and each comes once', async () => {
+  it('a consumer receives the first records while later ones are in transit, and each is transferred once', async () => {
     const sent = values(3000)
     await tm.producer({ batchBytes: '16KiB' }).send('t', sent)
     await using slow = await connect(node.proxy.address)
@@ -274,7 +274,7 @@ describe('over a slow link', () => {
     expect(node.proxy.passedBytes).toBeLessThan(3_500_000)
   }, 60_000)
 
-  it('a producer sends each record once, however long all of them take', async () => {
+  it('a producer sends each record once, however long the transfer takes', async () => {
     const sent = values(2000)
     await tm.producer().send('t', { value: 'first' })
     const { connectionCount } = node.proxy

@@ -7,19 +7,19 @@ afterEach(() => {
   vi.restoreAllMocks()
 })
 
-/** A node whose clients find nothing but gRPC. */
+/** Starts a node behind a proxy that refuses direct streams, so that clients use gRPC. */
 async function startGrpcNode(): Promise<ProxiedNode> {
   const node = await ProxiedNode.start()
   node.proxy.isDirectRefused = true
   return node
 }
 
-it('a node sends batches as the buffers they lie in, large and small ones, whole and in order', async () => {
+it('a node sends large and small batches without copying them, intact and in order', async () => {
   await using node = await startGrpcNode()
   await using tm = await connect(node.proxy.address)
   await tm.admin.createTopic('t', { partitions: 1 })
   const values = Array.from({ length: 60 }, (_, n) => String(n).repeat(n % 3 === 0 ? 40_000 : 5))
-  // Each a batch of its own.
+  // One batch per record.
   for (const value of values) await tm.producer({ batchBytes: 100 }).send('t', { value })
   const copies = vi.spyOn(ScatterMessage.prototype, 'join')
   for (const fetchBytes of ['16MiB', '100KiB', '1B']) {
@@ -30,7 +30,7 @@ it('a node sends batches as the buffers they lie in, large and small ones, whole
   expect(copies).not.toHaveBeenCalled()
 })
 
-it('S22 a producer sends batches as the buffers they lie in, once its stream has brought an answer, each as it was', async () => {
+it('S22 after the first response on its stream, a producer sends batches intact without copying them', async () => {
   await using node = await startGrpcNode()
   await using tm = await connect(node.proxy.address)
   await tm.admin.createTopic('t', { partitions: 3 })
@@ -38,7 +38,7 @@ it('S22 a producer sends batches as the buffers they lie in, once its stream has
   await producer.send('t', { value: 'first', partition: 0 })
   const copies = vi.spyOn(ScatterMessage.prototype, 'join')
   const values = Array.from({ length: 300 }, (_, n) => String(n).repeat(n % 5 === 0 ? 4000 : 5))
-  // Batch after batch in the same few buffers.
+  // Successive batches reuse the same few buffers.
   for (let from = 0; from < values.length; from += 20)
     await Promise.all(values.slice(from, from + 20).map((value, n) => producer.send('t', { value, partition: n % 3 })))
   expect(copies).not.toHaveBeenCalled()
