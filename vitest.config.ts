@@ -1,21 +1,10 @@
-/** Which tests there are, by how long they may take. Tests of the same kind mirror the rooms: test/<room>/<file>.test.ts. */
+/** The Vitest projects. `test/suites.ts` lists their files. */
 import { defineConfig, type TestProjectInlineConfiguration } from 'vitest/config'
 import { BaseSequencer, type TestSpecification } from 'vitest/node'
+import { E2E, HEAVY, INTEGRATION, MOCKING, SEARCHES, SLOW_UNIT, SMOKE, UNIT } from './test/suites.ts'
 
-/** Start real servers or write much to disk. */
-const INTEGRATION = ['test/{integration,faults,chaos,promises}/**/*.test.ts']
-/** Replace modules with `vi.mock`, which needs Vite's module runner. */
-const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']
-/** Take a machine for themselves, minutes of it: for `npm run test:faults`, which asks for them. */
-const HEAVY = ['test/faults/heavy/**/*.test.ts']
-/** Do what a user does: clone, install, pack, paste commands. Minutes rather than seconds. */
-const E2E = ['test/e2e/**/*.test.ts']
-
-/** Minutes of pure computation in child processes. `.ci/run` runs them at low priority beside the other tests. */
-const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 'test/crash/crash.test.ts']
-
-/** Take a minute or more. Begun last, they would keep one worker busy and leave the other with nothing to do. */
-const LONG = /(raft-search|replica-search|crash\/crash|chaos\/run|integration\/cluster|e2e\/bootstrap)\.test\.ts$/
+/** Files that take a minute or more. If they started last, one worker would run them while the others are idle. */
+const LONG = /(raft-search|replica-search|crash\/crash|chaos\/run|integration\/cluster|e2e\/\w+)\.test\.ts$/
 
 class LongFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]): Promise<TestSpecification[]> {
@@ -25,10 +14,11 @@ class LongFirst extends BaseSequencer {
   }
 }
 
-const heavy: TestProjectInlineConfiguration = {
-  extends: true,
-  test: { name: 'heavy', include: HEAVY, testTimeout: 180_000, hookTimeout: 180_000, maxWorkers: 1, sequence: { groupOrder: 1 } },
+function project(name: string, test: TestProjectInlineConfiguration['test']): TestProjectInlineConfiguration {
+  return { extends: true, test: { name, ...test } }
 }
+
+const heavy = project('heavy', { include: HEAVY, maxWorkers: 1, sequence: { groupOrder: 1 } })
 
 export default defineConfig({
   test: {
@@ -37,46 +27,25 @@ export default defineConfig({
     // The oldest supported Node, on which the TLS tests run too, cannot strip types.
     experimental: { viteModuleRunner: !process.features.typescript, nodeLoader: false },
     execArgv: process.env['TIDEMARK_MUTANT'] === undefined ? [] : ['--import', new URL('test/sim/mutants/plant.ts', import.meta.url).href],
-    // More than processors: a third of the tests mostly wait, for processes and time-outs.
+    // More workers than cores, because a third of the tests mostly wait for processes and timeouts.
     maxWorkers: 3,
     sequence: { sequencer: LongFirst },
-    // A deadline only guards against hanging: what a test waits for may take long on a busy machine.
+    // These timeouts only guard against hangs. They are generous so that a busy machine does not fail a test.
+    testTimeout: 180_000,
+    hookTimeout: 180_000,
     expect: { poll: { timeout: 50_000 } },
-    // A test that forgets a timer or a socket must fail, not hang the run.
+    // A test that leaks a timer or a socket must fail instead of hanging the run.
     teardownTimeout: 10_000,
     projects: [
-      {
-        extends: true,
-        test: {
-          name: 'unit',
-          include: ['test/**/*.test.ts'],
-          exclude: [...INTEGRATION, ...HEAVY, ...E2E, ...SEARCHES],
-          testTimeout: 180_000,
-          hookTimeout: 60_000,
-          // A process loads the modules of the project once, not once for each file. A test that needs them new resets them.
-          isolate: false,
-        },
-      },
-      {
-        extends: true,
-        test: {
-          name: 'integration',
-          include: INTEGRATION,
-          exclude: [...HEAVY, ...MOCKING],
-          testTimeout: 180_000,
-          hookTimeout: 180_000,
-        },
-      },
-      {
-        extends: true,
-        test: { name: 'mocking', include: MOCKING, testTimeout: 180_000, hookTimeout: 180_000, experimental: { viteModuleRunner: true } },
-      },
-      { extends: true, test: { name: 'searches', include: SEARCHES, testTimeout: 3_600_000 } },
+      // Without isolation, a worker loads the project's modules once instead of once per file.
+      project('unit', { include: UNIT, exclude: [...SLOW_UNIT, ...SEARCHES], isolate: false }),
+      project('smoke', { include: SMOKE }),
+      project('slow-unit', { include: SLOW_UNIT, exclude: SEARCHES, isolate: false }),
+      project('integration', { include: INTEGRATION, exclude: [...SMOKE, ...HEAVY, ...MOCKING] }),
+      project('mocking', { include: MOCKING, experimental: { viteModuleRunner: true } }),
+      project('searches', { include: SEARCHES, testTimeout: 3_600_000 }),
+      project('e2e', { include: E2E, testTimeout: 900_000, hookTimeout: 900_000 }),
       ...(process.env['TIDEMARK_HEAVY_TESTS'] === undefined ? [] : [heavy]),
-      {
-        extends: true,
-        test: { name: 'e2e', include: E2E, testTimeout: 900_000, hookTimeout: 900_000 },
-      },
     ],
   },
 })

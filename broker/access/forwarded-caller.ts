@@ -3,7 +3,7 @@
  * caller had connected to it. Where nodes authenticate each other, it trusts the description only together with the node proof.
  */
 import { createHash } from 'node:crypto'
-import { type AccessEntry, accessKey, AccessRecord } from '../../controller/metadata/access.ts'
+import { type AccessEntry, AccessRecord, accessKey } from '../../controller/metadata/access.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { type Access, FULL_ACCESS, NODE_ACCESS } from './access.ts'

@@ -3,7 +3,7 @@
  *
  * The issuer comes from the node's settings. A token cannot choose where keys are fetched from, or an algorithm outside `ALGORITHMS`.
  */
-import { decodeProtectedHeader, errors, type JWTPayload, jwtVerify, type JWTVerifyGetKey } from 'jose'
+import { decodeProtectedHeader, errors, type JWTPayload, type JWTVerifyGetKey, jwtVerify } from 'jose'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { OidcSettings } from '../config/node-config.ts'
 import type { Login } from './access-control.ts'

@@ -8,16 +8,16 @@
  * at a time and do not slow down authenticated clients. Verified passwords are cached by digest.
  */
 import { createHash, createHmac, timingSafeEqual } from 'node:crypto'
-import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { type AccessChange, type AccessEntry, accessKey } from '../../controller/metadata/access.ts'
+import type { MetadataImage } from '../../controller/metadata/image.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { AccessToken } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { ITERATIONS_MIN, SALT_BYTES, saltPassword, SCRAM_MECHANISMS, type ScramMechanism } from '../../protocol/scram.ts'
+import { ITERATIONS_MIN, SALT_BYTES, SCRAM_MECHANISMS, type ScramMechanism, saltPassword } from '../../protocol/scram.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
 import type { Login } from './access-control.ts'
 import { isOutdatedToken, outdatedToken } from './outdated-token.ts'
-import { verifyPassword, isWrongPassword, ScramExchange, type Secrets, secretsOf, wrongPassword } from './scram-exchange.ts'
+import { isWrongPassword, ScramExchange, type Secrets, secretsOf, verifyPassword, wrongPassword } from './scram-exchange.ts'
 import { parseSession, SESSION_PREFIX, type SessionKeys, signSession } from './session-token.ts'
 
 /** Lifetime of a session token. */

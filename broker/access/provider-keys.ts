@@ -4,9 +4,9 @@
  */
 import { createLocalJWKSet, type JSONWebKeySet, type JWTVerifyGetKey } from 'jose'
 import { TidemarkError } from '../../protocol/errors.ts'
+import { sleep } from '../../protocol/retry.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { isSafeUrl } from '../config/setting-values.ts'
-import { sleep } from '../../protocol/retry.ts'
 
 const RESPONSE_TIMEOUT_MS = 5000
 

@@ -5,7 +5,7 @@
  * may overdraw the bucket, and the next request waits until the bucket has recovered. The average rate therefore equals the quota for any
  * batch size.
  */
-import { type AccessChange, accessKey, type AccessEntry, type Quota } from '../../controller/metadata/access.ts'
+import { type AccessChange, type AccessEntry, accessKey, type Quota } from '../../controller/metadata/access.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Clock } from '../../runtime/runtime.ts'
 import { ANONYMOUS, NODE_ACCESS } from './access.ts'

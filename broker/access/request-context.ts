@@ -4,8 +4,9 @@
  * The transport creates one context per call. A stream has a single context for all of its requests. Expensive fields (`signal`, `budget`)
  * are created on first access.
  */
-import type { Access } from './access.ts'
+
 import type { ByteBudget } from '../limits/backpressure.ts'
+import type { Access } from './access.ts'
 
 export interface RequestContext {
   /** The remote end of the connection, as `address:port`. */

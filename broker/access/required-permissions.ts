@@ -1,7 +1,9 @@
 /**
- * The permissions that each gRPC call and each Kafka API requires. The operations perform the checks. A test sends every request without
- * its permissions, and the table in docs/security.md is generated from this file. When ACLs are enforced, a gRPC call that is not listed
- * here is denied.
+ * The permissions that each gRPC method, Kafka API and HTTP route requires. Tests verify these tables against a running node, and the table
+ * in docs/security.md is generated from them. When ACLs are enforced, a gRPC method that is not listed here is denied.
+ *
+ * The operations perform the checks, once for all transports. A check before dispatch could not do that job: results are authorized per
+ * topic or partition, lists are filtered, and parked requests are authorized again after a revocation.
  */
 import type { AclOperation, ResourceType } from './access.ts'
 
@@ -150,4 +152,17 @@ export const KAFKA_PERMISSIONS: Readonly<Record<string, readonly RequiredPermiss
   DescribeShareGroupOffsets: [group('describe'), topic('describe')],
   AlterShareGroupOffsets: [group('read'), topic('read')],
   DeleteShareGroupOffsets: [group('delete'), topic('read')],
+}
+
+const WORK = [group('read'), topic('read')]
+
+/** Keyed by method and path. A gRPC method that is called over HTTP requires the permissions in `GRPC_PERMISSIONS`. */
+export const HTTP_PERMISSIONS: Readonly<Record<string, readonly RequiredPermission[]>> = {
+  'GET /topics/{topic}/records': [topic('read')],
+  'POST /topics/{topic}/records': [topic('write')],
+  'POST /queues/{topic}/receive': WORK,
+  'POST /queues/{topic}/ack': WORK,
+  'POST /queues/{topic}/retry': WORK,
+  'POST /queues/{topic}/reject': WORK,
+  'POST /queues/{topic}/extend': WORK,
 }

@@ -10,7 +10,7 @@
 import { timingSafeEqual } from 'node:crypto'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { ScramCredential } from '../../protocol/gen/tidemark/v1/metadata.ts'
-import { hash, hmac, keysOf, saltPassword, type ScramMechanism } from '../../protocol/scram.ts'
+import { hash, hmac, keysOf, type ScramMechanism, saltPassword } from '../../protocol/scram.ts'
 
 export type Secrets = Pick<ScramCredential, 'iterations' | 'salt' | 'storedKey' | 'serverKey'>
 

@@ -5,10 +5,10 @@
  */
 import { formatAddress } from '../../protocol/addresses.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { NODE_SETTINGS, type Section } from './node-settings.ts'
-import { isLoopback, isSafeUrl, isWildcard, parseValue } from './setting-values.ts'
 import { nearestName } from '../../protocol/nearest-name.ts'
 import type { GroupSettings, Limits, NodeConfig, OidcSettings, QueueSettings, TlsSettings } from './node-config.ts'
+import { NODE_SETTINGS, type Section } from './node-settings.ts'
+import { isLoopback, isSafeUrl, isWildcard, parseValue } from './setting-values.ts'
 
 export type ConfigSource = 'flag' | 'environment' | 'file' | 'default'
 

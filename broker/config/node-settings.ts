@@ -1,6 +1,7 @@
 /** The table of all node settings. It drives validation, `config describe` and docs/configuration.md. */
-import { duration, integer, type NodeSettingType, size } from './setting-values.ts'
+
 import type { NodeConfig } from './node-config.ts'
+import { duration, integer, type NodeSettingType, size } from './setting-values.ts'
 
 const GIB = 1024 ** 3
 const DAY_MS = 86_400_000

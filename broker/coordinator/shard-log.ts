@@ -5,9 +5,9 @@ import { readRecords } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import type { SharedTime } from '../../runtime/shared-time.ts'
+import { readLog, verifyRead } from '../partitions/log-reads.ts'
 import type { Reached } from '../partitions/offset-waiters.ts'
 import type { Partition } from '../partitions/partition.ts'
-import { readLog, verifyRead } from '../partitions/log-reads.ts'
 
 /** How long to wait for a change to be committed. After that, the request fails with an unknown outcome. */
 const COMMIT_TIMEOUT_MS = 10_000

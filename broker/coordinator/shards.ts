@@ -30,9 +30,9 @@ import type { Runtime } from '../../runtime/runtime.ts'
 import type { Partition } from '../partitions/partition.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import type { InternalTopic, KeyPartition } from './internal-topic.ts'
+import { type FailShard, Leadership, type OpenedShard } from './leadership.ts'
 import { type Entity, Shard, type ShardParts } from './shard.ts'
 import type { ShardLog } from './shard-log.ts'
-import { type FailShard, Leadership, type OpenedShard } from './leadership.ts'
 
 /** The delay before reloading a shard whose log could not be read. */
 const RELOAD_AFTER_MS = 1000

@@ -8,19 +8,19 @@
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Decision } from '../coordinator/shard.ts'
 import {
-  checkCommit,
-  checkHeartbeat,
+  applyTimeouts,
   type ClassicCaller,
   type ClassicContext,
   type ClassicJoin,
   type ClassicSync,
+  checkCommit,
+  checkHeartbeat,
   disconnect,
   inconsistentProtocolError,
   type JoinResponse,
   join,
   joinResponse,
   leave,
-  applyTimeouts,
   type SyncResponse,
   sync,
   syncResponse,

@@ -4,7 +4,7 @@
  */
 import type { AssignorName } from './assignor.ts'
 import type { GroupState, Member } from './group-state.ts'
-import { type Heartbeat, fencedInstanceError, unknownMember } from './member-changes.ts'
+import { fencedInstanceError, type Heartbeat, unknownMember } from './member-changes.ts'
 import type { PartitionKey } from './partition-keys.ts'
 
 export interface KafkaHeartbeat {

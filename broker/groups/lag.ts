@@ -1,8 +1,8 @@
 /** Computes the lag of a group in one partition, in records and in time. Pure. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import type { LogPosition } from '../records/log-position.ts'
 import type { StoredOffset } from './group-state.ts'
 import type { PartitionKey } from './partition-keys.ts'
-import type { LogPosition } from '../records/log-position.ts'
 
 export interface PartitionLag {
   readonly lagRecords: number

@@ -9,7 +9,7 @@ import { ClassicGroup } from './classic-group.ts'
 import { inconsistentProtocolError } from './classic-membership.ts'
 import { decodeRecord, encodeRecord } from './group-records.ts'
 import { type GroupRecord, GroupState, type Member } from './group-state.ts'
-import { type Heartbeat, heartbeat, type MemberContext, removeMembers, markAway } from './member-changes.ts'
+import { type Heartbeat, heartbeat, type MemberContext, markAway, removeMembers } from './member-changes.ts'
 import { ParkedHeartbeats, type ParkOptions } from './parked-heartbeats.ts'
 import { type ExpiredMember, Sessions } from './sessions.ts'
 

@@ -16,7 +16,7 @@ import type { GroupRecord, GroupState, Held, Member, MemberIdentity } from './gr
 import { MembersDraft } from './members-draft.ts'
 import { initialOffsetRecords } from './new-partitions.ts'
 import type { PartitionKey } from './partition-keys.ts'
-import { reconcile, computeTargets } from './reconcile.ts'
+import { computeTargets, reconcile } from './reconcile.ts'
 import type { TopicView } from './topic-view.ts'
 
 /** The retry delay for a join whose instance id belongs to a live member. */

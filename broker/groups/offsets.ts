@@ -9,10 +9,9 @@
  * partitions that they have owned since then.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { type GroupRecord, type GroupState, type Member, offsetRecord, type StoredOffset } from './group-state.ts'
-import { MembersDraft } from './members-draft.ts'
+import { type GroupRecord, type GroupState, type Member, NEVER, offsetRecord, type StoredOffset } from './group-state.ts'
 import { fencedInstanceError, unknownMember } from './member-changes.ts'
-import { NEVER } from './group-state.ts'
+import { MembersDraft } from './members-draft.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from './partition-keys.ts'
 import { readersOf } from './readers.ts'
 import type { KnownTopic, TopicView } from './topic-view.ts'

@@ -1,15 +1,16 @@
 /** Writes audit records to the topic `__audit`, forwarding them to its leader if necessary. The topic is created on the first write. */
-import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
-import { TidemarkError } from '../../protocol/errors.ts'
-import type { Clock } from '../../runtime/runtime.ts'
+
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { MetadataView } from '../../controller/metadata-view.ts'
+import { BatchBuilder } from '../../protocol/batch-builder.ts'
+import { TidemarkError } from '../../protocol/errors.ts'
+import { AUDIT_TOPIC } from '../../protocol/internal-topics.ts'
+import type { Clock } from '../../runtime/runtime.ts'
+import type { AuditRecord, WriteAudit } from '../access/audit/audit.ts'
 import type { NodeConfig } from '../config/node-config.ts'
-import { replicationSettings, InternalTopic } from '../coordinator/internal-topic.ts'
+import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import { type Router, THIS_NODE } from '../records/router.ts'
-import type { AuditRecord, WriteAudit } from '../access/audit/audit.ts'
 
 const COMMIT_TIMEOUT_MS = 5000
 

@@ -7,15 +7,15 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Timer } from '../../runtime/runtime.ts'
-import { partitionOf, topicIdOf } from '../groups/partition-keys.ts'
-import { type LagCurve, LagCurves, POINT_MS } from './lag-curves.ts'
-import { partitionsOf } from '../groups/operations/group-lag.ts'
-import { lookUpPositions, type PositionQuery } from '../records/log-positions.ts'
-import type { LogPosition } from '../records/log-position.ts'
-import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
 import type { LazyCoordinator } from '../coordinator/lazy-coordinator.ts'
-import type { Queues } from '../queues/queues.ts'
 import type { GroupCoordinator } from '../groups/coordinator.ts'
+import type { GroupLagDeps } from '../groups/operations/group-lag.ts'
+import { partitionsOf } from '../groups/operations/group-lag.ts'
+import { partitionOf, topicIdOf } from '../groups/partition-keys.ts'
+import type { Queues } from '../queues/queues.ts'
+import type { LogPosition } from '../records/log-position.ts'
+import { lookUpPositions, type PositionQuery } from '../records/log-positions.ts'
+import { type LagCurve, LagCurves, POINT_MS } from './lag-curves.ts'
 
 export type LagHistoryDeps = GroupLagDeps & {
   readonly lazyGroups: LazyCoordinator<GroupCoordinator>

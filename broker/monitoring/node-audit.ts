@@ -2,8 +2,8 @@
 import type { ActiveController } from '../../controller/active-controller.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
 import { Audit } from '../access/audit/audit.ts'
-import { auditTopic, type AuditTopicParts } from './audit-topic.ts'
 import { auditedController } from '../access/audit/controller-changes.ts'
+import { type AuditTopicParts, auditTopic } from './audit-topic.ts'
 
 export interface NodeAudit {
   readonly audit: Audit

@@ -5,19 +5,20 @@
  * that is deleted while it is being opened ends up deleted. Data on disk is deleted only on an explicit removal in the metadata, never
  * because a topic is absent from it.
  */
-import type { MetadataView } from '../../controller/metadata-view.ts'
+
 import type { MetadataDelta, MetadataImage, PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
+import type { MetadataView } from '../../controller/metadata-view.ts'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { DirectoryHealth } from '../../log/directory-health.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Runtime } from '../../runtime/runtime.ts'
+import { Semaphore } from '../../runtime/semaphore.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
 import { Partition, type PartitionHost } from './partition.ts'
+import { notHere, type RemotePartition, replicaCorrupt } from './partition-errors.ts'
+import { mayBeOpenedNow, NEVER_REPORTED, openOrQuarantine } from './replication/damaged-replicas.ts'
 import type { Throttles } from './replication/throttle.ts'
-import { replicaCorrupt, type RemotePartition, notHere } from './partition-errors.ts'
-import { mayBeOpenedNow, openOrQuarantine, NEVER_REPORTED } from './replication/damaged-replicas.ts'
-import { Semaphore } from '../../runtime/semaphore.ts'
 
 /** Enough concurrent opens to keep the disk busy, and few enough to bound memory and file descriptors. */
 const OPEN_CONCURRENCY = 32

@@ -5,18 +5,19 @@
  * read only below it, acknowledgements wait for it, and it never decreases. The leader computes it (`replication/leader-state.ts`), and
  * followers receive it in fetch responses.
  */
-import { minInsyncOf } from '../../controller/metadata/lookup.ts'
+
 import type { PartitionMetadata } from '../../controller/metadata/image.ts'
+import { minInsyncOf } from '../../controller/metadata/lookup.ts'
 import type { Appended, LogListener, PartitionLog } from '../../log/partition-log.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import type { Clock } from '../../runtime/runtime.ts'
-import { Acknowledgements, type AckCondition } from './acknowledgements.ts'
 import type { ByteBudget } from '../limits/backpressure.ts'
+import { type AckCondition, Acknowledgements } from './acknowledgements.ts'
 import type { Reached } from './offset-waiters.ts'
 import * as errors from './partition-errors.ts'
 import type { ParkedFetch, ParkingPlace } from './purgatory.ts'
-import { type IsrState, type IsrProposal, LeaderState, type ReplicaFetched } from './replication/leader-state.ts'
+import { type IsrProposal, type IsrState, LeaderState, type ReplicaFetched } from './replication/leader-state.ts'
 import { ReplicaStarts } from './replication/replica-starts.ts'
 
 /** The node services that a partition depends on. */

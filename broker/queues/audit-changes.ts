@@ -1,9 +1,9 @@
 /** Audit records for changes to queues and dead letters. */
 import type { TidemarkError } from '../../protocol/errors.ts'
+import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
 import type { Page, PageRequest } from './dead-letters/page.ts'
 import type { PurgeResult } from './operations/describe-queues.ts'
 import type { PartitionOutcome, QueueName, ResetQueueRequest, TopicPositions } from './operations/reset-queues.ts'
-import { afterFailure, type Change, type ChangeDescriber } from '../access/audit/audited.ts'
 
 export const QUEUE_PURGE: ChangeDescriber<{ readonly group: string; readonly topic: string }, readonly PurgeResult[]> = {
   requested: ({ group, topic }) => ({ action: 'purge', type: 'group', name: group, details: `of ${topic}` }),

@@ -4,9 +4,9 @@
  */
 import { readBaseOffset, readLastOffset, readLastOffsetDelta, readRecordCount } from '../../protocol/batch-header.ts'
 import { scanBatch } from '../../protocol/record-scanner.ts'
-import type { Partition } from '../partitions/partition.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { readLog } from '../partitions/log-reads.ts'
+import type { Partition } from '../partitions/partition.ts'
 
 /** Read-ahead stops after the batch that reaches this size. */
 const AHEAD_BYTES = 4 * 1024 * 1024

@@ -21,7 +21,7 @@ import type { MetadataCatchUp } from '../membership/metadata-catch-up.ts'
 import type { PartitionRegistry } from '../partitions/partition-registry.ts'
 import { type DeadLetterWriter, LETTERS_MAX } from './dead-letters.ts'
 import { applyTimeouts, decideRound } from './decide-round.ts'
-import { type DeadJobResult, expireJobs, finishDead, deleteState, purge, restart } from './finish-jobs.ts'
+import { type DeadJobResult, deleteState, expireJobs, finishDead, purge, restart } from './finish-jobs.ts'
 import { rescanOffset } from './intake.ts'
 import { LiveQueue, QUEUES } from './live-queue.ts'
 import { queueKey } from './queue-records.ts'
@@ -38,8 +38,6 @@ import {
 } from './queue-state.ts'
 import type { QueueStatus, RoundRequest, RoundResponse, WorkerCall } from './round.ts'
 import { MIXED_ORDERING_WINDOW_MS, type QueueWarning, warningsOf } from './warnings.ts'
-
-export type { RoundResponse }
 
 /** Backoff after a failed write of a queue's state, for example because the ISR is too small. */
 const RETRY_MS = 1000

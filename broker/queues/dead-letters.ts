@@ -16,16 +16,15 @@ import {
   verifiedHistory,
 } from '../../protocol/dead-letters.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { fetchPartition } from '../records/operations/fetch.ts'
+import type { NodeServices } from '../membership/services.ts'
+import { readLog } from '../partitions/log-reads.ts'
+import type { AppendDeps } from '../records/append.ts'
 import { withNodeStamp, writeAsNode } from '../records/append.ts'
-import { recordPortions } from '../records/read-batches.ts'
+import { fetchPartition } from '../records/operations/fetch.ts'
+import { recordPortions, requireLeaderPartition } from '../records/read-batches.ts'
 import type { RemoteNode } from '../records/remote-node.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { Job, QueueId } from './queue-state.ts'
-import type { AppendDeps } from '../records/append.ts'
-import type { NodeServices } from '../membership/services.ts'
-import { requireLeaderPartition } from '../records/read-batches.ts'
-import { readLog } from '../partitions/log-reads.ts'
 
 export type DeadLettersDeps = Pick<NodeServices, 'catchUp' | 'controller' | 'readMemory' | 'time'> & AppendDeps
 

@@ -31,7 +31,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   if (last !== undefined && last.id === round) return { records: [], results: replayRound(state, request.calls, last) }
   const draft = new Draft(
     state,
-    { offset: request.seen.from, partitionCount: context.partitionCount, fromEnd: request.fromEnd },
+    { offset: request.scanned.from, partitionCount: context.partitionCount, fromEnd: request.fromEnd },
     leader?.epoch,
   )
   const isLogContinuous = leader === undefined || acceptLeader(draft, leader)
@@ -43,7 +43,7 @@ export function decideRound(state: QueueState, request: RoundRequest, context: R
   if (isLogContinuous) {
     expire(draft, request.logStartOffset, context.nowMs)
     if (request.rescanned !== undefined) refill(draft, request.rescanned, context.unfinishedMax)
-    admit(draft, request.seen, context)
+    admit(draft, request.scanned, context)
   }
   const leased = isLogContinuous ? leaseJobs(state, draft, request.calls, context) : []
   const results = request.calls.map((_, at) => ({ errors: errors[at] ?? [], leased: leased[at] ?? [] }))

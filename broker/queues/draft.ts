@@ -1,7 +1,7 @@
 /** A copy-on-write view of a queue's state while one decision changes it. `records` returns the changes to write. Pure. */
 import {
-  type Block,
   BLOCK_OFFSETS,
+  type Block,
   blockOf,
   isUnfinished,
   type Job,

@@ -1,10 +1,10 @@
 /** Collects the queues of the cluster from their coordinators. */
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { NodeServices } from '../membership/services.ts'
+import type { Router } from '../records/router.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { QueueCoordinator, QueueListing, QueueSummary } from './coordinator.ts'
-import type { Router } from '../records/router.ts'
 import type { RemoteQueues } from './remote-queues.ts'
-import type { NodeServices } from '../membership/services.ts'
 
 export interface ListQueuesDeps extends Pick<NodeServices, 'catchUp'> {
   readonly queues: { readonly coordinator: QueueCoordinator }

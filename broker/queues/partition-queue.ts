@@ -7,6 +7,7 @@
  * apply settlements.
  */
 import { TidemarkError } from '../../protocol/errors.ts'
+import { sleep } from '../../protocol/retry.ts'
 import type { Clock, Log, Random, Timer, Timers } from '../../runtime/runtime.ts'
 import type { Deadlines } from '../limits/deadlines.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
@@ -20,9 +21,6 @@ import { OrderingMonitor } from './ordering-monitor.ts'
 import { packBatches, packRecords } from './pack-jobs.ts'
 import { PendingCall, type ResponseCallback } from './pending-call.ts'
 import type { LeaseRequest, RoundRequest, RoundResponse, Settlement, WorkerResponse } from './round.ts'
-import { sleep } from '../../protocol/retry.ts'
-
-export type { JobResponse }
 
 /** Maximum number of settlements, and of requested jobs, in one round. The last call may exceed it. */
 const ROUND_MAX = 2000
@@ -181,7 +179,7 @@ export class PartitionQueue {
     this.submit({ ...call, maxBytes: 0, deadlineMs: 0, isOrdered: false, fromEnd: false, check: () => {} }, (response) => {
       if (!TidemarkError.is(response)) return
       // Leadership has moved, and the new leader has no record of these jobs, so settle them directly with the coordinator.
-      const request = { calls: [call], seen: { from: 0, upTo: 0, jobs: [] }, logStartOffset: 0 }
+      const request = { calls: [call], scanned: { from: 0, upTo: 0, jobs: [] }, logStartOffset: 0 }
       // If that fails too, the jobs are redelivered when their leases expire.
       this.#parts.decide(request).catch(() => {})
     })
@@ -250,7 +248,7 @@ export class PartitionQueue {
       partition.checkLeadership(leader.epoch)
       const { response, sentMs } = await this.#callCoordinator(calls, {
         calls: requests.map((request) => ({ ...request, wanted: this.#withRestOfBatch(request, calls.length, scanned) })),
-        seen: scanned,
+        scanned,
         rescanned,
         fromEnd: requests.some(({ fromEnd }) => fromEnd),
         hasMixedOrdering: this.#ordering.isMixed,

@@ -9,8 +9,8 @@ import {
   QueueRecordState,
 } from '../../protocol/gen/tidemark/v1/queue_records.ts'
 import {
-  type Block,
   BLOCK_OFFSETS,
+  type Block,
   FINISHED_JOB,
   isUnfinished,
   type Job,

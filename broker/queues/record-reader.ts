@@ -8,10 +8,10 @@ import { readLastOffset } from '../../protocol/batch-header.ts'
 import type { RecordView } from '../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { memoryOf, RECORD_OVERHEAD_BYTES } from '../../protocol/record-scanner.ts'
-import type { Partition } from '../partitions/partition.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
-import { type Decoded, decodeRecords, type Selection, WINDOW_BYTES } from '../records/decode-records.ts'
 import { READ_STEP_BYTES, readLog, verifyRead } from '../partitions/log-reads.ts'
+import type { Partition } from '../partitions/partition.ts'
+import { type Decoded, decodeRecords, type Selection, WINDOW_BYTES } from '../records/decode-records.ts'
 
 /** All records between two offsets. Some offsets may have none. */
 export interface RecordRange {

@@ -4,15 +4,15 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { TopicPartition } from '../../protocol/ids.ts'
+import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
 import { THIS_NODE } from '../records/router.ts'
 import type { RetentionReport } from './coordinator.ts'
+import type { ListQueuesDeps } from './list-queues.ts'
 import { listQueues } from './list-queues.ts'
+import type { QueueId } from './queue-state.ts'
 import { type PartitionSummary, unstartedPartitions } from './unstarted.ts'
 import { retentionRiskMessage } from './warnings.ts'
-import type { QueueId } from './queue-state.ts'
-import type { ListQueuesDeps } from './list-queues.ts'
-import type { NodeServices } from '../membership/services.ts'
 
 export interface RetentionGuardDeps extends ListQueuesDeps, Pick<NodeServices, 'config' | 'runtime' | 'view'> {
   readonly queues: ListQueuesDeps['queues'] & { coordinatorOf(queueId: QueueId): Promise<TopicPartition> }

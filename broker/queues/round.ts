@@ -55,7 +55,7 @@ export interface RoundRequest {
   /** Undefined if the sender runs an earlier version, or only settles jobs and may no longer be the leader. */
   readonly leader?: LeaderInfo | undefined
   readonly calls: readonly WorkerCall[]
-  readonly seen: ScannedRange
+  readonly scanned: ScannedRange
   /** The records from the `rescanOffset` of the previous response on. */
   readonly rescanned?: ScannedRange | undefined
   /** The workers of the queue disagree on whether jobs are ordered by key. */

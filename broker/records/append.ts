@@ -2,14 +2,13 @@
 import type { BatchBuilder, ProducerStamp } from '../../protocol/batch-builder.ts'
 import { NODE_PRODUCER_ID_MIN } from '../../protocol/batch-header.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
-import { nodeContext } from './node-context.ts'
-import { produce, type ProduceRequest, type ProduceResult } from './operations/produce.ts'
 import type { RequestContext } from '../access/request-context.ts'
-import type { RetriedCall, Target } from './router.ts'
-import type { ProducerPool } from './producer-pool.ts'
-import type { Router } from './router.ts'
-import type { ProduceDeps } from './operations/produce.ts'
 import type { PartitionServices } from '../partitions/services.ts'
+import { nodeContext } from './node-context.ts'
+import type { ProduceDeps } from './operations/produce.ts'
+import { type ProduceRequest, type ProduceResult, produce } from './operations/produce.ts'
+import type { ProducerPool } from './producer-pool.ts'
+import type { RetriedCall, Router, Target } from './router.ts'
 
 export type AppendDeps = Pick<PartitionServices, 'connectionBudget'> &
   ProduceDeps & { readonly producers: ProducerPool; readonly router: Router }

@@ -1,10 +1,10 @@
 /** Queries partition leaders for log start offsets, high watermarks and record timestamps. */
 import { TidemarkError } from '../../protocol/errors.ts'
-import { THIS_NODE } from './router.ts'
-import { findOffsets, type ListOffsetsResult, type OffsetTarget } from './operations/logs.ts'
 import type { LogPosition } from './log-position.ts'
-import type { Router } from './router.ts'
 import type { LogsDeps } from './operations/logs.ts'
+import { findOffsets, type ListOffsetsResult, type OffsetTarget } from './operations/logs.ts'
+import type { Router } from './router.ts'
+import { THIS_NODE } from './router.ts'
 
 export type LogPositionsDeps = LogsDeps & { readonly router: Router }
 

@@ -8,9 +8,9 @@ import { codecOf, readAttributes, readLastOffset } from '../../protocol/batch-he
 import { scanBatch } from '../../protocol/record-scanner.ts'
 import { isCompacted } from '../../protocol/topic-config.ts'
 import { Semaphore } from '../../runtime/semaphore.ts'
-import type { Partition } from '../partitions/partition.ts'
 import type { ReadMemory } from '../limits/read-memory.ts'
 import { readLog } from '../partitions/log-reads.ts'
+import type { Partition } from '../partitions/partition.ts'
 
 const CONCURRENT_MAX = 4
 const RESULTS_MAX = 10_000

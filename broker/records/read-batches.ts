@@ -4,15 +4,15 @@
 import { isChecksumValid } from '../../protocol/batch-header.ts'
 import { type RecordView, splitBatches } from '../../protocol/batch-reader.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
-import { fetchPartition } from './operations/fetch.ts'
-import { lookUpPositions } from './log-positions.ts'
-import type { Partition } from '../partitions/partition.ts'
 import { ReadLease, type ReadMemory } from '../limits/read-memory.ts'
-import { decodeRecords, type Selection, WINDOW_BYTES } from './decode-records.ts'
-import { type Target, THIS_NODE } from './router.ts'
-import type { LogPositionsDeps } from './log-positions.ts'
-import type { PartitionServices } from '../partitions/services.ts'
 import { READ_STEP_BYTES, readLog } from '../partitions/log-reads.ts'
+import type { Partition } from '../partitions/partition.ts'
+import type { PartitionServices } from '../partitions/services.ts'
+import { decodeRecords, type Selection, WINDOW_BYTES } from './decode-records.ts'
+import type { LogPositionsDeps } from './log-positions.ts'
+import { lookUpPositions } from './log-positions.ts'
+import { fetchPartition } from './operations/fetch.ts'
+import { type Target, THIS_NODE } from './router.ts'
 
 const TIMEOUT_MS = 10_000
 

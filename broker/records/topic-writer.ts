@@ -4,21 +4,22 @@
  *
  * Records are written in order within a partition. If a batch fails, the later batches for that partition are not written.
  */
-import { checkTimestamp } from '../../log/append-checks.ts'
+
 import type { TopicMetadata } from '../../controller/metadata/image.ts'
+import { checkTimestamp } from '../../log/append-checks.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import type { DueTime } from '../../protocol/delays.ts'
 import { TidemarkError, withOutcome } from '../../protocol/errors.ts'
 import { isInternalTopic } from '../../protocol/internal-topics.ts'
+import type { RequestContext } from '../access/request-context.ts'
+import type { NodeServices } from '../membership/services.ts'
+import type { TopicsDeps } from '../topics/operations/topics.ts'
+import { describeTopics } from '../topics/operations/topics.ts'
+import type { AppendDeps } from './append.ts'
 import { append } from './append.ts'
 import { currentTopic } from './current-topic.ts'
-import { pickAvailablePartition, partitionOf, refusalOf, type UnplacedRecord } from './new-records.ts'
+import { partitionOf, pickAvailablePartition, refusalOf, type UnplacedRecord } from './new-records.ts'
 import { internalTopicError } from './operations/produce.ts'
-import type { RequestContext } from '../access/request-context.ts'
-import { describeTopics } from '../topics/operations/topics.ts'
-import type { TopicsDeps } from '../topics/operations/topics.ts'
-import type { AppendDeps } from './append.ts'
-import type { NodeServices } from '../membership/services.ts'
 
 export type TopicWriterDeps = Pick<NodeServices, 'time'> & TopicsDeps & AppendDeps
 

@@ -1,7 +1,7 @@
 /** Audit records for changes to schedules and delayed records. */
 import { isoOf } from '../../protocol/times.ts'
-import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from './delayed-requests.ts'
 import type { ChangeDescriber } from '../access/audit/audited.ts'
+import type { CancelDelayedRecordsRequest, CancelDelayedRecordsResponse } from './delayed-requests.ts'
 import type { ScheduleChange } from './recurring.ts'
 
 /** The key of a filter is record data, and is never recorded. */

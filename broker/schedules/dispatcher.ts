@@ -1,12 +1,12 @@
 /** Assigns the due records of one shard, in due order, to the `PartitionMover` of their target partition. */
 import { topicById } from '../../controller/metadata/lookup.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
-import { pickAvailablePartition, partitionOf } from '../records/new-records.ts'
+import { partitionOf, pickAvailablePartition } from '../records/new-records.ts'
 import { Alarm } from './alarm.ts'
-import { type DueRecord, PartitionMover, type MoverHost } from './partition-mover.ts'
+import type { LaneDeps } from './partition-mover.ts'
+import { type DueRecord, type MoverHost, PartitionMover } from './partition-mover.ts'
 import type { PendingRecords } from './pending-records.ts'
 import type { Move } from './schedule-records.ts'
-import type { LaneDeps } from './partition-mover.ts'
 
 /** The maximum number of records that are read and assigned together. */
 const DISPATCH_MAX = 1000

@@ -14,13 +14,13 @@ import { topicById } from '../../controller/metadata/lookup.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { BATCH_HEADER_BYTES, sequenceAfter } from '../../protocol/batch-header.ts'
 import { type ErrorCode, TidemarkError } from '../../protocol/errors.ts'
+import type { NodeServices } from '../membership/services.ts'
+import type { AppendDeps } from '../records/append.ts'
 import { writeAsNode } from '../records/append.ts'
 import type { Position } from './due-index.ts'
 import { headersWhenMoved } from './reserved-headers.ts'
 import type { Move } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
-import type { AppendDeps } from '../records/append.ts'
-import type { NodeServices } from '../membership/services.ts'
 
 export type LaneDeps = Pick<NodeServices, 'catchUp' | 'time'> & AppendDeps
 

@@ -2,15 +2,16 @@
  * Authorization of schedules. A run is allowed if the owner could still write to the topic with the credential that created or adopted the
  * schedule. The expiry of that credential is ignored.
  */
-import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
+
 import { accessKey } from '../../controller/metadata/access.ts'
+import { allNodesSupport, checkAllNodesSupport } from '../../controller/metadata/feature-levels.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
 import { credentialDigest } from '../access/forwarded-caller.ts'
 import { ownerAccess } from '../access/owner-access.ts'
+import type { AccessServices } from '../access/services.ts'
 import { indirectRefusal } from '../access/topic-visibility.ts'
 import type { Schedule, ScheduleChange, ScheduleDescription, ScheduleOwner } from './recurring.ts'
-import type { AccessServices } from '../access/services.ts'
 
 type Node = Pick<AccessServices, 'guard' | 'view'>
 

@@ -7,6 +7,7 @@
  */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Access } from '../access/access.ts'
+import type { AccessServices } from '../access/services.ts'
 import type { EncodedRecord } from '../coordinator/shard-log.ts'
 import { Alarm } from './alarm.ts'
 import { ambiguityOf } from './cron-ambiguity.ts'
@@ -21,10 +22,9 @@ import {
   type ScheduleDescription,
   type ScheduleStep,
 } from './recurring.ts'
-import { authorizeChange, authorizeRun, describeSchedule, ownerFor, blockedReason } from './schedule-access.ts'
+import { authorizeChange, authorizeRun, blockedReason, describeSchedule, ownerFor } from './schedule-access.ts'
 import { encodeSchedule } from './schedule-records.ts'
 import type { WaitingRecord } from './waiting-record.ts'
-import type { AccessServices } from '../access/services.ts'
 
 export type ScheduleRunnerDeps = Pick<AccessServices, 'guard' | 'runtime' | 'view'>
 

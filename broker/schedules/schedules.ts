@@ -6,14 +6,14 @@
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../protocol/internal-topics.ts'
+import { InternalTopic, replicationSettings } from '../coordinator/internal-topic.ts'
+import { type FailShard, Leadership, type OpenedShard } from '../coordinator/leadership.ts'
 import { ByteBudget } from '../limits/backpressure.ts'
-import { replicationSettings, InternalTopic } from '../coordinator/internal-topic.ts'
+import type { NodeServices } from '../membership/services.ts'
 import type { Partition } from '../partitions/partition.ts'
+import type { Router } from '../records/router.ts'
 import { type Caller, type RetriedCall, THIS_NODE } from '../records/router.ts'
 import { isPlacedByTopic } from './delay-feature.ts'
-import type { ScheduleChange, ScheduleDescription } from './recurring.ts'
-import { authorizeChange } from './schedule-access.ts'
-import { type TimedRecord, ScheduleShard } from './schedule-shard.ts'
 import type {
   CancelDelayedRecordsRequest,
   CancelDelayedRecordsResponse,
@@ -22,10 +22,10 @@ import type {
   ListDelayedRecordsRequest,
   ListDelayedRecordsResponse,
 } from './delayed-requests.ts'
-import type { Router } from '../records/router.ts'
+import type { ScheduleChange, ScheduleDescription } from './recurring.ts'
+import { authorizeChange } from './schedule-access.ts'
 import type { ScheduleShardDeps } from './schedule-shard.ts'
-import type { NodeServices } from '../membership/services.ts'
-import { type FailShard, Leadership, type OpenedShard } from '../coordinator/leadership.ts'
+import { ScheduleShard, type TimedRecord } from './schedule-shard.ts'
 
 export type SchedulesDeps = { readonly router: Router<RemoteSchedules> } & Pick<NodeServices, 'config' | 'controller'> & ScheduleShardDeps
 

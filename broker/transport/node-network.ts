@@ -9,9 +9,9 @@ import type { Broker } from '../broker.ts'
 import type { NodeConfig } from '../config/node-config.ts'
 import type { ControllerNode } from '../membership/controller-node.ts'
 import type { LagHistory } from '../monitoring/lag-history.ts'
+import type { PortStats } from '../monitoring/node-status.ts'
 import type { Traffic } from '../monitoring/traffic.ts'
 import type { NodeTls } from './tls/node-tls.ts'
-import type { PortStats } from '../monitoring/node-status.ts'
 
 /** The console's files by path, such as `assets/index.js`. */
 export type ConsoleFiles = ReadonlyMap<string, { readonly brotli: Buffer; readonly gzip: Buffer }>

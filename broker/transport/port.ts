@@ -12,8 +12,8 @@ import type { TLSSocket } from 'node:tls'
 import { DIRECT_PREFACE } from '../../protocol/direct-stream.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { Log, Timers } from '../../runtime/runtime.ts'
-import type { AddressLimits } from '../limits/address-limits.ts'
 import type { ListenAddress } from '../config/setting-values.ts'
+import type { AddressLimits } from '../limits/address-limits.ts'
 import type { Protocol } from '../monitoring/node-status.ts'
 
 export interface PortOptions {

@@ -1,7 +1,7 @@
 /** Builds the HTTP request for a record. The value is the body, and the rest of the record is sent in headers. */
 import { isUtf8 } from 'node:buffer'
-import type { RecordView } from '../../protocol/batch-reader.ts'
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
+import type { RecordView } from '../../protocol/batch-reader.ts'
 import { KEPT_HEADERS, verifiedHistory } from '../../protocol/dead-letters.ts'
 import { isJson } from '../records/json-check.ts'
 import { secondsOf, signaturesOf } from './signature.ts'

@@ -5,12 +5,12 @@
 import type { MetadataImage } from '../../controller/metadata/image.ts'
 import type { StoredSubscription } from '../../controller/metadata/webhooks.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
+import type { DeliveryDeps } from './delivery.ts'
 import { Delivery, type WebhookProgress } from './delivery.ts'
 import { Destinations } from './destinations.ts'
 import { Endpoint } from './endpoint.ts'
 import { type WebhookAttempt, WebhookHistory } from './history.ts'
 import { testMessage } from './message.ts'
-import type { DeliveryDeps } from './delivery.ts'
 
 /** How long a node that is shutting down waits for the last records to be settled. */
 const SETTLE_MAX_MS = 1000

@@ -50,7 +50,7 @@ it('loads no command but the one that was given, no client, no protocol before s
   const loaded = JSON.parse(stderr.split('\n').find((line) => line.startsWith('[')) ?? '[]') as string[]
   expect(loaded.some((name) => name.endsWith('/broker/node/server.ts'))).toBe(true)
   const needless =
-    /\/cli\/(topic|produce|consume|bench|cluster)\.ts$|\/client\/|\/broker\/groups\/|\/v1\/groups\.ts$|\/node_modules\/(@grpc|pino|prom-client|yaml|cli-table3)\/|\/transport\/(http|kafka)\/|deps\/undici|NativeModule http/
+    /\/cli\/(topics|records|cluster)\/|\/client\/|\/broker\/groups\/|\/v1\/groups\.ts$|\/node_modules\/(@grpc|pino|prom-client|yaml|cli-table3)\/|\/transport\/(http|kafka)\/|deps\/undici|NativeModule http/
   expect(loaded.filter((name) => needless.test(name))).toEqual([])
 })
 

@@ -12,18 +12,18 @@ function recordOf(letter: string) {
 function createQueue() {
   const buffers = new BatchBuffers()
   const queue = new PartitionQueue('t', 0, 16, buffers)
-  /** A batch with one record, in flight. */
+  /** Creates a one-record batch and marks it as in flight. */
   const next = (letter: string): ProducerBatch => {
     queue.append(recordOf(letter), undefined, 0, BATCH_BYTES, 0)
     return queue.take('none')
   }
-  // How large they are the queue knows from the first one.
+  // The queue learns the batch size from the first batch.
   next('x')
   return { queue, next }
 }
 
-describe('the buffer of a batch', () => {
-  it('serves another batch once its own is acknowledged, and not before', () => {
+describe('a batch buffer', () => {
+  it('is reused only after its batch is acknowledged', () => {
     const { queue, next } = createQueue()
     const [a, b] = [next('a'), next('b')]
     expect(b.builder.buffer).not.toBe(a.builder.buffer)
@@ -35,7 +35,7 @@ describe('the buffer of a batch', () => {
     expect(next('d').builder.buffer).not.toBe(b.builder.buffer)
   })
 
-  it('serves no other batch when its own was sent twice: the first attempt may still be on its way', () => {
+  it('is not reused after a retry, because the first attempt may still be in transit', () => {
     const { queue, next } = createQueue()
     const a = next('a')
     queue.putBack(a)
@@ -45,8 +45,8 @@ describe('the buffer of a batch', () => {
   })
 })
 
-describe('a batch that is sent again under another producer id', () => {
-  it('leaves its former bytes alone: they may still be on their way', () => {
+describe('a batch that is resent with a new producer id', () => {
+  it('does not modify its previous bytes, which may still be in transit', () => {
     const { queue, next } = createQueue()
     queue.identity = { id: 1, epoch: 0, nextSequence: 0, isKnown: true }
     const batch = next('a')
@@ -60,8 +60,8 @@ describe('a batch that is sent again under another producer id', () => {
   })
 })
 
-describe('buffers that are kept', () => {
-  it('are few, and small together', () => {
+describe('the buffer pool', () => {
+  it('limits the number and total size of its buffers', () => {
     const buffers = new BatchBuffers()
     const many = Array.from({ length: 100 }, (): Buffer => Buffer.alloc(1000))
     for (const buffer of many) buffers.giveBack(buffer)
@@ -71,7 +71,7 @@ describe('buffers that are kept', () => {
     expect(Array.from({ length: 10 }, () => buffers.take(1024 * 1024)).filter((buffer) => large.includes(buffer))).toHaveLength(4)
   })
 
-  it('are let go of when batches have another size by now', () => {
+  it('discards buffers that no longer match the batch size', () => {
     const buffers = new BatchBuffers()
     for (const bytes of [1000, 100_000]) buffers.giveBack(Buffer.alloc(bytes))
     expect(buffers.take(10_000)).toHaveLength(10_000)
@@ -81,7 +81,7 @@ describe('buffers that are kept', () => {
 
 const smallRecord = { key: null, value: Buffer.alloc(10), headers: [], timestampMs: 0, partition: undefined, sizeBytes: 50 }
 
-/** A queue that has always something to send. */
+/** A queue that always has a batch to send. */
 function createFullQueue(): { queue: PartitionQueue; fill: () => number } {
   const queue = new PartitionQueue('t', 0, 16, new BatchBuffers())
   const fill = (): number => {
@@ -95,7 +95,7 @@ function createFullQueue(): { queue: PartitionQueue; fill: () => number } {
   return { queue, fill }
 }
 
-it('half as many batches are in flight after each failure, at least one, and with acknowledgements more again', () => {
+it('the in-flight limit halves after each failure, down to one, and grows again with acknowledgements', () => {
   const { queue, fill } = createFullQueue()
   expect(fill()).toBe(16)
   for (const expected of [8, 4, 2, 1, 1]) {

@@ -10,10 +10,10 @@ it.each([
     ['127.0.0.1:9300', '[::1]:2'],
   ],
   ['tidemark://broker1/', ['broker1:9092']],
-])('%j is %j', (bootstrap, addresses) => {
+])('parses %j as %j', (bootstrap, addresses) => {
   expect(parseBootstrap(bootstrap)).toEqual(addresses)
 })
 
-it.each(['0', '70000', '2130706433', 'host:', 'http://x/y', ''])('%j is refused', (bootstrap) => {
+it.each(['0', '70000', '2130706433', 'host:', 'http://x/y', ''])('rejects %j', (bootstrap) => {
   expect(() => parseBootstrap(bootstrap)).toThrow(expect.objectContaining({ code: 'USAGE' }))
 })

@@ -1,4 +1,4 @@
-/** Codecs that give promises, and what becomes of those that nobody waits for. */
+/** Asynchronous codecs, including rejected promises that are never awaited. */
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import { type Codec, type Tidemark, topic } from '../../client/index.ts'
 import { untilAborted } from '../../protocol/retry.ts'
@@ -31,13 +31,13 @@ function refuse(): never {
 const refusing: Codec<string> = { encode: refuse, decode: refuse }
 const refusingLater: Codec<string> = { encode: async () => refuse(), decode: async () => refuse() }
 
-/** Node tells of unhandled rejections at the end of a turn. */
+/** Node.js reports unhandled rejections at the end of an event loop iteration. */
 async function expectAllHandled(): Promise<void> {
   await new Promise((resolve) => setImmediate(resolve))
   expect(unhandled).not.toHaveBeenCalled()
 }
 
-it('a field that is refused later is nobody’s when another one, or another record, is refused at once', async () => {
+it('an asynchronous encode error is not an unhandled rejection when another field or record fails synchronously', async () => {
   const place = topic('t', { key: refusingLater, value: refusing })
   expect(await codeOf(tm.producer().send(place, { key: 'later', value: 'at once' }))).toBe('SERIALIZATION_FAILED')
   const records = [
@@ -48,7 +48,7 @@ it('a field that is refused later is nobody’s when another one, or another rec
   await expectAllHandled()
 })
 
-it('so is one that cannot be decoded', async () => {
+it('an asynchronous decode error is not an unhandled rejection when another field fails synchronously', async () => {
   await tm.producer().send('t', { key: 'k', value: 'v' })
   const read = Array.fromAsync(tm.consumer(topic('t', { key: refusingLater, value: refusing }), { start: 'earliest', end: 'now' }))
   expect(await codeOf(read)).toBe('SERIALIZATION_FAILED')
@@ -70,7 +70,7 @@ it('a record is sent as it was when `send` was called, however long its codec ta
   expect(message?.headers.get('h')).toEqual(Buffer.from('before'))
 })
 
-it('so are bytes that a codec gives back as they are, a little later', async () => {
+it('bytes that an asynchronous codec returns unchanged are sent as they were when `send` was called', async () => {
   const passing: Codec<Buffer> = { encode: async (value) => value, decode: (bytes) => bytes }
   const bytes = Buffer.alloc(1)
   const sends = ['a', 'b', 'c'].map((value) => {
@@ -82,7 +82,7 @@ it('so are bytes that a codec gives back as they are, a little later', async () 
   expect(read.map(({ value }) => String(value)).sort()).toEqual(['a', 'b', 'c'])
 })
 
-it('what fails when its signal was aborted before is nobody’s either', async () => {
+it('a failure after the signal was aborted is not an unhandled rejection', async () => {
   const work = createDeferred<void>()
   const waited = codeOf(untilAborted(work.promise, AbortSignal.abort()))
   work.reject(new Error('late'))
@@ -90,7 +90,7 @@ it('what fails when its signal was aborted before is nobody’s either', async (
   await expectAllHandled()
 })
 
-it('what a codec refused for a while comes once, also after a pause in the middle of its batch', async () => {
+it('a record whose decoding failed temporarily is delivered once, even after a pause in the middle of its batch', async () => {
   await tm.producer().send(
     't',
     ['a', 'b', 'c', 'd'].map((value) => ({ value })),

@@ -1,4 +1,4 @@
-/** A client at work while its topics change: they grow, take larger records, and lose leaders. */
+/** A running client whose topics change: partitions are added, the record size limit changes, and leaders go offline. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { Producer, Tidemark } from '../../client/index.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -36,19 +36,19 @@ const placesOfKeys = async (): Promise<number[]> =>
     )
   ).map(({ partition }) => partition)
 
-describe('a topic that grows', () => {
-  it('has its keys where a new producer would put them from the next acknowledgement on', async () => {
+describe('after partitions are added', () => {
+  it('a producer partitions keys by the new count after its next acknowledgement', async () => {
     broker.growTopic('t', 8)
     await producer.send('t', { value: 'x' })
     expect(await placesOfKeys()).toEqual(PLACES_AMONG_8)
   })
 
-  it('has them there at once when the same client made it grow', async () => {
+  it('a producer uses the new count immediately if its own client added the partitions', async () => {
     await tm.admin.growTopic('t', 8)
     expect(await placesOfKeys()).toEqual(PLACES_AMONG_8)
   })
 
-  it('keeps its new partitions when a node that has yet to hear of them describes it', async () => {
+  it('the client keeps the new partitions when a node returns stale metadata', async () => {
     await tm.admin.growTopic('t', 8)
     const all = broker.topic('t').partitions.splice(2)
     await tm.admin.offsets('t', { partitions: [0] })
@@ -56,19 +56,19 @@ describe('a topic that grows', () => {
     expect(await placesOfKeys()).toEqual(PLACES_AMONG_8)
   })
 
-  it('takes records for a partition by its number that the client has not heard of', async () => {
+  it('a producer can send to an explicit partition that is not in its cached metadata', async () => {
     broker.growTopic('t', 8)
     expect(await producer.send('t', { value: 'x', partition: 5 })).toMatchObject({ partition: 5 })
   })
 
-  it('takes them also when their leader has yet to hear of the partition', async () => {
+  it('a producer can send to a new partition whose leader still has stale metadata', async () => {
     broker.growTopic('t', 8)
     let refusedCount = 0
     broker.refuse = () => (++refusedCount > 3 ? undefined : new TidemarkError('UNKNOWN_PARTITION'))
     expect(await producer.send('t', { value: 'x', partition: 5 })).toMatchObject({ partition: 5 })
   })
 
-  it('is read whole by who begins after it grew, also when a leader has yet to hear of its partition', async () => {
+  it('a new consumer reads all partitions, even if a leader still has stale metadata', async () => {
     broker.growTopic('t', 3)
     broker.append('t', 2, await batchOf(['new']))
     let refusedCount = 0
@@ -77,7 +77,10 @@ describe('a topic that grows', () => {
     expect(read.map(({ value }) => String(value)).toSorted()).toEqual(['known', 'new'])
   })
 
-  /** Whoever is told of the topic, for the time `lookCount`, finds that the leader of its newest partition has yet to hear of that when `call` asks it first. */
+  /**
+   * Simulates a leader with stale metadata: hides the new partitions after `lookCount` metadata requests, so that the first `call` fails,
+   * and then restores them.
+   */
   const leaderLags = (call: string, lookCount = 1): void => {
     const { partitions } = broker.topic('t')
     let unheardOf: typeof partitions | undefined
@@ -89,7 +92,7 @@ describe('a topic that grows', () => {
     }
   }
 
-  it('is read whole also when such a leader is asked where the partition begins', async () => {
+  it('a new consumer reads all partitions, even if listOffsets reaches a leader with stale metadata', async () => {
     broker.growTopic('t', 3)
     broker.append('t', 2, await batchOf(['new']))
     leaderLags('listOffsets')
@@ -97,14 +100,14 @@ describe('a topic that grows', () => {
     expect(read.map(({ value }) => String(value)).toSorted()).toEqual(['known', 'new'])
   })
 
-  it('has records of its new partitions deleted also when such a leader is asked to', async () => {
+  it('deleteRecords succeeds on a new partition whose leader still has stale metadata', async () => {
     broker.growTopic('t', 3)
     broker.append('t', 2, await batchOf(['new']))
     leaderLags('deleteRecords', 2)
     expect(await tm.admin.deleteRecords('t', 2, 1n)).toBe(1n)
   })
 
-  it('takes records for its new partitions also while an older question about it is under way', async () => {
+  it('a producer can send to a new partition while an older metadata request is in flight', async () => {
     await using steady = clientOf(broker)
     await steady.producer().send('t', { value: 'x' })
     const held = createDeferred<void>()
@@ -121,7 +124,7 @@ describe('a topic that grows', () => {
   })
 })
 
-it('a topic is read on after a while in which its node did not know it and no other could be asked', async () => {
+it('a consumer resumes after a period of UNKNOWN_PARTITION errors during which metadata was unavailable', async () => {
   await using other = clientOf(broker, { speed: 20, requestTimeoutMs: 2000 })
   const messages = other.consumer('t', { start: 'earliest', maxWait: '50ms' })[Symbol.asyncIterator]()
   expect(String((await messages.next()).value?.value)).toBe('known')
@@ -129,7 +132,7 @@ it('a topic is read on after a while in which its node did not know it and no ot
   const before = describes()
   broker.refuseCall = () => new TidemarkError('UNAVAILABLE')
   broker.refuseFetch = () => new TidemarkError('UNKNOWN_PARTITION')
-  // More often than one question is tried.
+  // More attempts than a single metadata refresh makes.
   await Promise.race([next, until(() => describes() > before + 20)])
   broker.refuseCall = undefined
   broker.refuseFetch = undefined
@@ -138,7 +141,7 @@ it('a topic is read on after a while in which its node did not know it and no ot
   await messages.return?.()
 })
 
-it('a record that waits for room while its partition goes takes none', async () => {
+it('a record whose partition is deleted while it waits for buffer space reserves no space', async () => {
   broker.createTopic('other')
   const small = tm.producer({ bufferBytes: 2000 })
   await small.send('other', { value: 'known' })
@@ -162,7 +165,7 @@ describe('records without a key', () => {
     return places
   }
 
-  /** Only these partitions have a leader from now on, and the client has heard of it. */
+  /** Leaves only these partitions with a leader, and refreshes the client's metadata. */
   const lead = async (...led: readonly number[]): Promise<void> => {
     for (const { partition } of broker.topic('t').partitions) broker.moveLeader('t', partition, led.includes(partition) ? 0 : -1)
     await tm.admin.knownOffsets('t', { timeoutMs: 100 })
@@ -170,14 +173,14 @@ describe('records without a key', () => {
 
   beforeEach(() => broker.growTopic('t', 3))
 
-  it('wait for no partition that is known to have no leader, and go there again once it has one', async () => {
+  it('skip a partition that is known to have no leader, and use it again once it has one', async () => {
     await lead(0, 2)
     expect(await placesOf(9)).toEqual(new Set([0, 2]))
     broker.moveLeader('t', 1, 0)
     while (!(await placesOf(1)).has(1)) continue
   })
 
-  it('leave the batch they fill when its partition loses its leader', async () => {
+  it('switch to another partition when the partition of the open batch loses its leader', async () => {
     const slow = tm.producer({ linger: '1h' })
     await lead(1)
     const first = slow.send('t', { value: 'x' })
@@ -188,7 +191,7 @@ describe('records without a key', () => {
     expect([await first, await second]).toMatchObject([{ partition: 1 }, { partition: 2 }])
   })
 
-  it('fill one batch also while no partition has a leader', async () => {
+  it('share one batch even while no partition has a leader', async () => {
     const slow = tm.producer({ linger: '1h' })
     await lead()
     const sent = numbers(5).map((value) => slow.send('t', { value }))
@@ -201,14 +204,14 @@ describe('records without a key', () => {
 describe('a record that is too large', () => {
   const large = { value: 'x'.repeat(2_000_000) }
 
-  it('is refused until the topic takes it, and then no more', async () => {
+  it('is rejected until the topic limit is raised', async () => {
     expect(await codeOf(producer.send('t', large))).toBe('RECORD_TOO_LARGE')
     broker.topic('t').maxMessageBytes = 4_000_000
     expect(await producer.send('t', large)).toMatchObject({ topic: 't' })
   })
 
-  it('is taken by enqueue as well, once ready has asked again', async () => {
-    // Long enough ago, in the time of the client.
+  it('is accepted by enqueue once ready has fetched the raised limit', async () => {
+    // Let the cached metadata age on the client's clock.
     await new Promise((resolve) => setTimeout(resolve, 100))
     broker.topic('t').maxMessageBytes = 4_000_000
     expect(producer.enqueue('t', large)).toBe(false)
@@ -217,14 +220,14 @@ describe('a record that is too large', () => {
     await producer.flush()
   })
 
-  it('keeps its place before the records that were sent after it', async () => {
+  it('for the cached limit stays ahead of records that were sent after it', async () => {
     broker.topic('t').maxMessageBytes = 4_000_000
     const sent = [large, { value: 'later' }].map((record) => producer.send('t', { ...record, partition: 0 }))
     const [first, second] = await Promise.all(sent)
     expect(first?.offset).toBeLessThan(second?.offset ?? 0n)
   })
 
-  it('costs one question, however many are sent at once', async () => {
+  it('causes one metadata request, however many are sent concurrently', async () => {
     broker.createTopic('small', 1, { maxMessageBytes: 1000 })
     await using patient = patientClientOf(broker)
     const patientProducer = patient.producer()
@@ -235,7 +238,7 @@ describe('a record that is too large', () => {
     expect(describes() - before).toBe(1)
   })
 
-  it('is no batch of small ones, once a node has refused one because the topic takes less now', async () => {
+  it('is not caused by batching small records, once a node has rejected a batch under a lowered limit', async () => {
     broker.topic('t').maxMessageBytes = 1000
     const many = numbers(100).map((value) => ({ value: value.padEnd(50), partition: 0 }))
     expect(await codeOf(producer.send('t', many))).toBe('RECORD_TOO_LARGE')
@@ -243,7 +246,7 @@ describe('a record that is too large', () => {
     expect(await producer.send('t', many)).toHaveLength(100)
   })
 
-  it('is refused as such also when no node can be asked', async () => {
+  it('fails with RECORD_TOO_LARGE even when no node is reachable', async () => {
     await using other = clientOf(broker, { speed: 20, requestTimeoutMs: 2000 })
     await other.producer().send('t', { value: 'x' })
     broker.setDown(0, true)

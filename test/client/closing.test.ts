@@ -1,4 +1,4 @@
-/** What is left of consumers when the client closes over them. On virtual time. */
+/** Closing a client whose consumers are still open. Runs on virtual time. */
 import { describe, expect, it } from 'vitest'
 import type { Tidemark } from '../../client/index.ts'
 import { send, world } from './group/sim-support.ts'
@@ -6,12 +6,12 @@ import { codeOf } from './support.ts'
 
 const MINUTE = 60_000
 
-describe('a process can end after its client was closed', () => {
+describe('a process can exit after its client is closed', () => {
   it.each([
-    ['a consumer that was asked for its lag and never read', (tm: Tidemark) => tm.consumer('orders', { start: 'earliest' }).lag()],
-    ['a consumer that is read no more', (tm: Tidemark) => tm.consumer('orders', { start: 'earliest' })[Symbol.asyncIterator]().next()],
+    ['a consumer that only reported its lag', (tm: Tidemark) => tm.consumer('orders', { start: 'earliest' }).lag()],
+    ['an abandoned consumer iterator', (tm: Tidemark) => tm.consumer('orders', { start: 'earliest' })[Symbol.asyncIterator]().next()],
     [
-      'a member that is read no more',
+      'an abandoned group member iterator',
       (tm: Tidemark) => tm.consumer('orders', { group: 'g', start: 'earliest' })[Symbol.asyncIterator]().next(),
     ],
   ])('with %s', async (_, start) => {
@@ -27,7 +27,7 @@ describe('a process can end after its client was closed', () => {
   })
 })
 
-it('a reader that goes back after its client was closed is told so, also with as much read ahead as there may be', async () => {
+it('a consumer that seeks back after its client was closed fails with CLOSED, even with a full prefetch buffer', async () => {
   const w = await world()
   for (let n = 0; n < 20; n++) await send(w, 1, 0, n)
   const { tm } = w.cluster.openClient('ending')

@@ -1,9 +1,9 @@
 /**
- * Random leader moves, cuts, lost answers and nodes that go and hang, against the real producer and consumer over real sockets. None of
- * these faults lasts, so in the end:
+ * Runs the real producer and consumer over real sockets with random faults: leader changes, dropped connections, lost responses, and nodes
+ * that go down or hang. All faults are temporary, so eventually:
  *
- * - every record is acknowledged, and is in the log exactly once, under one producer id, in the order of the sends;
- * - a consumer that reads meanwhile gets each of them once, in order, and never asks for an offset below one it asked for before.
+ * - every record is acknowledged and is in the log exactly once, under one producer id, in send order;
+ * - a concurrent consumer receives each record once, in order, and its fetch offset never decreases.
  */
 import { fc } from '../support/properties.ts'
 import { expect, it } from 'vitest'
@@ -37,7 +37,7 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   fc.record({ what: fc.constantFrom('move' as const, 'no leader' as const, 'down' as const, 'hang' as const), node }),
 )
 
-/** Plays a step with each produce request; what it breaks is whole again a little later. */
+/** Applies one step per produce request. Each fault is healed shortly afterwards. */
 function play(broker: FakeBroker, steps: readonly Step[]): { mend(): void } {
   let at = 0
   const mends = new Set<() => void>()
@@ -86,7 +86,7 @@ function play(broker: FakeBroker, steps: readonly Step[]): { mend(): void } {
         later(() => broker.setDown(current.node, false))
         return undefined
       case 'hang':
-        // As a process that is stopped: others take over, and when it goes on it has lost its connections.
+        // Simulates a suspended process: another node takes over, and the process has lost its connections when it resumes.
         broker.hung.add(current.node)
         later(() => {
           moveAll((current.node + 1) % NODES)
@@ -110,7 +110,7 @@ function play(broker: FakeBroker, steps: readonly Step[]): { mend(): void } {
   }
 }
 
-/** Sends all, in bursts, while a consumer reads all. */
+/** Sends all records in bursts while a consumer reads them. */
 async function sendAndRead(tm: Tidemark, count: number): Promise<Map<number, string[]>> {
   const producer = tm.producer({ batchBytes: 150, deliveryTimeout: '1h', requestTimeout: '5m' })
   const read = new Map<number, string[]>(Array.from({ length: PARTITIONS }, (_, partition) => [partition, []]))
@@ -130,7 +130,7 @@ async function sendAndRead(tm: Tidemark, count: number): Promise<Map<number, str
   return read
 }
 
-it('keeps every record, once and in order, whatever leaders and nodes do', async () => {
+it('delivers every record once and in order under random leader changes and node failures', async () => {
   await fc.assert(
     fc.asyncProperty(fc.integer({ min: 10, max: 60 }), fc.array(step, { maxLength: 12 }), async (count, steps) => {
       await using broker = await FakeBroker.start(NODES)

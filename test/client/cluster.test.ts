@@ -1,4 +1,4 @@
-/** One client, several nodes: leaders move, nodes go and come back. */
+/** One client and several nodes, with leader changes and node outages. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { connect, type Message, type Tidemark } from '../../client/index.ts'
 import type { RetryRuntime } from '../../protocol/retry.ts'
@@ -9,7 +9,7 @@ import { clientOf, failureOf, fastRuntime, numbers, patientClientOf, until } fro
 
 let broker: FakeBroker
 let tm: Tidemark
-/** Of the client: its time runs faster than ours. */
+/** The client's runtime, whose clock runs faster than real time. */
 let runtime: RetryRuntime
 
 beforeEach(async () => {
@@ -37,7 +37,7 @@ async function nextOf(iterator: AsyncIterator<Message<Buffer, Buffer>>): Promise
 }
 
 describe('a producer', () => {
-  it('follows a leader that moves in the middle of a pipelined send, with the same id and sequences', async () => {
+  it('follows a leader change during a pipelined send, with the same producer id and sequences', async () => {
     const producer = tm.producer({ batchBytes: 120 })
     await producer.send('t', { value: 'first' })
     let requestCount = 0
@@ -52,7 +52,7 @@ describe('a producer', () => {
     expect(producerIds().size).toBe(1)
   })
 
-  it('lets go of topics that are gone once many others have come, and keeps its place in those that are there', async () => {
+  it('evicts deleted topics after many others were used, and keeps its sequences for existing topics', async () => {
     const producer = tm.producer()
     await producer.send('t', { value: 'a' })
     for (const name of ['again', ...numbers(300)]) {
@@ -67,14 +67,14 @@ describe('a producer', () => {
       broker.produced.filter(({ topic }) => topic === name).map(({ producerId, baseSequence }) => [producerId, baseSequence])
     const [[id, first], ...later] = sentTo('t') as [number[], ...number[][]]
     expect([first, later]).toEqual([0, [[id, 1]]])
-    // Not under the old id: who writes to the topic again must not be taken for who repeats itself.
+    // A new producer id is needed, or the node could mistake the new batch for a duplicate.
     expect(sentTo('again')).toEqual([
       [id, 0],
       [expect.not.toSatisfy((other: number) => other === id), 0],
     ])
   })
 
-  it('asks once for all partitions whose leaders are in doubt, and any node that answers', async () => {
+  it('refreshes the metadata of all partitions with stale leaders together, from any reachable node', async () => {
     for (const name of ['a', 'b', 'c']) broker.createTopic(name, 3)
     await using patient = patientClientOf(broker)
     const producer = patient.producer()
@@ -91,7 +91,7 @@ describe('a producer', () => {
   })
 
   it.each(['NOT_ENOUGH_REPLICAS_AFTER_APPEND', 'REQUEST_TIMED_OUT', 'NOT_LEADER', 'LEADER_NOT_AVAILABLE'] as const)(
-    'that is told %s after the record was written sends it again, and one copy stays',
+    'that receives %s after the record was written retries without a duplicate',
     async (code) => {
       let lieCount = 0
       broker.produceFault = () => (++lieCount > 3 ? undefined : { lie: new TidemarkError(code) })
@@ -102,7 +102,7 @@ describe('a producer', () => {
   )
 
   it.each(['NOT_ENOUGH_REPLICAS', 'FENCED_LEADER_EPOCH', 'UNKNOWN_LEADER_EPOCH', 'UNKNOWN_TOPIC_ID'] as const)(
-    'that is refused with %s asks for metadata and tries again',
+    'that is rejected with %s refreshes metadata and retries',
     async (code) => {
       const producer = tm.producer()
       await producer.send('t', { value: 'a' })
@@ -129,13 +129,13 @@ describe('a producer', () => {
     expect(await broker.values('t')).toEqual(['a', 'b'])
   })
 
-  it('takes a topic that a node describes without a partition for one that is not available', async () => {
+  it('fails with UNAVAILABLE if the metadata of a topic has no partitions', async () => {
     broker.createTopic('empty', 0)
     const refused = await failureOf(tm.producer().send('empty', { key: 'k', value: 'v' }))
     expect(refused).toMatchObject({ code: 'UNAVAILABLE', retriable: true })
   })
 
-  it('goes on when all nodes were gone and are back', async () => {
+  it('continues after an outage of all nodes', async () => {
     const producer = tm.producer({ batchBytes: 120 })
     await producer.send('t', { value: 'first' })
     for (const node of [0, 1, 2]) broker.setDown(node, true)
@@ -147,7 +147,7 @@ describe('a producer', () => {
     expect(producerIds().size).toBe(1)
   })
 
-  it('leaves a node that hangs as soon as another one leads, long before the request times out', async () => {
+  it('switches from a hung node to the new leader long before the request times out', async () => {
     const producer = tm.producer({ requestTimeout: '10m', deliveryTimeout: '15m' })
     await producer.send('t', { value: 'a' })
     broker.hung.add(0)
@@ -161,7 +161,7 @@ describe('a producer', () => {
     expect(producerIds().size).toBe(1)
   })
 
-  it('stays with a slow node while it leads', async () => {
+  it('keeps using a slow node while it is the leader', async () => {
     const producer = tm.producer({ requestTimeout: '10m', deliveryTimeout: '15m' })
     await producer.send('t', { value: 'a' })
     const answer = createDeferred<void>()
@@ -176,7 +176,7 @@ describe('a producer', () => {
 })
 
 describe('a consumer', () => {
-  it('follows its leader, says which epoch it believes in, and neither loses nor repeats a record', async () => {
+  it('follows leader changes, sends the leader epoch, and neither loses nor repeats a record', async () => {
     const producer = tm.producer()
     const iterator = tm.consumer('t', { start: 'earliest' })[Symbol.asyncIterator]()
     const seen: string[] = []
@@ -193,7 +193,7 @@ describe('a consumer', () => {
     expect(offsets).toEqual(offsets.toSorted((a, b) => a - b))
   })
 
-  it('leaves a node that hangs for the one that leads now', async () => {
+  it('switches from a hung node to the new leader', async () => {
     const iterator = tm.consumer('t', { start: 'earliest', maxWait: '1h' })[Symbol.asyncIterator]()
     await tm.producer().send('t', { value: 'a' })
     expect(await nextOf(iterator)).toBe('a')
@@ -204,7 +204,7 @@ describe('a consumer', () => {
     await iterator.return?.()
   })
 
-  it('does not go back when the log ends before what it has read', async () => {
+  it('does not rewind when the log end offset is below its position', async () => {
     await tm.producer().send('t', records(numbers(10)))
     const consumer = tm.consumer('t', { start: 'earliest', onOutOfRange: 'latest' })
     const iterator = consumer[Symbol.asyncIterator]()
@@ -218,21 +218,21 @@ describe('a consumer', () => {
 })
 
 describe('a client', () => {
-  it('gets in through any address that answers, past dead and hanging ones', async () => {
+  it('connects through any bootstrap address that responds, skipping dead and hung nodes', async () => {
     broker.setDown(0, true)
     broker.hung.add(1)
     await using other = await connect(broker.addresses, { connectTimeout: '8s' })
     expect((await other.admin.describeCluster()).nodes).toHaveLength(3)
   })
 
-  it('knows the other nodes when the one it was given is gone', async () => {
+  it('uses the other nodes when its bootstrap node is down', async () => {
     await using other = await connect([broker.addresses[2] as string])
     broker.setDown(2, true)
     await other.producer().send('t', { value: 'x' })
     expect(await broker.values('t')).toEqual(['x'])
   })
 
-  it('asks the controller that an answer names', async () => {
+  it('retries on the controller that a NOT_CONTROLLER response names', async () => {
     const asked: number[] = []
     const [host = '', port = ''] = (broker.addresses[2] as string).split(':')
     broker.refuseCall = (name, node) => {
@@ -241,22 +241,22 @@ describe('a client', () => {
       return new TidemarkError('NOT_CONTROLLER', undefined, { leader: { nodeId: 2, leaderEpoch: 0, host, port: Number(port) } })
     }
     await tm.producer().send('t', { value: 'x' })
-    // Which node is asked first is whoever answered first.
+    // The first request goes to whichever node responded first.
     expect([[0, 2], [1, 2], [2]]).toContainEqual(asked)
   })
 
-  it('says in one sentence that nobody is there', async () => {
+  it('reports in one sentence that no node is reachable', async () => {
     const [address = ''] = broker.addresses
     await broker[Symbol.asyncDispose]()
     const error = await failureOf(connect(address, { connectTimeout: '5s' }))
     expect(error.code).toBe('UNAVAILABLE')
     expect(error.message).toBe(`cannot connect to ${address}: ECONNREFUSED`)
     const refused = await failureOf(tm.admin.describeCluster({ timeoutMs: 20_000 }))
-    // What to do about it stands in the help of the code, once.
+    // The remedy is in the help text of the error code, and the message does not repeat it.
     expect(refused.message).toMatch(/^127\.0\.0\.1:\d+ cannot be reached \(ECONNREFUSED\)$/)
   })
 
-  it('says that a name is not known, and not that nothing came', async () => {
+  it('reports an unresolvable host name instead of a timeout', async () => {
     const error = await failureOf(connect('nowhere.invalid:9092', { connectTimeout: '5s' }))
     expect(error.message).toBe('cannot connect to nowhere.invalid:9092: the host name cannot be resolved')
   })

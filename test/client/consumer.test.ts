@@ -23,7 +23,7 @@ afterEach(async () => {
 
 type Messages = AsyncIterator<Message<Buffer, Buffer>>
 
-/** Ten batches of ten. */
+/** Appends ten batches of ten records. */
 async function fill(name = 't', partition = 0): Promise<void> {
   for (let at = 0; at < 100; at += 10) broker.append(name, partition, await batchOf(numbers(10, at), 1000 + at))
 }
@@ -44,7 +44,7 @@ async function valuesOf(messages: AsyncIterable<Message<Buffer, Buffer>>): Promi
   return (await Array.fromAsync(messages)).map(({ value }) => String(value))
 }
 
-it('asks each of many partitions for a whole batch, so that an answer is full and not of one partition', async () => {
+it('requests a whole batch from each of many partitions, so that a response covers more than one partition', async () => {
   const count = 400
   broker.createTopic('many', count)
   for (let partition = 0; partition < count; partition++) broker.append('many', partition, await batchOf(['x'.repeat(30_000)], 1000))
@@ -54,32 +54,32 @@ it('asks each of many partitions for a whole batch, so that an answer is full an
     return answer
   }
   expect(await Array.fromAsync(tm.consumer('many', { start: 'earliest', end: 'now' }))).toHaveLength(count)
-  // The first are small, until it is known what the link carries.
+  // The first responses are small, until the consumer has measured the throughput of the connection.
   expect(answers).toBeLessThan(count / 4)
 })
 
-describe('where reading begins and ends', () => {
+describe('start and end positions', () => {
   it.each([
-    ['the earliest', { start: 'earliest' }, 0],
-    ['the latest', { start: 'latest' }, 100],
-    ['so many before the end', { start: { last: 15 } }, 85],
-    ['a time', { start: { at: 1035 } }, 40],
-    ['a time after the last', { start: { at: 9999 } }, 100],
+    ['the earliest offset', { start: 'earliest' }, 0],
+    ['the latest offset', { start: 'latest' }, 100],
+    ['a number of records before the end', { start: { last: 15 } }, 85],
+    ['a timestamp', { start: { at: 1035 } }, 40],
+    ['a timestamp after the last record', { start: { at: 9999 } }, 100],
     ['an offset inside a batch', { start: { offset: () => 33n } }, 33],
   ] as const)('at %s', async (_, options, first) => {
     await fill()
     expect(await valuesOf(tm.consumer('t', { ...options, end: 'now' }))).toEqual(numbers(100 - first, first))
   })
 
-  it('before an offset inside a batch', async () => {
+  it('stops before an end offset inside a batch', async () => {
     await fill()
     expect(await valuesOf(tm.consumer('t', { start: 'earliest', end: { offset: () => 27n } }))).toEqual(numbers(27))
   })
 
-  it('at the end, though the last records of the last batch were compacted away', async () => {
+  it('stops at the end even if compaction removed the last records of the last batch', async () => {
     await fill()
     const batch = await batchOf(numbers(3, 100))
-    // The batch says it reaches up to offset 104; of five records three are left.
+    // The batch header covers offsets up to 104, but only three of its five records remain.
     broker.append('t', 0, batch)
     const stored = broker.partition('t').batches.at(-1) as Buffer
     stored.writeInt32BE(stored.readInt32BE(23) + 2, 23)
@@ -89,8 +89,10 @@ describe('where reading begins and ends', () => {
   })
 })
 
-describe('where records were compacted away', () => {
-  /** What is left of ten batches of ten: of some everything, of some the header. */
+describe('in a compacted log', () => {
+  /**
+   * Appends ten batches of ten records, then keeps those in `left` whole, keeps only the header of those in `emptied`, and drops the rest.
+   */
   async function fillWithGaps(left: readonly number[], emptied: readonly number[]): Promise<void> {
     await fill()
     const log = broker.partition('t')
@@ -98,7 +100,7 @@ describe('where records were compacted away', () => {
     log.batches = log.batches.flatMap((batch) => (isOf(batch, left) ? [batch] : isOf(batch, emptied) ? [withoutRecords(batch)] : []))
   }
 
-  it('reading goes on at the next record, over batches that have none', async () => {
+  it('the consumer skips gaps and empty batches', async () => {
     await fillWithGaps([20, 60, 90], [0, 70])
     const consumer = tm.consumer('t', { start: { offset: () => 33n }, end: 'now' })
     expect(await valuesOf(consumer)).toEqual([...numbers(10, 60), ...numbers(10, 90)])
@@ -106,23 +108,23 @@ describe('where records were compacted away', () => {
   })
 
   it.each([
-    ['with something before it', 45n, numbers(10, 20)],
-    ['with nothing at all before it', 15n, []],
-  ])('reading ends at an end that lies in a gap, %s', async (_, end, expected) => {
+    ['with records before it', 45n, numbers(10, 20)],
+    ['with no records before it', 15n, []],
+  ])('the consumer stops at an end offset in a gap, %s', async (_, end, expected) => {
     await fillWithGaps([20, 60, 90], [])
     const consumer = tm.consumer('t', { start: 'earliest', end: { offset: () => end } })
     expect(await valuesOf(consumer)).toEqual(expected)
     expect(await consumer.positions()).toEqual([{ topic: 't', partition: 0, offset: end }])
   })
 
-  it('reading ends where only batches without records are left', async () => {
+  it('the consumer stops when only empty batches remain', async () => {
     await fillWithGaps([], [0, 90])
     expect(await valuesOf(tm.consumer('t', { start: 'earliest', end: 'now' }))).toEqual([])
   })
 })
 
 describe('positions', () => {
-  it('are those of what the application got, not of what was read ahead', async () => {
+  it('count delivered records, not prefetched ones', async () => {
     await fill()
     const consumer = tm.consumer('t', { start: 'earliest' })
     expect(await consumer.positions()).toEqual([{ topic: 't', partition: 0, offset: 0n }])
@@ -136,7 +138,7 @@ describe('positions', () => {
 })
 
 describe('in the middle of a batch', () => {
-  it('the position is that of the next message, and a pause counts at once', async () => {
+  it('the position is the offset of the next message, and pause takes effect immediately', async () => {
     await fill()
     const consumer = tm.consumer('t', { start: 'earliest' })
     const messages = consumer[Symbol.asyncIterator]()
@@ -154,8 +156,8 @@ describe('in the middle of a batch', () => {
   })
 })
 
-describe('the end that was asked for', () => {
-  it('is reached where the records before it were deleted', async () => {
+describe('the requested end offset', () => {
+  it('is reached when the records before it were deleted', async () => {
     await fill()
     broker.deleteRecords('t', 0, 50)
     const options = { start: { offset: () => 0n }, end: { offset: () => 10n }, onOutOfRange: 'earliest' } as const
@@ -172,7 +174,7 @@ describe('the end that was asked for', () => {
   })
 })
 
-it('a signal that outlives its consumers does not keep them', async () => {
+it('consumers remove their listeners from a signal that outlives them', async () => {
   await fill()
   const abort = new AbortController()
   for (let n = 0; n < 3; n++) for await (const _ of tm.consumer('t', { start: 'earliest', signal: abort.signal })) break
@@ -180,14 +182,14 @@ it('a signal that outlives its consumers does not keep them', async () => {
 })
 
 describe('seek', () => {
-  it('counts at once: in the middle of a batch, and over a question that is under way', async () => {
+  it('takes effect immediately, in the middle of a batch or with a fetch in flight', async () => {
     await fill()
     const consumer = tm.consumer('t', { start: 'earliest' })
     const messages = consumer[Symbol.asyncIterator]()
     expect(await take(messages, 3)).toEqual(numbers(3))
     await consumer.seek({ topic: 't', partition: 0, offset: 95n })
     expect(await take(messages, 5)).toEqual(numbers(5, 95))
-    // Now it waits at the end; what the old question would be answered with is not wanted any more.
+    // The consumer now waits at the end of the log. After the seek, it must discard the response to that fetch.
     const waiting = next(messages)
     await until(() => broker.parkedCount === 1)
     await consumer.seek({ topic: 't', partition: 0, offset: 20n })
@@ -197,7 +199,7 @@ describe('seek', () => {
     await consumer.close()
   })
 
-  it('leaves nothing behind at the node that adds up', async () => {
+  it('does not accumulate parked requests on the node', async () => {
     await fill()
     const consumer = tm.consumer('t', { start: 'latest' })
     const waiting = next(consumer[Symbol.asyncIterator]())
@@ -211,14 +213,14 @@ describe('seek', () => {
     await consumer.close()
   })
 
-  it('refuses partitions that are not read, and offsets that cannot be', async () => {
+  it('rejects unassigned partitions and invalid offsets', async () => {
     const consumer = tm.consumer('t', { start: 'earliest' })
     expect(await codeOf(consumer.seek({ topic: 't', partition: 3, offset: 0n }))).toBe('UNKNOWN_PARTITION')
     expect(await codeOf(consumer.seek({ topic: 't', partition: 0, offset: -1n }))).toBe('USAGE')
     await consumer.close()
   })
 
-  it('wins over the search for a new position', async () => {
+  it('overrides an offset reset in progress', async () => {
     await fill()
     broker.deleteRecords('t', 0, 50)
     const consumer = tm.consumer('t', { start: { offset: () => 0n }, onOutOfRange: 'earliest' })
@@ -238,7 +240,7 @@ describe('seek', () => {
 })
 
 describe('pause', () => {
-  it('holds back what was read ahead and what is under way, and resume gives it', async () => {
+  it('withholds prefetched and in-flight records until resume', async () => {
     broker.createTopic('two', 2)
     await fill('two', 0)
     const consumer = tm.consumer('two', { start: 'earliest' })
@@ -259,8 +261,8 @@ describe('pause', () => {
   })
 })
 
-describe('a position that is gone', () => {
-  it('is an error, unless it is said where to go on', async () => {
+describe('a position whose records were deleted', () => {
+  it('is an error unless onOutOfRange is set', async () => {
     await fill()
     broker.deleteRecords('t', 0, 50)
     const from = { start: { offset: () => 3n }, end: 'now' } as const
@@ -275,8 +277,8 @@ describe('a position that is gone', () => {
   })
 })
 
-describe('the end', () => {
-  it('of a consumer that waits comes with close, with its signal, and with the client', async () => {
+describe('shutdown', () => {
+  it('a waiting consumer stops when it is closed, its signal aborts or its client is closed', async () => {
     const closed = tm.consumer('t', { start: 'earliest' })
     const first = closed[Symbol.asyncIterator]().next()
     await until(() => broker.parkedCount === 1)
@@ -299,7 +301,7 @@ describe('the end', () => {
   it.each([
     ['a consumer', (client: Tidemark) => client.consumer('t', { start: 'earliest' })],
     ['a group member', (client: Tidemark) => client.consumer('t', { start: 'earliest', group: 'g' })],
-  ])('of %s that is still starting, while no node answers, comes at once', async (_, make) => {
+  ])('%s that is still starting stops immediately, even if no node responds', async (_, make) => {
     for (const node of broker.addresses.keys()) broker.setDown(node, true)
     await using patient = clientOf(broker)
     const closed = make(patient)
@@ -313,7 +315,7 @@ describe('the end', () => {
     await run
   })
 
-  it('of run is its resolution when it was stopped, its rejection when the handler or reading fails', async () => {
+  it('run resolves when it is stopped, and rejects when the handler or a fetch fails', async () => {
     await fill()
     const abort = new AbortController()
     const seen: string[] = []
@@ -337,22 +339,22 @@ describe('the end', () => {
   })
 })
 
-describe('reading ahead', () => {
-  it('stops at prefetchBytes, and goes on as the application takes', async () => {
+describe('prefetching', () => {
+  it('stops at prefetchBytes, and continues as the application consumes', async () => {
     const batch = await batchOf(['x'.repeat(1000)])
     for (let n = 0; n < 50; n++) broker.append('t', 0, batch)
     const consumer = tm.consumer('t', { start: 'earliest', end: 'now', prefetchBytes: 5000, fetchBytes: 1500 })
     const messages = consumer[Symbol.asyncIterator]()
     await next(messages)
     await new Promise((resolve) => setTimeout(resolve, 50))
-    // What is held: the budget, and the answer that passed it.
+    // The consumer holds the budget plus the response that exceeded it.
     expect(broker.fetched.at(-1)?.offset).toBeLessThanOrEqual(8)
     let count = 1
     while ((await messages.next()).done !== true) count++
     expect(count).toBe(50)
   })
 
-  it('of many partitions brings little more than of one', async () => {
+  it('stays close to prefetchBytes with many partitions', async () => {
     const count = 400
     const batch = await batchOf(['x'.repeat(10_000)])
     broker.createTopic('many', count)
@@ -372,14 +374,14 @@ describe('reading ahead', () => {
     expect(left).toBe(0)
   })
 
-  it('begins with more partitions than fit into one request', async () => {
+  it('starts with more partitions than fit into one request', async () => {
     const count = 10_001
     broker.createTopic('many', count)
     broker.append('many', count - 1, await batchOf(['last']))
     for await (const { value } of tm.consumer('many', { start: 'earliest', end: 'now' })) expect(String(value)).toBe('last')
   })
 
-  it('asks anew for few partitions when a record came to one of many', async () => {
+  it('refetches only a few of many partitions when one receives a record', async () => {
     const count = 1000
     broker.createTopic('many', count)
     const consumer = tm.consumer('many', { start: 'earliest' })
@@ -395,7 +397,7 @@ describe('reading ahead', () => {
     expect(await second).toMatchObject({ done: true })
   })
 
-  it('starves no partition beside full ones', async () => {
+  it('starves no partition when all have a backlog', async () => {
     broker.createTopic('many', 8)
     const batch = await batchOf(['x'.repeat(1000)])
     for (let partition = 0; partition < 8; partition++) for (let n = 0; n < 10; n++) broker.append('many', partition, batch)
@@ -409,9 +411,9 @@ describe('reading ahead', () => {
   })
 })
 
-describe('an error', () => {
+describe('errors', () => {
   it.each(['BUSY', 'UNAVAILABLE', 'NOT_LEADER', 'OFFSET_NOT_AVAILABLE', 'STORAGE_FAILED'] as const)(
-    'that passes (%s) is waited out',
+    'a retriable error (%s) is retried',
     async (code) => {
       expect(ERRORS[code].retriable).toBe(true)
       await fill()
@@ -421,14 +423,14 @@ describe('an error', () => {
     },
   )
 
-  it('that does not pass ends reading and names the partition', async () => {
+  it('a non-retriable error stops the consumer and names the partition', async () => {
     await fill()
     broker.refuseFetch = () => new TidemarkError('CORRUPT_LOG', 'a segment is damaged')
     const error = await failureOf(valuesOf(tm.consumer('t', { start: 'earliest' })))
     expect(error).toMatchObject({ code: 'CORRUPT_LOG', retriable: false, message: 't-0: a segment is damaged' })
   })
 
-  it('of the bytes is found by the checksum, on the way it is mended by asking once more, and at the node it is an error', async () => {
+  it('a checksum mismatch is fetched again, and is an error if it persists', async () => {
     await fill()
     let times = 1
     broker.fetchAnswer = (answer) => {
@@ -455,7 +457,7 @@ describe('an error', () => {
     })
   })
 
-  it('of a codec names the record, and comes when all before it was given', async () => {
+  it('a decode error names the record and is thrown after all earlier records were delivered', async () => {
     await fill()
     const Picky = topic('t', {
       value: {
@@ -492,7 +494,7 @@ describe('an error', () => {
     ])
   })
 
-  it('is the topic that was created again under its name', async () => {
+  it('a topic that was recreated with the same name fails with UNKNOWN_TOPIC_ID', async () => {
     await fill()
     const messages = tm.consumer('t', { start: 'earliest' })[Symbol.asyncIterator]()
     await take(messages, 100)
@@ -501,7 +503,7 @@ describe('an error', () => {
     expect(await failureOf(messages.next())).toMatchObject({ code: 'UNKNOWN_TOPIC_ID' })
   })
 
-  it('is the silence of a partition that is behind', async () => {
+  it('a lagging partition that makes no progress fails with STALLED', async () => {
     await fill()
     const messages = tm.consumer('t', { start: 'earliest', stallTimeout: '5s' })[Symbol.asyncIterator]()
     broker.refuseFetch = () => new TidemarkError('BUSY')
@@ -509,7 +511,7 @@ describe('an error', () => {
   })
 })
 
-it('partitions that a topic got later are read from their start', async () => {
+it('partitions that are added later are read from the beginning', async () => {
   const messages = tm.consumer('t', { start: 'latest' })[Symbol.asyncIterator]()
   const first = next(messages)
   await until(() => broker.parkedCount === 1)

@@ -1,4 +1,4 @@
-/** The unary calls of the fake broker, from the data it holds. */
+/** The fake broker's unary RPC handlers, which respond from its in-memory state. */
 import * as grpc from '@grpc/grpc-js'
 import { encodeErrorDetail, ERROR_TRAILER, toErrorDetail } from '../../protocol/error-wire.ts'
 import { ERRORS, TidemarkError } from '../../protocol/errors.ts'
@@ -23,7 +23,7 @@ import type { FakeState, FakeTopic } from './fake-state.ts'
 
 type Handler = (request: never) => unknown
 
-/** Handlers of every unary call; those the fake does not know fail with UNSUPPORTED. */
+/** Handlers for every unary RPC. Those that the fake does not implement fail with UNSUPPORTED. */
 export function unaryHandlers(
   broker: FakeState,
   node: number,

@@ -1,14 +1,14 @@
 /**
- * A broker for the tests of the client: real gRPC over loopback sockets, logs in memory, and faults by script.
+ * A fake broker for client tests: real gRPC over loopback sockets, in-memory logs and scripted faults.
  *
- * It keeps the rules that a client relies on: batches of one partition in the order of the requests, duplicates found by the very
- * code the real node uses, whole batches to readers, long polls. It may run as several nodes that share their data. What it leaves
- * out is everything a client cannot see. Faults:
+ * It implements the behaviour that a client relies on: batches are appended to a partition in request order, duplicates are detected by the
+ * real node's code, and fetches return whole batches and support long polling. It can run as several nodes that share their data. Anything
+ * that a client cannot observe is omitted. Faults:
  *
- * - `refuse`: answer for one batch or one partition of a fetch with an error, nothing written;
- * - `produceFault`: for a whole request: lose the connection before or after writing, never answer, or answer late;
- * - `cut`: drop every connection of a node now;
- * - `setDown`, `hung`: a node that is gone, or answers nothing;
+ * - `refuse`, `refuseFetch`: return an error for one batch, without writing it, or for one partition of a fetch;
+ * - `produceFault`: for a whole request, drop the connection before or after writing, never respond, or respond late;
+ * - `cut`: drop every connection of a node immediately;
+ * - `setDown`, `hung`: a node is down, or does not respond;
  * - `moveLeader`, `forgetProducers`, `deleteRecords`.
  */
 import { once } from 'node:events'
@@ -40,7 +40,7 @@ import {
 import { unaryHandlers } from './fake-broker-calls.ts'
 import { type FakePartition, FakeState } from './fake-state.ts'
 
-/** One batch of a request, as the script of a test sees it. */
+/** One batch of a produce request, as passed to the fault hooks. */
 export interface ProduceAttempt {
   readonly node: number
   readonly topic: string
@@ -58,13 +58,15 @@ export interface FetchAttempt {
   readonly offset: number
   readonly maxBytes: number
   readonly maxWaitMs: number
-  /** -1: the client did not say. */
+  /** -1 if the client sent no epoch. */
   readonly leaderEpoch: number
 }
 
 /**
- * `drop`: the connection goes before or after the batches are written. `hang`: no answer, ever. `until`: the answer comes late.
- * `lie`: the batches are written and the answer says they failed.
+ * - `drop`: the connection is dropped before or after the batches are written.
+ * - `hang`: no response is ever sent.
+ * - `until`: the response is delayed until the promise resolves.
+ * - `lie`: the batches are written, but the response reports an error.
  */
 export type ProduceFault =
   | { readonly drop: 'before' | 'after' }
@@ -77,7 +79,7 @@ interface Node {
   readonly server: grpc.Server
   readonly listener: net.Server
   readonly sockets: Set<net.Socket>
-  /** Refuses connections, as a host whose process is gone. */
+  /** Refuses connections, like a host whose process has exited. */
   isDown: boolean
 }
 
@@ -93,7 +95,7 @@ export class FakeBroker extends FakeState implements AsyncDisposable {
   refuse: ((attempt: ProduceAttempt) => TidemarkError | undefined) | undefined
   refuseFetch: ((attempt: FetchAttempt) => TidemarkError | undefined) | undefined
   produceFault: ((attempts: readonly ProduceAttempt[]) => ProduceFault | undefined) | undefined
-  /** Changes an answer on its way out, as a damaged or hostile node would. */
+  /** Modifies a response before it is sent, to simulate a faulty or malicious node. */
   fetchAnswer: ((answer: FetchResponseMessage) => FetchResponseMessage) | undefined
   readonly #parked = new Set<() => void>()
   readonly #timers = new Set<NodeJS.Timeout>()
@@ -263,7 +265,7 @@ export class FakeBroker extends FakeState implements AsyncDisposable {
     return this.#parked.size
   }
 
-  /** Puts records that somebody else wrote at the end of a partition. */
+  /** Appends a batch to a partition, as if another producer had written it. */
   append(name: string, partition: number, batch: Buffer): void {
     const found = this.partition(name, partition)
     const stored = Buffer.from(batch)
@@ -301,7 +303,7 @@ export class FakeBroker extends FakeState implements AsyncDisposable {
     })
   }
 
-  /** The partition, if this node leads it in the epoch that is meant, and the topic is the one that is meant. */
+  /** Returns the partition. Throws unless this node is its leader and the request's topic id and leader epoch match. */
   #led(node: number, asked: PartitionAsked): FakePartition {
     const topic = this.topics.get(asked.topic)
     if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC')

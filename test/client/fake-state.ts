@@ -1,4 +1,4 @@
-/** What the nodes of a fake broker share: topics, logs in memory, and what a test does to them. */
+/** State shared by the nodes of a fake broker: topics, in-memory logs, and the methods that tests use to change them. */
 import { ProducerState } from '../../log/producer-state.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { type RecordView, readRecords } from '../../protocol/batch-reader.ts'
@@ -28,15 +28,15 @@ export abstract class FakeState {
   /** Names of the unary calls that arrived, in order. */
   readonly calls: string[] = []
   refuseCall: ((name: string, node: number) => TidemarkError | undefined) | undefined
-  /** Holds back the answer to a unary call, which says what was so when the call arrived. */
+  /** Delays the response to a unary call. The response reflects the state when the call arrived. */
   holdCall: ((name: string) => Promise<unknown> | undefined) | undefined
-  /** Nodes that take connections and requests and answer nothing, as a process that is stuck. */
+  /** Nodes that accept connections and requests but never respond, like a stuck process. */
   readonly hung = new Set<number>()
   nextProducerId = 100
   metadataVersion = 1
   #topicCount = 0
 
-  /** By node id. */
+  /** Indexed by node id. */
   abstract get addresses(): string[]
 
   createTopic(
@@ -93,7 +93,7 @@ export abstract class FakeState {
     this.metadataVersion++
   }
 
-  /** As a node that lost what was not durable, or a retention that deleted it. */
+  /** Clears the producer state, as after the loss of unsynced data or deletion by retention. */
   forgetProducers(name: string, partition = 0): void {
     this.partition(name, partition).producers = new ProducerState()
   }

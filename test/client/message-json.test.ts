@@ -1,4 +1,4 @@
-/** A message as JSON: nothing of the record is lost, whatever its bytes. */
+/** JSON serialization of a message, which is lossless for arbitrary bytes. */
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { json, type Tidemark, topic } from '../../client/index.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
@@ -26,7 +26,7 @@ async function read(): Promise<unknown[]> {
   return JSON.parse(JSON.stringify(messages)) as unknown[]
 }
 
-it('has what is text as text, other bytes in base64, and headers of one name as a list', async () => {
+it('serializes text as strings, other bytes as base64, and repeated headers as an array', async () => {
   const builder = new BatchBuilder()
   const bytes = Buffer.from([0xff, 0])
   builder.append(Buffer.from('ü'), Buffer.from('{"total":9}'), 1000, [
@@ -53,7 +53,7 @@ it('has what is text as text, other bytes in base64, and headers of one name as 
   ])
 })
 
-it('has the header that was sent as any kind of bytes', async () => {
+it('preserves a header that was sent as a Uint8Array view', async () => {
   const whole = new TextEncoder().encode('a trace id')
   await tm.producer().send('t', { value: '1', headers: { trace: whole.subarray(2, 7), none: null, text: 'x' } })
   expect(await read()).toMatchObject([{ headers: { trace: 'trace', none: null, text: 'x' } }])

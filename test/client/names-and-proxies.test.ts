@@ -1,4 +1,4 @@
-/** How a client comes from the name of a host to a node. No name server is asked: the look-ups end here. */
+/** Host name resolution and proxies. DNS lookups are mocked, so no name server is queried. */
 import dns from 'node:dns'
 import { once } from 'node:events'
 import net from 'node:net'
@@ -28,7 +28,7 @@ function resolvesTo(...addresses: string[]): void {
   looksUp.mockReset().mockResolvedValue(found as unknown as dns.LookupAddress)
 }
 
-/** What listens there leads to the node. */
+/** Starts a TCP forwarder from this address to the node. */
 async function gate(host: string, port = 0): Promise<{ readonly port: number; close(): Promise<void> }> {
   const sockets = new Set<net.Socket>()
   const server = net.createServer((near) => {
@@ -47,7 +47,7 @@ async function gate(host: string, port = 0): Promise<{ readonly port: number; cl
   }
 }
 
-it('looks up where a host is and nothing else, and takes the address that answers', async () => {
+it('resolves only address records, and uses the address that responds', async () => {
   resolvesTo('127.0.0.9', '::1', '127.0.0.1')
   await using tm = await connect(`node.test:${node.port}`)
   expect((await tm.admin.describeCluster()).nodes).toHaveLength(1)
@@ -55,7 +55,7 @@ it('looks up where a host is and nothing else, and takes the address that answer
   expect(asksForText).not.toHaveBeenCalled()
 })
 
-it('finds a node again that came back under another address', async () => {
+it('reconnects to a node that came back with a different IP address', async () => {
   resolvesTo('127.0.0.2')
   const before = await gate('127.0.0.2')
   const transport = createGrpcTransport(nodeClock)
@@ -73,7 +73,7 @@ it('finds a node again that came back under another address', async () => {
   await after.close()
 }, 20_000)
 
-it('goes through the proxy of the environment only when it is told to, and never to this machine', async () => {
+it('uses the proxy from the environment only when configured to, and never for loopback addresses', async () => {
   resolvesTo('127.0.0.1')
   const asked: string[] = []
   const proxy = net.createServer((near) => {

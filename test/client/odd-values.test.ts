@@ -1,4 +1,4 @@
-/** What applications come to ask for: fractions that arithmetic leaves, times without end, a partition named twice. */
+/** Unusual but plausible arguments: fractional numbers, very long durations, duplicate partitions. */
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import type { StartPosition, Tidemark } from '../../client/index.ts'
 import { FakeBroker } from './fake-broker.ts'
@@ -24,7 +24,7 @@ async function valuesFrom(start: StartPosition): Promise<string[]> {
   return (await Array.fromAsync(tm.consumer('t', { start, end: 'now' }))).map(({ value }) => String(value))
 }
 
-it('a time may have a fraction or lie before 1970, and must be a time', async () => {
+it('a timestamp may be fractional or before 1970, but must be finite', async () => {
   expect(await valuesFrom({ at: 1000.5 })).toEqual(['new'])
   expect(await valuesFrom({ at: 999.5 })).toEqual(['old', 'new'])
   expect(await valuesFrom({ at: -1.5 })).toEqual(['old', 'new'])
@@ -34,7 +34,7 @@ it('a time may have a fraction or lie before 1970, and must be a time', async ()
     expect(await codeOf(valuesFrom({ at }))).toBe('INVALID_TIMESTAMP')
 })
 
-it('a number of records, partitions or replicas is a whole one', async () => {
+it('a count of records, partitions or replicas must be an integer', async () => {
   for (const last of [1.5, -1, Number.NaN]) expect(await codeOf(valuesFrom({ last }))).toBe('USAGE')
   expect(await codeOf(tm.admin.groups.resetOffsets('g', { shift: 1.5 }))).toBe('USAGE')
   for (const partitions of [0, 1.5, Number.NaN, 1e10]) {
@@ -44,24 +44,24 @@ it('a number of records, partitions or replicas is a whole one', async () => {
   expect(await codeOf(tm.admin.createTopic('new', { replicas: 1.5 }))).toBe('INVALID_REPLICATION_FACTOR')
 })
 
-it('times and sizes may be as long and large as anybody likes', async () => {
+it('accepts very long durations and very large sizes', async () => {
   await tm.producer({ requestTimeout: '100d', deliveryTimeout: '100d' }).send('t', { value: 'x', partition: 0 })
   const endless = { maxWait: '100d', fetchBytes: '1TB', prefetchBytes: '1TB', minBytes: '1TB', stallTimeout: '100d' }
   expect(await Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now', ...endless }))).toHaveLength(3)
 })
 
-it('a partition that is named twice is read once', async () => {
+it('a partition that is listed twice is read once', async () => {
   expect(await Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now', partitions: [1, 1] }))).toHaveLength(2)
 })
 
-it('a record without a value is refused: only null deletes', async () => {
+it('a record with an undefined value is rejected, because only null is a tombstone', async () => {
   const table = new Map<string, string>()
   const missing = { key: 'k', value: table.get('k') }
   await expect(tm.producer().send('t', missing as { value: string })).rejects.toThrow('a record for t has no value; use null')
   await tm.producer().send('t', { key: 'k', value: null })
 })
 
-it('a word that is no choice is refused, and what it may have been is said', async () => {
+it('an invalid option value is rejected with a suggestion or the list of valid values', async () => {
   const wrong = (options: object) => async () => tm.consumer('t', { start: 'earliest', ...options } as never)
   await expect(wrong({ start: 'erliest' })).rejects.toThrow('start is "erliest"; did you mean earliest?')
   await expect(wrong({ onOutOfRange: 'begin' })).rejects.toThrow('onOutOfRange is "begin"; expected error or earliest or latest')

@@ -1,8 +1,8 @@
-/** Readers whose position was deleted, and that were told where to go on. On virtual time. */
+/** Consumers with `onOutOfRange` whose position was deleted. Runs on virtual time. */
 import { expect, it } from 'vitest'
 import { committedOf, join, outcomeOf, send, world } from './group/sim-support.ts'
 
-it('a leader that does not say for long where its log begins is waited for', async () => {
+it('a consumer waits for a leader that is slow to return its log start offset', async () => {
   const w = await world()
   await send(w, 5)
   await w.cluster.run(w.outside.tm.admin.deleteRecords('orders', 0, 3n))
@@ -17,7 +17,7 @@ it('a leader that does not say for long where its log begins is waited for', asy
 })
 
 it.each(['handled', 'manual'] as const)(
-  'a group goes on where its last member did, though that one found nothing to read (%s)',
+  'a group resumes at the reset position of its previous member, even if that member read nothing (%s)',
   async (commit) => {
     const w = await world()
     await send(w, 5)
@@ -45,8 +45,8 @@ it.each(['handled', 'manual'] as const)(
 
 it.each([
   ['beyond the end', 100n],
-  ['to what was deleted', 0n],
-])('a seek %s commits nothing that is not done', async (_, offset) => {
+  ['to a deleted offset', 0n],
+])('a seek %s commits no unprocessed records', async (_, offset) => {
   const w = await world()
   await send(w, 5)
   await w.cluster.run(w.outside.tm.admin.deleteRecords('orders', 0, 2n))

@@ -19,7 +19,7 @@ afterEach(async () => {
   await broker[Symbol.asyncDispose]()
 })
 
-/** Lets no answer out until it is resolved. */
+/** Withholds all produce responses until `release` is called. */
 function holdAnswers(): { release(): void } {
   const held = createDeferred<void>()
   broker.produceFault = () => ({ until: held.promise })
@@ -32,7 +32,7 @@ function holdAnswers(): { release(): void } {
 }
 
 describe('enqueue', () => {
-  it('takes records without waiting, and ready waits for what is missing: the topic, then room', async () => {
+  it('accepts records without waiting, and ready waits for topic metadata and buffer space', async () => {
     const producer = tm.producer({ bufferBytes: 1000 })
     expect(producer.enqueue('t', { value: 'too early' })).toBe(false)
     await producer.ready()
@@ -51,7 +51,7 @@ describe('enqueue', () => {
     expect(await broker.values('t')).toEqual([...taken, 'next'])
   })
 
-  it('goes on while the leader is being looked for', async () => {
+  it('accepts records during a leader lookup', async () => {
     const producer = tm.producer()
     await producer.send('t', { value: 'a' })
     let isRefused = false
@@ -69,13 +69,13 @@ describe('enqueue', () => {
     expect(await broker.values('t')).toEqual(['a', 'b', 'c'])
   })
 
-  it('of an unknown topic makes ready fail instead of going round for ever', async () => {
+  it('to an unknown topic makes ready fail instead of looping forever', async () => {
     const producer = tm.producer()
     expect(producer.enqueue('nowhere', { value: 'x' })).toBe(false)
     expect(await codeOf(producer.ready())).toBe('UNKNOWN_TOPIC')
   })
 
-  it('tells onFailure and the next flush what was lost, once', async () => {
+  it('reports lost records once to onFailure and to the next flush', async () => {
     const lost: unknown[] = []
     const producer = tm.producer({ onFailure: (error, what) => lost.push([error.code, what]) })
     await producer.ready({ topic: 't' })
@@ -87,7 +87,7 @@ describe('enqueue', () => {
     await producer.flush()
   })
 
-  it('refuses codecs that take their time', async () => {
+  it('rejects asynchronous codecs', async () => {
     const Slow = topic('t', { value: { encode: async (value: string) => Buffer.from(value), decode: (bytes: Buffer) => bytes.toString() } })
     const producer = tm.producer()
     await producer.ready({ topic: Slow })
@@ -96,7 +96,7 @@ describe('enqueue', () => {
 })
 
 describe('a full buffer', () => {
-  it('makes send wait, in order, and is never passed', async () => {
+  it('blocks sends in order and never exceeds its limit', async () => {
     const producer = tm.producer({ bufferBytes: 500, batchBytes: 150 })
     let mostBytes = 0
     broker.produceFault = () => {
@@ -108,7 +108,7 @@ describe('a full buffer', () => {
     expect(await broker.values('t')).toEqual(numbers(100))
   })
 
-  it('fails sends after maxBlock, and lets those behind in that fit', async () => {
+  it('fails a send after maxBlock, and admits later records that fit', async () => {
     const producer = tm.producer({ bufferBytes: 400, maxBlock: '1s' })
     await producer.send('t', { value: 'warm' })
     const answers = holdAnswers()
@@ -120,13 +120,13 @@ describe('a full buffer', () => {
     expect(await broker.values('t')).toEqual(['warm', 'x'.repeat(300), 'small'])
   })
 
-  it('takes one record larger than itself when it is empty', async () => {
+  it('accepts one record larger than its limit when it is empty', async () => {
     expect(await tm.producer({ bufferBytes: 100 }).send('t', { value: 'x'.repeat(1000) })).toMatchObject({ offset: 0n })
   })
 })
 
 describe('order', () => {
-  it('is that of the calls, whatever each waits for: the topic, a codec, room', async () => {
+  it('follows the order of the calls, even if they wait for metadata, a codec or buffer space', async () => {
     const delays = new Map([
       ['0', 3],
       ['1', 0],
@@ -150,7 +150,7 @@ describe('order', () => {
 })
 
 describe('signals', () => {
-  it('end the wait for the topic, for room and for the acknowledgement, and say what may have been written', async () => {
+  it('cancel the wait for metadata, buffer space or the acknowledgement, and report whether the record may have been written', async () => {
     const producer = tm.producer({ bufferBytes: 200 })
     const abort = new AbortController()
     broker.refuseCall = (name) => (name === 'describeTopics' ? new TidemarkError('BUSY') : undefined)
@@ -190,8 +190,8 @@ describe('signals', () => {
 
 describe('batches in flight', () => {
   it.each([
-    ['as many as the node remembers while they are small', 100, 16],
-    ['five when these alone are large', 600_000, 5],
+    ['as many small batches as the node can deduplicate', 100, 16],
+    ['five large batches', 600_000, 5],
   ])('%s', async (_, valueBytes, expected) => {
     broker.createTopic('large', 1, { maxMessageBytes: 1_000_000 })
     const producer = tm.producer({ batchBytes: valueBytes })
@@ -208,7 +208,7 @@ describe('batches in flight', () => {
 })
 
 describe('requests', () => {
-  it('hold batches of many partitions, and no more bytes than a node takes at once', async () => {
+  it('combine batches of many partitions, up to the request size limit', async () => {
     broker.createTopic('wide', 12, { maxMessageBytes: 2_000_000 })
     const producer = tm.producer({ bufferBytes: '32MiB' })
     const requests: number[] = []
@@ -230,11 +230,11 @@ describe('requests', () => {
   })
 })
 
-describe('a buffer that the application uses again at once', () => {
+describe('a buffer that the application reuses immediately', () => {
   it.each([
-    ['by the name of the topic', 't'],
-    ['of a typed topic', topic('t', { key: 'bytes', value: 'bytes' })],
-  ])('has been taken as it was, also by a send that has to wait for room, %s', async (_, where) => {
+    ['with a topic name', 't'],
+    ['with a typed topic', topic('t', { key: 'bytes', value: 'bytes' })],
+  ])('is sent with its original content, even if the send waits for buffer space, %s', async (_, where) => {
     const producer = tm.producer({ bufferBytes: 300 })
     await producer.send(where, { value: Buffer.from('first') })
     const answers = holdAnswers()
@@ -251,7 +251,7 @@ describe('a buffer that the application uses again at once', () => {
 })
 
 describe('flush', () => {
-  it('waits for a batch that was put back behind ones still in flight', async () => {
+  it('waits for a batch that was requeued while later batches are in flight', async () => {
     const producer = tm.producer({ linger: '1h' })
     await producer.ready({ topic: 't' })
     producer.enqueue('t', { value: 'known' })
@@ -276,7 +276,7 @@ describe('flush', () => {
     expect(await broker.values('t')).toEqual(['known', 'refused', 'behind'])
   })
 
-  it('waits for what was sent before it, not for what comes after', async () => {
+  it('waits only for records that were sent before it', async () => {
     const producer = tm.producer({ linger: '1h' })
     await producer.ready({ topic: 't' })
     producer.enqueue('t', { value: 'before' })
@@ -306,7 +306,7 @@ describe('close', () => {
     expect(await broker.values('t')).toEqual(['x'])
   })
 
-  it('sends away, after ten seconds, who still looks up a topic', async () => {
+  it('fails a send that is still looking up its topic after ten seconds', async () => {
     broker.refuseCall = (name) => (name === 'describeTopics' ? new TidemarkError('BUSY') : undefined)
     const producer = tm.producer({})
     const sent = failureOf(producer.send('t', { value: 'x' }))
@@ -317,7 +317,7 @@ describe('close', () => {
     expect(await broker.values('t')).toEqual(['y'])
   })
 
-  it('of the producer that is shared sends what it holds, and leaves it to the others', async () => {
+  it('of the shared producer flushes it and keeps it open for its other users', async () => {
     const mine = tm.producer()
     let isTold = false
     {
@@ -331,7 +331,7 @@ describe('close', () => {
     expect(await codeOf(mine.send('t', { value: 'late' }))).toBe('CLOSED')
   })
 
-  it('delivers what send and enqueue were given, also what was not in a batch yet', async () => {
+  it('delivers all accepted records, including those not yet in a batch', async () => {
     const producer = tm.producer({ linger: '1h' })
     const sent = producer.send(
       't',
@@ -344,7 +344,7 @@ describe('close', () => {
     expect(() => producer.enqueue('t', { value: 'x' })).toThrow(/closed/)
   })
 
-  it('gives up after ten seconds, and says of every record what is known', async () => {
+  it('times out after ten seconds and reports the outcome of every record', async () => {
     const producer = tm.producer({ bufferBytes: 300 })
     await producer.send('t', { value: 'warm' })
     broker.produceFault = () => ({ hang: 'after' })
@@ -363,7 +363,7 @@ describe('close', () => {
     expect(await codeOf(tm.admin.describeCluster())).toBe('CLOSED')
   })
 
-  it('of the client lets each producer send what it holds, also when another one has failed', async () => {
+  it('of the client flushes every producer, even if another one has failed', async () => {
     broker.createTopic('bad')
     broker.refuse = ({ topic: name }) => (name === 'bad' ? new TidemarkError('INVALID_RECORD') : undefined)
     const held = createDeferred<void>()

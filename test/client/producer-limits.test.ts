@@ -1,4 +1,4 @@
-/** Time limits of sends that nobody awaits one by one, on virtual time. */
+/** Timeouts of concurrent sends. Runs on virtual time. */
 import { beforeEach, describe, expect, it } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { Tidemark } from '../../client/connect.ts'
@@ -11,7 +11,7 @@ import { failureOf, numbers } from './support.ts'
 const REQUEST_TIMEOUT_MS = 30_000
 
 let time: VirtualTime
-/** The only node there is. */
+/** The cluster's only node. */
 let node: { isAway: boolean; answerAfterMs: number; tellAfterMs: number }
 let tm: Tidemark
 
@@ -86,15 +86,15 @@ const CONNECTION: Connection = {
   openWork: () => ({ send() {}, close() {} }),
 }
 
-/** When, in milliseconds from the beginning, a send failed, and with what. */
+/** Returns the error code of a failed send and the time of the failure, in milliseconds since the start of the test. */
 async function endOf(sent: Promise<unknown>): Promise<{ readonly code: string; readonly atMs: number }> {
   const { code, outcome } = await failureOf(sent)
   expect(outcome).toBe('failed')
   return { code, atMs: time.elapsedMs }
 }
 
-describe('a topic that is not known, of a node that is away', () => {
-  it('is looked up for as long as a request may take from the call of each send, however many wait before it', async () => {
+describe('a metadata lookup while the node is down', () => {
+  it('times out one request timeout after each send call, however many sends are queued before it', async () => {
     node.isAway = true
     const producer = tm.producer()
     const early = numbers(20).map((value) => endOf(producer.send('t', { value })))
@@ -111,7 +111,7 @@ describe('a topic that is not known, of a node that is away', () => {
     expect((await late).atMs).toBeLessThanOrEqual(10_000 + REQUEST_TIMEOUT_MS)
   })
 
-  it('is found for those whose time is not over when the node comes back', async () => {
+  it('succeeds for sends that have not timed out when the node comes back', async () => {
     node.isAway = true
     const producer = tm.producer()
     const early = endOf(producer.send('t', { value: 'early' }))
@@ -125,7 +125,7 @@ describe('a topic that is not known, of a node that is away', () => {
   })
 })
 
-it('a partition that is not there is refused by enqueue also when nodes take long to tell', async () => {
+it('enqueue rejects an unknown partition even when metadata responses are slow', async () => {
   const producer = tm.producer()
   await producer.ready({ topic: 't' })
   node.tellAfterMs = 1200
@@ -139,7 +139,7 @@ it('a partition that is not there is refused by enqueue also when nodes take lon
 })
 
 describe('maxBlock', () => {
-  it('runs from the call of each send, however many wait before it', async () => {
+  it('is measured from each send call, however many sends are queued before it', async () => {
     const producer = tm.producer({ bufferBytes: 100, maxBlock: '20s' })
     node.answerAfterMs = 25_000
     const first = producer.send('t', { value: 'x'.repeat(100) })
@@ -149,7 +149,7 @@ describe('maxBlock', () => {
     await first
   })
 
-  it('is no limit for many records of one send, as long as some find room', async () => {
+  it('does not limit a send of many records as long as it makes progress', async () => {
     const producer = tm.producer({ bufferBytes: 1000, maxBlock: '20s' })
     node.answerAfterMs = 15_000
     const sent = producer.send(

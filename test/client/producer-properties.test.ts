@@ -1,9 +1,9 @@
 /**
- * Random faults against the real producer over real sockets. Whatever happens on the way, in the end:
+ * Runs the real producer over real sockets with random faults, and then checks that:
  *
- * - every acknowledged record is in the log exactly once, at the offset its receipt names;
- * - no record that `failed` is there; one that is `indeterminate` is there at most once;
- * - what is there of a partition lies in the order in which it was sent.
+ * - every acknowledged record is in the log exactly once, at the offset in its receipt;
+ * - no `failed` record is in the log, and an `indeterminate` record is in it at most once;
+ * - the records of each partition are in send order.
  */
 import { fc } from '../support/properties.ts'
 import { expect, it } from 'vitest'
@@ -15,7 +15,7 @@ import { asTidemarkError, clientOf } from './support.ts'
 const TOPIC = 't'
 const PARTITIONS = 3
 
-/** What happens to one produce request. */
+/** The fault for one produce request. */
 type Step =
   | 'fine'
   | 'drop before'
@@ -41,11 +41,11 @@ interface Sent {
   readonly outcome: Promise<Receipt | TidemarkError>
 }
 
-/** Plays the steps, one per request, then lets everything pass. */
+/** Applies one step per request. Later requests have no faults. */
 function play(broker: FakeBroker, steps: readonly Step[]): void {
   let at = 0
   let refusal: { readonly attempt: ProduceAttempt; readonly error: TidemarkError } | undefined
-  /** Batches that were tried before: a node does not find them too large later on. */
+  /** Batches that were already attempted. A real node would not reject them as too large on a retry. */
   const tried = new Set<string>()
   const keyOf = ({ producerId, partition, baseSequence }: ProduceAttempt): string => `${producerId} ${partition} ${baseSequence}`
   const refuse = (attempt: ProduceAttempt | undefined, error: TidemarkError): void => {
@@ -130,7 +130,7 @@ async function expectKept(broker: FakeBroker, sent: readonly Sent[]): Promise<vo
   }
 }
 
-it('keeps what it promises under any faults', async () => {
+it('keeps its delivery guarantees under random faults', async () => {
   const bursts = fc.array(fc.integer({ min: 1, max: 25 }), { minLength: 1, maxLength: 6 })
   await fc.assert(
     fc.asyncProperty(bursts, fc.array(step, { maxLength: 14 }), async (counts, steps) => {
@@ -142,7 +142,7 @@ it('keeps what it promises under any faults', async () => {
     }),
     {
       numRuns: 40,
-      // A batch is refused for good while the one before it is written and not answered.
+      // A batch is rejected permanently while the previous batch is written but unacknowledged.
       examples: [
         [
           [10, 2, 21, 22],

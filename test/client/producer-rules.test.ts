@@ -9,7 +9,7 @@ import { clientOf, codeOf, failureOf, fastRuntime, numbers, patientClientOf, unt
 
 let broker: FakeBroker
 let tm: Tidemark
-/** Of the client: its time runs faster than ours. */
+/** The client's runtime, whose clock runs faster than real time. */
 let runtime: RetryRuntime
 
 beforeEach(async () => {
@@ -27,7 +27,7 @@ afterEach(async () => {
 const records = (values: readonly string[]): { value: string }[] => values.map((value) => ({ value }))
 const initCalls = (): number => broker.calls.filter((name) => name === 'initProducer').length
 
-/** Refuses the batch that holds this record of the partition, once. */
+/** Rejects the batch that contains this sequence number, once. */
 function refuseOnce(sequence: number, error: TidemarkError): void {
   broker.refuse = ({ baseSequence, recordCount }) => {
     if (sequence < baseSequence || sequence >= baseSequence + recordCount) return undefined
@@ -36,8 +36,8 @@ function refuseOnce(sequence: number, error: TidemarkError): void {
   }
 }
 
-describe('a batch that is refused', () => {
-  it('for good fails alone; the ones behind it take its sequences and keep the producer id', async () => {
+describe('a batch that is rejected', () => {
+  it('permanently fails alone, and later batches reuse its sequences with the same producer id', async () => {
     const producer = tm.producer({ batchBytes: 120 })
     await producer.send('t', { value: 'first' })
     refuseOnce(1, new TidemarkError('RECORD_TOO_LARGE'))
@@ -51,7 +51,7 @@ describe('a batch that is refused', () => {
     expect(initCalls()).toBe(1)
   })
 
-  it('for now is sent again with its sequence, after everything in flight was answered', async () => {
+  it('temporarily is retried with the same sequence after all in-flight requests have completed', async () => {
     const producer = tm.producer({ batchBytes: 120, maxInFlight: 5 })
     await producer.send('t', { value: 'first' })
     const answered = createDeferred<void>()
@@ -69,14 +69,14 @@ describe('a batch that is refused', () => {
     expect(initCalls()).toBe(1)
   })
 
-  it('waits as long as the node asks', async () => {
+  it('is retried only after retryAfterMs', async () => {
     refuseOnce(0, new TidemarkError('BUSY', undefined, { retryAfterMs: 2000 }))
     const startedMs = runtime.clock.monotonic()
     await tm.producer().send('t', { value: 'x' })
     expect(runtime.clock.monotonic() - startedMs).toBeGreaterThanOrEqual(2000)
   })
 
-  it('waits as long as the node asks also when its leader is looked for meanwhile, and found', async () => {
+  it('is retried only after retryAfterMs, even if a metadata refresh completes in the meantime', async () => {
     broker.createTopic('two', 2)
     await using steady = clientOf(broker)
     const producer = steady.producer()
@@ -89,7 +89,7 @@ describe('a batch that is refused', () => {
     const refused = producer.send('two', { value: 'a', partition: 0 })
     await until(() => broker.refuse === undefined)
     broker.produceFault = undefined
-    // An acknowledgement tells that the topic has grown: its leaders are to be asked for.
+    // The acknowledgement reports the new partition count, which triggers a metadata refresh.
     broker.growTopic('two', 3)
     await producer.send('two', { value: 'x', partition: 1 })
     broker.holdCall = () => described.promise
@@ -99,7 +99,7 @@ describe('a batch that is refused', () => {
     await until(() => broker.calls.length > asked)
     const startedMs = performance.now()
     answered.resolve()
-    // On the same stream: what is answered behind the refusal comes after it.
+    // This send uses the same stream, so its response arrives after the rejection.
     await producer.send('t', { value: 'x' })
     described.resolve()
     await Promise.all([refused, behind, flushed])
@@ -107,7 +107,7 @@ describe('a batch that is refused', () => {
     expect(await broker.values('two')).toEqual(['known', 'a', 'b'])
   })
 
-  it('by a node that led the partition goes to the one the answer names, without asking for metadata', async () => {
+  it('by a former leader is sent to the leader named in the response, without a metadata request', async () => {
     await using patient = patientClientOf(broker)
     await patient.producer().send('t', { value: 'a' })
     const asked = broker.calls.length
@@ -119,7 +119,7 @@ describe('a batch that is refused', () => {
   })
 
   it.each(['OUT_OF_ORDER_SEQUENCE', 'INVALID_PRODUCER_EPOCH'] as const)(
-    'K38 with %s, because the node lost what it had acknowledged, is told, and not tried again under another id as if nothing had been lost',
+    'K38 with %s, because the node lost acknowledged records, fails instead of hiding the loss by retrying with a new producer id',
     async (code) => {
       const producer = tm.producer()
       await producer.send('t', records(numbers(3)))
@@ -132,7 +132,7 @@ describe('a batch that is refused', () => {
     },
   )
 
-  it('K38 with OUT_OF_ORDER_SEQUENCE after an answer was lost is indeterminate: it may be there', async () => {
+  it('K38 with OUT_OF_ORDER_SEQUENCE after a lost acknowledgement is indeterminate, because it may have been written', async () => {
     const producer = tm.producer()
     await producer.send('t', records(numbers(3)))
     broker.produceFault = () => {
@@ -145,7 +145,7 @@ describe('a batch that is refused', () => {
     expect(await broker.values('t')).toEqual(numbers(4))
   })
 
-  it('without saying whether it was written is indeterminate, and its sequences are never used again', async () => {
+  it('with an ambiguous error is indeterminate, and its sequences are never reused', async () => {
     const producer = tm.producer()
     await producer.send('t', { value: 'a' })
     broker.produceFault = () => ({ lie: new TidemarkError('INTERNAL', 'after writing') })
@@ -159,7 +159,7 @@ describe('a batch that is refused', () => {
   })
 
   it.each(['NOT_LEADER', 'LEADER_NOT_AVAILABLE', 'UNKNOWN_TOPIC_ID', 'NOT_ENOUGH_REPLICAS_AFTER_APPEND'] as const)(
-    'with %s may be written all the same',
+    'with %s may still have been written',
     async (code) => {
       broker.produceFault = () => ({ lie: new TidemarkError(code) })
       const error = await failureOf(tm.producer({ deliveryTimeout: '10s' }).send('t', { value: 'x' }))
@@ -168,7 +168,7 @@ describe('a batch that is refused', () => {
     },
   )
 
-  it('among several of one send fails the whole: indeterminate when another record of it is written, failed when none is', async () => {
+  it('fails its whole send, as indeterminate if another record of the send was written and as failed otherwise', async () => {
     broker.createTopic('two', 2)
     const producer = tm.producer()
     broker.refuse = ({ partition }) => (partition === 1 ? new TidemarkError('INVALID_RECORD') : undefined)
@@ -180,7 +180,7 @@ describe('a batch that is refused', () => {
     expect(await broker.values('two', 0)).toEqual(['x'])
   })
 
-  it('keeps the order even when it is the first of its producer id', async () => {
+  it('stays in order even if it is the first batch of its producer id', async () => {
     refuseOnce(0, new TidemarkError('BUSY'))
     await tm.producer({ batchBytes: 120 }).send('t', records(numbers(40)))
     expect(await broker.values('t')).toEqual(numbers(40))
@@ -188,14 +188,14 @@ describe('a batch that is refused', () => {
 })
 
 describe('a record that is not acknowledged in time', () => {
-  it('is indeterminate when a request may have carried it, also while no answer comes at all', async () => {
+  it('is indeterminate if it may have been sent, even if no response ever arrives', async () => {
     broker.produceFault = () => ({ hang: 'after' })
     const error = await failureOf(tm.producer({ deliveryTimeout: '10s' }).send('t', { value: 'x' }))
     expect(error).toMatchObject({ code: 'DELIVERY_TIMED_OUT', outcome: 'indeterminate' })
     expect(await broker.values('t')).toEqual(['x'])
   })
 
-  it('ends at its deadline, not when the request that carries it does', async () => {
+  it('fails at its delivery deadline, without waiting for the request timeout', async () => {
     broker.produceFault = () => ({ hang: 'after' })
     const producer = tm.producer({ deliveryTimeout: '10s', requestTimeout: '60s' })
     const startedMs = runtime.clock.monotonic()
@@ -205,7 +205,7 @@ describe('a record that is not acknowledged in time', () => {
     expect(tookMs).toBeLessThan(50_000)
   })
 
-  it('ends at its deadline also when it waits, with a sequence, behind one that hangs', async () => {
+  it('fails at its delivery deadline even if it has a sequence and is queued behind a hung batch', async () => {
     const producer = tm.producer({ deliveryTimeout: '10s', requestTimeout: '60s', batchBytes: 100 })
     await producer.send('t', { value: 'known' })
     broker.produceFault = ([attempt]) => (attempt?.baseSequence === 1 ? { hang: 'before' } : undefined)
@@ -213,7 +213,7 @@ describe('a record that is not acknowledged in time', () => {
     const hanging = failureOf(producer.send('t', { value: 'a'.repeat(60) }))
     const refused = failureOf(producer.send('t', { value: 'b'.repeat(60) }))
     const unsent = failureOf(producer.send('t', { value: 'c'.repeat(60) }))
-    // The second is out of order for the node, which never saw the first.
+    // The node never processed the first batch, so it rejects the second as out of order.
     expect(await Promise.all([hanging, refused, unsent])).toMatchObject([
       { code: 'DELIVERY_TIMED_OUT', outcome: 'indeterminate' },
       { code: 'DELIVERY_TIMED_OUT', outcome: 'failed' },
@@ -223,7 +223,7 @@ describe('a record that is not acknowledged in time', () => {
     expect(await broker.values('t')).toEqual(['known'])
   })
 
-  it('has failed when it was never sent', async () => {
+  it('is reported as failed if it was never sent', async () => {
     broker.produceFault = () => ({ hang: 'after' })
     const producer = tm.producer({ deliveryTimeout: '10s', batchBytes: 100 })
     const sends = numbers(5).map((value) => producer.send('t', { value: value.repeat(50) }))
@@ -231,21 +231,21 @@ describe('a record that is not acknowledged in time', () => {
     expect(outcomes).toEqual(['indeterminate', 'failed', 'failed', 'failed', 'failed'])
   })
 
-  it('has failed when the node kept saying that it did not take it, and the error tells why', async () => {
-    // So long that it is asked twice, and at the deadline nothing is under way.
+  it('is reported as failed, with the reason, if the node rejected every attempt', async () => {
+    // This delay allows two attempts and leaves no request in flight at the deadline.
     broker.refuse = () => new TidemarkError('NOT_ENOUGH_REPLICAS', 'only one replica is there', { retryAfterMs: 5500 })
     const error = await failureOf(tm.producer({ deliveryTimeout: '10s' }).send('t', { value: 'x' }))
     expect(error).toMatchObject({ code: 'DELIVERY_TIMED_OUT', outcome: 'failed' })
     expect(error.message).toContain('only one replica is there')
   })
 
-  it('leaves the partition usable, under another producer id', async () => {
+  it('leaves the partition usable with a new producer id', async () => {
     broker.produceFault = () => ({ hang: 'after' })
     const producer = tm.producer({ deliveryTimeout: '10s', requestTimeout: '20s' })
     expect(await failureOf(producer.send('t', { value: 'a' }))).toMatchObject({ outcome: 'indeterminate' })
     broker.produceFault = undefined
     await tm.producer({ deliveryTimeout: '2m' }).send('t', { value: 'other' })
-    // The request that hangs holds the partition until its own time is over.
+    // The hung request blocks the partition until that request times out.
     let value = ''
     for (let n = 0, isSent = false; !isSent; n++) {
       value = `b${n}`
@@ -264,7 +264,7 @@ describe('a record that is not acknowledged in time', () => {
 })
 
 describe('batches', () => {
-  it('form while requests are under way; a lone record waits for nobody', async () => {
+  it('accumulate while requests are in flight, but a single record is sent immediately', async () => {
     const producer = tm.producer()
     await producer.send('t', { value: 'alone' })
     expect(broker.produced).toHaveLength(1)
@@ -279,7 +279,7 @@ describe('batches', () => {
     expect(broker.produced.map(({ recordCount }) => recordCount)).toEqual([1, 1, 50])
   })
 
-  it('linger when asked to', async () => {
+  it('wait for the configured linger time', async () => {
     const producer = tm.producer({ linger: '1s' })
     const sends: Promise<unknown>[] = []
     for (const value of numbers(5)) {
@@ -290,7 +290,7 @@ describe('batches', () => {
     expect(broker.produced.map(({ recordCount }) => recordCount)).toEqual([5])
   })
 
-  it('never pass the limit of the topic, also when they do not compress', async () => {
+  it('never exceed the topic limit, even if they are incompressible', async () => {
     broker.createTopic('small', 1, { maxMessageBytes: 2000 })
     const noise = Array.from({ length: 40 }, (_, n) =>
       Buffer.from(Array.from({ length: 400 }, (_byte, i) => ((n + 1) * (i + 7) * 2654435761) >>> 24)),
@@ -303,7 +303,7 @@ describe('batches', () => {
     expect(await broker.records('small')).toHaveLength(40)
   })
 
-  it('without a key fill one partition after the other', async () => {
+  it('of records without a key fill one partition at a time', async () => {
     broker.createTopic('wide', 4)
     await tm.producer({ batchBytes: 200 }).send('wide', records(numbers(200)))
     const filled = broker.produced.filter(({ topic }) => topic === 'wide')
@@ -312,7 +312,7 @@ describe('batches', () => {
     expect((await Promise.all([0, 1, 2, 3].map((one) => broker.values('wide', one)))).flat()).toHaveLength(200)
   })
 
-  it('of many partitions of a node share a request', async () => {
+  it('for partitions on the same node share a request', async () => {
     broker.createTopic('wide', 4)
     const producer = tm.producer()
     await producer.send(
@@ -332,8 +332,8 @@ describe('batches', () => {
   })
 })
 
-describe('what cannot be sent', () => {
-  it('is refused before it takes room: too large a record, an unknown partition, a bad time, topic or option', async () => {
+describe('invalid input', () => {
+  it('is rejected before it is buffered: an oversized record, an unknown partition, or a bad timestamp, topic or option', async () => {
     broker.createTopic('small', 1, { maxMessageBytes: 1000 })
     const producer = tm.producer()
     expect(await failureOf(producer.send('small', { value: 'x'.repeat(1000 - BATCH_HEADER_BYTES) }))).toMatchObject({
@@ -361,14 +361,14 @@ describe('what cannot be sent', () => {
     expect(broker.produced).toEqual([])
   })
 
-  it('keeps the records beside it from being sent', async () => {
+  it('prevents the other records of the same call from being sent', async () => {
     expect(await codeOf(tm.producer().send('t', [{ value: 'good' }, { value: 'bad', partition: 9 }]))).toBe('UNKNOWN_PARTITION')
     await tm.producer().send('t', { value: 'later' })
     expect(await broker.values('t')).toEqual(['later'])
   })
 })
 
-it('headers of a record that was read can be sent on as they are', async () => {
+it('the headers of a consumed record can be produced unchanged', async () => {
   const producer = tm.producer()
   await producer.send('t', { value: 'x', headers: { trace: 'abc', empty: null } })
   broker.createTopic('out')
@@ -382,7 +382,7 @@ it('headers of a record that was read can be sent on as they are', async () => {
   )
 })
 
-it('receipts name the place and the time, the node’s when the topic says so', async () => {
+it('a receipt has the partition, offset and timestamp, which is the log append time if the topic uses it', async () => {
   broker.createTopic('stamped', 1, { appendTimeMs: 5_000 })
   const producer = tm.producer()
   expect(await producer.send('t', { value: 'x', timestamp: 77 })).toEqual({ topic: 't', partition: 0, offset: 0n, timestamp: 77 })

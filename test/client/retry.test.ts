@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest'
 import { ClusterClient } from '../../client/cluster-client.ts'
-import { pause, withRetries } from '../../protocol/retry.ts'
+import { sleep, withRetries } from '../../protocol/retry.ts'
 import type { Connection } from '../../client/transport/transport.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
-/** Time that only passes while somebody waits, and then by this much more than was asked for. */
+/** A runtime whose clock advances only when a timer is set. Each timer fires `lateMs` late. */
 function lateRuntime(lateMs: number) {
   let nowMs = 0
   return {
@@ -33,17 +33,17 @@ async function attemptsUntil(deadlineMs: number, lateMs: number): Promise<string
   return made
 }
 
-it('an attempt that has no time left is not made: the error is that of the last one that had', async () => {
+it('makes no attempt after the deadline, and fails with the error of the last attempt', async () => {
   expect(await attemptsUntil(200, 0)).toEqual(['attempt 1', 'attempt 2', 'attempt 3'])
   expect(await attemptsUntil(200, 1000)).toEqual(['attempt 1'])
 })
 
-it('a node that takes seconds to answer is given them, once it was asked in vain', async () => {
+it('doubles the attempt timeout after each timeout, so that a slow node can respond', async () => {
   const runtime = lateRuntime(0)
   const givenMs: number[] = []
   const call = async (_name: string, _request: unknown, { timeoutMs }: { readonly timeoutMs: number }): Promise<unknown> => {
     givenMs.push(timeoutMs)
-    await pause(Math.min(timeoutMs, 5000), runtime.timers)
+    await sleep(Math.min(timeoutMs, 5000), runtime.timers)
     if (timeoutMs < 5000) throw new TidemarkError('REQUEST_TIMED_OUT')
     return {}
   }

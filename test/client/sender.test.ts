@@ -16,13 +16,13 @@ beforeEach(() => {
   linger = new Linger(time, LINGER_MS, due)
 })
 
-/** A queue whose open batch is as old as the time is now. */
+/** Returns a queue whose open batch was created at the current time. */
 function fill(queue = new PartitionQueue('t', 0, 5, new BatchBuffers())): PartitionQueue {
   queue.append(record, undefined, 0, 1000, time.monotonic())
   return queue
 }
 
-it('a batch behind one under way wakes nobody: the answer does', async () => {
+it('a batch behind an in-flight batch does not trigger the linger timer until the response arrives', async () => {
   const queue = fill()
   const first = queue.take('none')
   fill(queue)
@@ -35,7 +35,7 @@ it('a batch behind one under way wakes nobody: the answer does', async () => {
   expect(due).toHaveBeenCalledOnce()
 })
 
-it('one that becomes free to go is not held up by a younger one', async () => {
+it('a batch that becomes sendable is not delayed by the linger time of a newer batch', async () => {
   const older = fill()
   older.pauseCount++
   await time.advance(5)

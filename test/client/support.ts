@@ -1,4 +1,4 @@
-/** What the tests of the client share: a client of the fake broker, and time that runs faster. */
+/** Shared helpers for client tests: a client of the fake broker, and an accelerated clock. */
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { Tidemark } from '../../client/connect.ts'
 import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
@@ -13,12 +13,12 @@ import type { FakeBroker } from './fake-broker.ts'
 
 const FOR_EVER_MS = 3_600_000
 
-/** Of a longer pause only so much passes. */
+/** The accelerated clock counts at most this much of a process stall. */
 const PAUSE_MAX_MS = 10
 
 /**
- * The real world with a clock and timers that run `speed` times as fast. They stand still while the machine lets this process wait: the broker is in the same
- * process, so that a deadline never ends before it had its turn.
+ * A real runtime whose clock and timers run `speed` times as fast. They stop while this process is descheduled. The fake broker runs in the
+ * same process, so a deadline could otherwise expire before the broker had a chance to respond.
  */
 export function fastRuntime(speed: number): RetryRuntime {
   let lastMs = nodeClock.monotonic()
@@ -50,7 +50,7 @@ export function fastRuntime(speed: number): RetryRuntime {
   return { clock: { now: nodeClock.now, monotonic }, timers: { after, every, nextTurn: nodeTimers.nextTurn }, random: nodeRandom }
 }
 
-/** The real transport, whose calls time out in the time of the client. */
+/** The real transport, with call timeouts measured on the client's clock. */
 function fastTransport({ timers }: RetryRuntime): Transport {
   const real = createGrpcTransport(nodeClock, { direct: false })
   return {
@@ -94,12 +94,12 @@ export function clientOf(
   )
 }
 
-/** Its time runs slowly: it does not take a pause of a busy machine for a silent node, and asks nothing because of one. */
+/** A client with a slow clock, so that a stall on a busy machine is not mistaken for an unresponsive node and causes no extra requests. */
 export function patientClientOf(broker: FakeBroker): Tidemark {
   return clientOf(broker, { speed: 0.1 })
 }
 
-/** What `work` was rejected with; fails when it was not. */
+/** Returns the error that `work` rejects with. Throws if `work` resolves. */
 export async function failureOf(work: Promise<unknown>): Promise<TidemarkError> {
   const error = await work.then(
     (value) => new Error(`resolved with ${String(value)}`),
@@ -108,7 +108,7 @@ export async function failureOf(work: Promise<unknown>): Promise<TidemarkError> 
   return asTidemarkError(error)
 }
 
-/** Throws what is none. */
+/** Rethrows any other kind of error. */
 export function asTidemarkError(error: unknown): TidemarkError {
   if (TidemarkError.is(error)) return error
   throw error
@@ -125,7 +125,7 @@ export function batchOf(values: readonly string[], timestampMs = 1000): Promise<
   return builder.build()
 }
 
-/** Resolves once `isTrue`, looking after every turn of the event loop. */
+/** Resolves once `isTrue` returns true. Polls on every event loop iteration. */
 export async function until(isTrue: () => boolean): Promise<void> {
   while (!isTrue()) await new Promise((resolve) => setImmediate(resolve))
 }

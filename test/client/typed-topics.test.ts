@@ -1,4 +1,4 @@
-/** Topics whose schema gives out something else than it takes: what is sent and what is read have types of their own. */
+/** Topics with a transforming schema, whose produced and consumed values have different types. */
 import { afterEach, beforeEach, expect, expectTypeOf, it } from 'vitest'
 import {
   type Codec,
@@ -54,12 +54,12 @@ async function storedValues(): Promise<string[]> {
   return (await Array.fromAsync(tm.consumer('t', { start: 'earliest', end: 'now' }))).map(({ value }) => String(value))
 }
 
-it('what is sent is checked and stored as it was given, and read once through the schema', async () => {
+it('a produced value is validated and stored untransformed, and the schema transforms it once on read', async () => {
   const Orders = topic('t', { key: 'string', value: json(transforming) })
   expectTypeOf(Orders).toEqualTypeOf<TopicRef<string, Read, string, Sent>>()
   const value = { at: '2026-12-21T10:00:00Z', total: 9 }
   await tm.producer().send(Orders, { key: 'k', value })
-  // @ts-expect-error what is read is not what is sent
+  // @ts-expect-error the output type is not accepted as input
   const wrong = tm.producer().send(Orders, { key: 'k', value: { at: new Date(), cents: 900 } })
   expect(await failureOf(wrong)).toMatchObject({
     code: 'SERIALIZATION_FAILED',
@@ -71,14 +71,14 @@ it('what is sent is checked and stored as it was given, and read once through th
   expect(message?.value).toEqual({ at: new Date(value.at), cents: 900 })
 })
 
-it('an asynchronous schema, whatever makes its promises, checks the value as it was when it was sent', async () => {
+it('an asynchronous schema that returns any thenable validates the value as it was when it was sent', async () => {
   const checked = createDeferred<void>()
   const Orders = topic('t', {
     value: json<Read, Sent>({
       '~standard': {
         version: 1,
         vendor: 'test',
-        // Some libraries have promises of their own.
+        // Some libraries have their own promise implementation.
         validate: (value) =>
           ({ then: (done, failed) => checked.promise.then(() => validate(value)).then(done, failed) }) as Promise<Result>,
       },
@@ -95,7 +95,7 @@ it('an asynchronous schema, whatever makes its promises, checks the value as it 
   expect(message?.value?.cents).toBe(900)
 })
 
-it('programs whose schemas do not transform need know nothing of it', () => {
+it('code that uses non-transforming schemas needs no input type parameters', () => {
   interface Order {
     readonly total: number
   }
@@ -112,7 +112,7 @@ it('programs whose schemas do not transform need know nothing of it', () => {
   expectTypeOf(named).toEqualTypeOf<TopicRef<string, Buffer>>()
   expectTypeOf(json()).toEqualTypeOf<Codec<unknown>>()
 
-  // A wrapper as an application has it.
+  // A typical generic wrapper in an application.
   const pass = async <K, V>(producer: Producer, place: TopicLike<K, V>, record: OutgoingRecord<K, V>): Promise<Consumer<K, V>> => {
     await producer.send(place, record)
     producer.enqueue(place, record)
@@ -125,9 +125,9 @@ it('programs whose schemas do not transform need know nothing of it', () => {
     (producer) => producer.send<string, Order>(checked, [{ key: 'k', value: { total: 9 } }]),
     (producer) => producer.send('t', { key: 'k', value: 'v' }),
     (producer) => producer.send<string, string>('t', { key: 'k', value: 'v' }),
-    // @ts-expect-error a slip of the pen
+    // @ts-expect-error misspelled field
     (producer) => producer.send(checked, { key: 'k', value: { totl: 9 } }),
-    // @ts-expect-error what the schema does not know
+    // @ts-expect-error field that is not in the schema
     (producer) => producer.send(checked, { key: 'k', value: { total: 9, tax: 1 } }),
   ]
   expect(calls).toHaveLength(6)

@@ -26,23 +26,23 @@ function among(answers: Record<string, ErrorCode | 'active'>): ActiveController 
 
 it('goes on to the next where a node of another cluster has the place of one that it knew', async () => {
   const active = among({ strayed: 'INCONSISTENT_CLUSTER_ID', leading: 'active' })
-  expect(await active.ask('readMetadataVersion', {})).toEqual({ metadataVersion: 7 })
+  expect(await active.send('readMetadataVersion', {})).toEqual({ metadataVersion: 7 })
 })
 
 it('is of another cluster only when everybody says so', async () => {
-  await expect(among({ one: 'INCONSISTENT_CLUSTER_ID' }).ask('readMetadataVersion', {})).rejects.toMatchObject({
+  await expect(among({ one: 'INCONSISTENT_CLUSTER_ID' }).send('readMetadataVersion', {})).rejects.toMatchObject({
     code: 'INCONSISTENT_CLUSTER_ID',
   })
   // To be asked again: one of them may lead soon.
   const split = among({ strayed: 'INCONSISTENT_CLUSTER_ID', waiting: 'NOT_CONTROLLER' })
-  await expect(split.ask('readMetadataVersion', {})).rejects.toMatchObject({ code: 'NOT_CONTROLLER' })
+  await expect(split.send('readMetadataVersion', {})).rejects.toMatchObject({ code: 'NOT_CONTROLLER' })
 })
 
 it('waits for the end of an election where the asker would not ask again', async () => {
   const answers: Record<string, ErrorCode | 'active'> = { one: 'NOT_CONTROLLER', two: 'NOT_CONTROLLER' }
   const active = among(answers)
-  const asked = active.ask('readMetadataVersion', {}, { electionWaitMs: 600_000 })
-  await expect(active.ask('readMetadataVersion', {})).rejects.toMatchObject({ code: 'NOT_CONTROLLER' })
+  const asked = active.send('readMetadataVersion', {}, { electionWaitMs: 600_000 })
+  await expect(active.send('readMetadataVersion', {})).rejects.toMatchObject({ code: 'NOT_CONTROLLER' })
   answers['two'] = 'active'
   expect(await asked).toEqual({ metadataVersion: 7 })
 })

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { alterNodes } from '../../controller/metadata/alter-nodes.ts'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
-import { drainReplicas, ELECTIONS_MAX, fillNodes, MOVES_MAX, preferLeaders } from '../../controller/metadata/balancing.ts'
+import { drainReplicas, ELECTIONS_MAX, fillNodes, REASSIGNMENTS_MAX, preferLeaders } from '../../controller/metadata/balancing.ts'
 import type { MetadataImage, NodeMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
 import { fenceNodes, unfenceNode } from '../../controller/metadata/node-states.ts'
 import { heartbeat } from '../../controller/metadata/nodes.ts'
@@ -81,7 +81,7 @@ function settle(start: MetadataImage, filling: number[] = []): { image: Metadata
       image = record(image, records)
       for (const nodeId of filled) toFill.delete(nodeId)
     }
-    expect(listReassignments(image).partitions.length).toBeLessThanOrEqual(MOVES_MAX)
+    expect(listReassignments(image).partitions.length).toBeLessThanOrEqual(REASSIGNMENTS_MAX)
     image = catchUp(image)
     if (image.version === version && toFill.size === 0) return { image, rounds }
   }
@@ -106,7 +106,7 @@ describe('drainReplicas', () => {
   it('empties a node, a few partitions at a time, onto those that have the least', () => {
     const image = withTopic(clusterOf(4), 40, 3)
     const draining = act(image, 2, 'drain')
-    expect(drainReplicas(draining)).toHaveLength(MOVES_MAX)
+    expect(drainReplicas(draining)).toHaveLength(REASSIGNMENTS_MAX)
     const { image: after } = settle(draining)
     expect(counts(after, 'replicas')).toEqual({ 1: 40, 2: 0, 3: 40, 4: 40 })
     const leads = counts(after, 'leads')
@@ -238,8 +238,8 @@ describe('raiseInternal', () => {
   const topicOf = (image: MetadataImage, name: string) => image.topics.get(name) as TopicMetadata
 
   it('gives an internal topic that was made on one node three replicas when two more come, so many at a time, and no other topic', () => {
-    const grown = enter(enter(made(MOVES_MAX + 4), 2), 3)
-    expect(raiseInternal(grown)).toHaveLength(MOVES_MAX)
+    const grown = enter(enter(made(REASSIGNMENTS_MAX + 4), 2), 3)
+    expect(raiseInternal(grown)).toHaveLength(REASSIGNMENTS_MAX)
     const { image } = settle(grown, [2, 3])
     const { partitions, configs } = topicOf(image, CONSUMER_OFFSETS_TOPIC)
     expect(new Set(partitions.map(({ replicas }) => replicas.toSorted((a, b) => a - b).join()))).toEqual(new Set(['1,2,3']))
@@ -247,7 +247,7 @@ describe('raiseInternal', () => {
     expect(configs['min.insync.replicas']).toBe('2')
     expect(topicOf(image, 'orders').partitions.map(({ replicas }) => replicas.length)).toEqual([1, 1, 1])
     expect(topicOf(image, 'orders').configs).toEqual({})
-    expect(Object.values(counts(image, 'leads')).every((leads) => leads >= Math.floor((MOVES_MAX + 7) / 3))).toBe(true)
+    expect(Object.values(counts(image, 'leads')).every((leads) => leads >= Math.floor((REASSIGNMENTS_MAX + 7) / 3))).toBe(true)
     expect(raiseInternal(image)).toEqual([])
   })
 

@@ -5,9 +5,9 @@ import { applyBatch } from '../../controller/metadata/apply.ts'
 import type { Decision } from '../../controller/metadata/decision.ts'
 import { EMPTY_IMAGE, type MetadataImage, type NodeMetadata } from '../../controller/metadata/image.ts'
 import { unfenceNode } from '../../controller/metadata/node-states.ts'
-import { nameCluster, registerNode } from '../../controller/metadata/nodes.ts'
+import { assignClusterId, registerNode } from '../../controller/metadata/nodes.ts'
 import type { CreateContext } from '../../controller/metadata/topics.ts'
-import type { NodeRun, RegisterNodeRequest } from '../../controller/requests.ts'
+import type { NodeIncarnation, RegisterNodeRequest } from '../../controller/requests.ts'
 import type { MetadataStore } from './metadata-store.ts'
 import { openSingleVoterLog } from './single-voter-log.ts'
 import type { MetadataRecord, RegisterNodeRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
@@ -23,7 +23,7 @@ export function idOf(number: number): string {
 }
 
 /** Node `nodeId` as it asks for producer ids, if `image` knows it. */
-export function runOf(image: MetadataImage, nodeId = 1): NodeRun {
+export function runOf(image: MetadataImage, nodeId = 1): NodeIncarnation {
   return { clusterId: '', nodeId, nodeEpoch: image.nodes.get(nodeId)?.nodeEpoch ?? 0 }
 }
 
@@ -72,7 +72,7 @@ export function enter(image: MetadataImage, nodeId: number, changes: Partial<Reg
 
 /** A named cluster of nodes 1 to `count`. */
 export function clusterOf(count: number): MetadataImage {
-  let image = commit(EMPTY_IMAGE, nameCluster(EMPTY_IMAGE, idOf(1)))
+  let image = commit(EMPTY_IMAGE, assignClusterId(EMPTY_IMAGE, idOf(1)))
   for (let nodeId = 1; nodeId <= count; nodeId++) image = enter(image, nodeId)
   return image
 }

@@ -9,7 +9,7 @@ it('dates when a follower was caught up, also under a log that keeps growing', (
   const times = new FollowerTimes({ monotonic: () => nowMs })
   const after = (position: number, leaderEnd: number): unknown => {
     nowMs += 100
-    times.heard(2, position, leaderEnd)
+    times.recordContact(2, position, leaderEnd)
     return times.agesOf(2).caughtUpAgeMs
   }
   expect([after(3, 5), after(5, 8), after(6, 9), after(9, 9)]).toEqual([undefined, 100, 200, 0])
@@ -22,6 +22,6 @@ it('dates when a follower was caught up, also under a log that keeps growing', (
 it('lists the nodes outside the quorum that have sent a heartbeat as observers', () => {
   const image = clusterOf(3)
   const times = new FollowerTimes({ monotonic: () => 0 })
-  for (const nodeId of [1, 2]) times.heard(nodeId, image.version - 2, image.version)
+  for (const nodeId of [1, 2]) times.recordContact(nodeId, image.version - 2, image.version)
   expect(describeObservers(image, [voter(1)], times)).toEqual([{ nodeId: 2, directoryId: idOf(2002), lag: 2, contactAgeMs: 0 }])
 })

@@ -5,7 +5,7 @@ import type { MetadataImage, NodeMetadata, PartitionMetadata } from '../../contr
 import { alterNodes } from '../../controller/metadata/alter-nodes.ts'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import { electLeaders } from '../../controller/metadata/elections.ts'
-import { fenceNodes, retireNode, unfenceNode } from '../../controller/metadata/node-states.ts'
+import { fenceNodes, startControlledShutdown, unfenceNode } from '../../controller/metadata/node-states.ts'
 import { targetReplicas } from '../../controller/metadata/lookup.ts'
 import { listReassignments, reassign } from '../../controller/metadata/reassign.ts'
 import { createTopics, growTopics } from '../../controller/metadata/topics.ts'
@@ -104,7 +104,7 @@ describe('a preferred election', () => {
 
   it('does not choose a node that is about to stop', () => {
     const back = inSync(unfence(fence(orders(3), 1), 1), [2, 3, 1])
-    const retired = commit(back, { records: retireNode(back, back.nodes.get(1) as NodeMetadata) })
+    const retired = commit(back, { records: startControlledShutdown(back, back.nodes.get(1) as NodeMetadata) })
     expect(elect(retired, 'preferred').partitions[0]?.error?.code).toBe('ELIGIBLE_LEADERS_NOT_AVAILABLE')
   })
 })
@@ -326,7 +326,7 @@ describe('nodes', () => {
     expect(act(image, [4, 'remove']).codes).toEqual(['NODE_IN_USE'])
     expect(act(fence(image, 1), [1, 'remove']).codes).toEqual(['NODE_IN_USE'])
     expect(act(fence(image, 4), [4, 'remove']).image.nodes.has(4)).toBe(false)
-    const stopping = commit(image, { records: retireNode(image, image.nodes.get(4) as NodeMetadata) })
+    const stopping = commit(image, { records: startControlledShutdown(image, image.nodes.get(4) as NodeMetadata) })
     expect(act(stopping, [4, 'remove']).image.nodes.has(4)).toBe(false)
     expect(act(image, [9, 'remove'], [1, undefined]).codes).toEqual(['UNKNOWN_NODE', 'INVALID_REQUEST'])
   })

@@ -8,7 +8,7 @@ const DAY_MS = 86_400_000
 /** The time by nodes whose clocks are so many days ahead; undefined: it has not said. */
 function timeBy(days: readonly (number | undefined)[]) {
   const clocks = new NodeClocks({ monotonic: () => 5000 })
-  days.forEach((ahead, index) => clocks.heard(index + 1, ahead === undefined ? undefined : NOW + ahead * DAY_MS))
+  days.forEach((ahead, index) => clocks.recordClock(index + 1, ahead === undefined ? undefined : NOW + ahead * DAY_MS))
   const time = clocks.time(clusterOf(days.length))
   return time && [(time.atLeastMs - NOW) / DAY_MS, (time.atMostMs - NOW) / DAY_MS, time.clockCount]
 }
@@ -36,9 +36,9 @@ describe('the time of the cluster', () => {
       [2, NOW],
       [3, NOW],
     ] as const)
-      clocks.heard(nodeId, clockMs)
+      clocks.recordClock(nodeId, clockMs)
     monotonic = DAY_MS
-    clocks.heard(1, NOW + 9 * DAY_MS)
+    clocks.recordClock(1, NOW + 9 * DAY_MS)
     expect(clocks.time(clusterOf(3))).toEqual({ atLeastMs: NOW + DAY_MS, atMostMs: NOW + DAY_MS, clockCount: 3 })
     expect(clocks.time(clusterOf(1))).toMatchObject({ atLeastMs: NOW + 9 * DAY_MS, clockCount: 1 })
   })

@@ -16,7 +16,7 @@ describe('sessions', () => {
   it('end when a node was silent for their length, and begin anew with every word', () => {
     const { image, sessions, at } = start()
     at(900)
-    sessions.heard(1, 2, 5)
+    sessions.renew(1, 2, 5)
     at(1001)
     expect(sessions.expired(image)).toEqual([2, 3])
     at(1901)
@@ -33,9 +33,9 @@ describe('sessions', () => {
 
   it('know who has applied what', () => {
     const { image, sessions } = start()
-    sessions.heard(1, 2, 10)
-    sessions.heard(2, 3, 9)
-    sessions.heard(3, 4, 12)
+    sessions.renew(1, 2, 10)
+    sessions.renew(2, 3, 9)
+    sessions.renew(3, 4, 12)
     expect([9, 10, 12].map((version) => sessions.othersReached(image, 3, version))).toEqual([true, false, false])
     expect(sessions.othersReached(image, 2, 10)).toBe(true)
   })

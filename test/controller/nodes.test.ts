@@ -1,20 +1,20 @@
 import { describe, expect, it } from 'vitest'
 import { checkFeatureLevel, FEATURE_LEVEL } from '../../controller/metadata/feature-levels.ts'
 import { EMPTY_IMAGE, type MetadataImage, type NodeMetadata } from '../../controller/metadata/image.ts'
-import { allocateProducerIds, heartbeat, nameCluster, PRODUCER_ID_BLOCK, registerNode } from '../../controller/metadata/nodes.ts'
+import { allocateProducerIds, heartbeat, assignClusterId, PRODUCER_ID_BLOCK, registerNode } from '../../controller/metadata/nodes.ts'
 import { createTopics } from '../../controller/metadata/topics.ts'
 import type { RegisterNodeRecord } from '../../protocol/gen/tidemark/v1/metadata.ts'
 import { clusterOf, commit, createContext, createRequest, idOf, requestOf, runOf } from './fixtures.ts'
 
-describe('nameCluster', () => {
+describe('assignClusterId', () => {
   it('names a cluster once', () => {
-    const image = commit(EMPTY_IMAGE, nameCluster(EMPTY_IMAGE, idOf(5)))
+    const image = commit(EMPTY_IMAGE, assignClusterId(EMPTY_IMAGE, idOf(5)))
     expect(image).toMatchObject({ clusterId: idOf(5), featureLevel: 1 })
-    expect(nameCluster(image, idOf(6)).records).toEqual([])
+    expect(assignClusterId(image, idOf(6)).records).toEqual([])
   })
 
   it('does not name one whose metadata lost its beginning', () => {
-    expect(() => nameCluster({ ...EMPTY_IMAGE, version: 3 }, idOf(5))).toThrow(expect.objectContaining({ code: 'CORRUPT_LOG' }))
+    expect(() => assignClusterId({ ...EMPTY_IMAGE, version: 3 }, idOf(5))).toThrow(expect.objectContaining({ code: 'CORRUPT_LOG' }))
   })
 })
 

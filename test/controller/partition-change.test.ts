@@ -1,7 +1,7 @@
 /** Tables of how epochs and the ELR follow a change, after the cases of Kafka's PartitionChangeBuilderTest. */
 import { describe, expect, it } from 'vitest'
 import type { PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
-import { changePartition, type WantedChange } from '../../controller/metadata/partition-change.ts'
+import { changePartition, type PartitionUpdate } from '../../controller/metadata/partition-change.ts'
 import { parseTopicConfig } from '../../protocol/topic-config.ts'
 import { idOf } from './fixtures.ts'
 
@@ -26,7 +26,7 @@ interface Nodes {
 
 /** The partition after the change; as it was when there is nothing to record. */
 function change(
-  wanted: WantedChange,
+  wanted: PartitionUpdate,
   before: Partial<PartitionMetadata> = {},
   minIsr = 2,
   { fenced = [], retiring = [], full = [] }: Nodes = {},
@@ -51,7 +51,7 @@ function change(
 }
 
 describe('epochs', () => {
-  const cases: readonly (readonly [string, WantedChange, Partial<PartitionMetadata>, Nodes, leader: number, partition: number])[] = [
+  const cases: readonly (readonly [string, PartitionUpdate, Partial<PartitionMetadata>, Nodes, leader: number, partition: number])[] = [
     ['nothing changes', {}, {}, {}, 0, 0],
     ['the ISR shrinks', { isr: [1, 2] }, {}, {}, 0, 1],
     ['the ISR grows', { isr: [1, 2, 3] }, { isr: [1, 2] }, {}, 0, 1],
@@ -73,7 +73,7 @@ describe('epochs', () => {
 })
 
 describe('eligible replicas', () => {
-  const cases: readonly (readonly [string, WantedChange, Partial<PartitionMetadata>, number, Nodes, isr: number[], elr: number[]])[] = [
+  const cases: readonly (readonly [string, PartitionUpdate, Partial<PartitionMetadata>, number, Nodes, isr: number[], elr: number[]])[] = [
     ['ISR shrinks to the minimum', { isr: [1, 2] }, {}, 2, {}, [1, 2], []],
     ['ISR shrinks below the minimum', { isr: [1] }, { isr: [1, 2] }, 2, {}, [1], [2]],
     ['ISR shrinks in one step from above the minimum to below', { isr: [1] }, {}, 3, {}, [1], [2, 3]],
@@ -94,9 +94,17 @@ describe('eligible replicas', () => {
       [2],
       [],
     ],
-    ['the minimum changes to what is in sync', { isNoted: true }, { isr: [1, 2], elr: [3] }, 2, {}, [1, 2], []],
-    ['the minimum changes to more than is in sync', { isNoted: true }, { isr: [1], elr: [2] }, 2, {}, [1], [2]],
-    ['the minimum changes and nobody is in sync', { isNoted: true }, { isr: [], elr: [2], leader: -1 }, 2, { fenced: [1, 2, 3] }, [], [2]],
+    ['the minimum changes to what is in sync', { forceRecord: true }, { isr: [1, 2], elr: [3] }, 2, {}, [1, 2], []],
+    ['the minimum changes to more than is in sync', { forceRecord: true }, { isr: [1], elr: [2] }, 2, {}, [1], [2]],
+    [
+      'the minimum changes and nobody is in sync',
+      { forceRecord: true },
+      { isr: [], elr: [2], leader: -1 },
+      2,
+      { fenced: [1, 2, 3] },
+      [],
+      [2],
+    ],
     ['a replica in sync retires', {}, {}, 3, { retiring: [2] }, [1, 3], [2]],
     ['all in sync retire', {}, { isr: [1, 2] }, 2, { retiring: [1, 2] }, [1, 2], []],
   ]
@@ -107,7 +115,7 @@ describe('eligible replicas', () => {
 })
 
 describe('a leader whose disk is full', () => {
-  const cases: readonly (readonly [string, WantedChange, Partial<PartitionMetadata>, Nodes, leader: number])[] = [
+  const cases: readonly (readonly [string, PartitionUpdate, Partial<PartitionMetadata>, Nodes, leader: number])[] = [
     ['gives way to the first in sync that has room', {}, {}, { full: [1, 2] }, 3],
     ['stays where nobody in sync has room', {}, { leader: 2 }, { full: [1, 2, 3] }, 2],
     ['stays where nobody else is in sync', {}, { isr: [1] }, { full: [1] }, 1],

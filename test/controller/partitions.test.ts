@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } from '../../controller/metadata/image.ts'
-import { fenceNodes, retireNode, unfenceNode } from '../../controller/metadata/node-states.ts'
+import { fenceNodes, startControlledShutdown, unfenceNode } from '../../controller/metadata/node-states.ts'
 import { registerNode } from '../../controller/metadata/nodes.ts'
 import { changePartition, nodeStates } from '../../controller/metadata/partition-change.ts'
 import { distrustReplicas } from '../../controller/metadata/distrust-replicas.ts'
@@ -133,10 +133,13 @@ describe('a topic of three replicas', () => {
   it('moves away from a node that shuts down, which leads to the end what nobody can take over (rule 13)', () => {
     const image = threeReplicas()
     const [first, second] = partitionOf(image).replicas as [number, number]
-    const retired = commit(image, { records: retireNode(image, nodeOf(image, first)) })
+    const retired = commit(image, { records: startControlledShutdown(image, nodeOf(image, first)) })
     expect(partitionOf(retired)).toMatchObject({ leader: second, isr: expect.not.arrayContaining([first]) })
     const alone = fence(image, ...partitionOf(image).replicas.slice(1))
-    expect(partitionOf(commit(alone, { records: retireNode(alone, nodeOf(alone, first)) }))).toMatchObject({ leader: first, isr: [first] })
+    expect(partitionOf(commit(alone, { records: startControlledShutdown(alone, nodeOf(alone, first)) }))).toMatchObject({
+      leader: first,
+      isr: [first],
+    })
   })
 })
 
@@ -159,7 +162,7 @@ describe('changes of the ISR', () => {
   it('do not let in who is fenced, shuts down or was restarted since (K10, K11)', () => {
     const shrunk = alter(image, [first, second]).image
     expect(alter(fence(shrunk, third), [first, second, third]).result.error?.code).toBe('INELIGIBLE_REPLICA')
-    const retired = commit(shrunk, { records: retireNode(shrunk, nodeOf(shrunk, third)) })
+    const retired = commit(shrunk, { records: startControlledShutdown(shrunk, nodeOf(shrunk, third)) })
     expect(alter(retired, [first, second, third]).result.error?.code).toBe('INELIGIBLE_REPLICA')
     const old = nodeOf(shrunk, third).nodeEpoch
     const again = unfence(restart(shrunk, third), third)

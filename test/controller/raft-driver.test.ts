@@ -18,7 +18,7 @@ it('a controller that is not reached is looked for in turns where it registered 
   const { addresses, hostFor } = addressesOf()
   const hosts = [0, 1, 2].map(() => {
     const host = hostFor('vote')
-    addresses.lost(2)
+    addresses.markUnreachable(2)
     return host
   })
   expect(hosts).toEqual(['registered', 'configured', 'registered'])
@@ -26,14 +26,14 @@ it('a controller that is not reached is looked for in turns where it registered 
 
 it('a controller is asked where it last spoke from, and where it registered once it is not reached there', () => {
   const { addresses, hostFor } = addressesOf()
-  addresses.heard(2, senderOf({ directoryId: voter(2).directoryId, host: 'moved' }))
+  addresses.recordSender(2, senderOf({ directoryId: voter(2).directoryId, host: 'moved' }))
   expect(hostFor('vote')).toBe('moved')
-  addresses.lost(2)
+  addresses.markUnreachable(2)
   expect(hostFor('vote')).toBe('registered')
 })
 
 it('who speaks for a controller from another disk is answered, and asked nothing', () => {
   const { addresses, hostFor } = addressesOf()
-  addresses.heard(2, senderOf({ directoryId: idOf(9), host: 'elsewhere' }))
+  addresses.recordSender(2, senderOf({ directoryId: idOf(9), host: 'elsewhere' }))
   expect([hostFor('voteResponse'), hostFor('vote')]).toEqual(['elsewhere', 'registered'])
 })

@@ -11,7 +11,7 @@ import type { MetadataImage, NodeMetadata, PartitionMetadata, TopicMetadata } fr
 import { alterPartitions } from '../../controller/metadata/alter-partitions.ts'
 import { distrustReplicas } from '../../controller/metadata/distrust-replicas.ts'
 import { electLeaders } from '../../controller/metadata/elections.ts'
-import { isMoving, minInsyncOf } from '../../controller/metadata/lookup.ts'
+import { isReassigning, minInsyncOf } from '../../controller/metadata/lookup.ts'
 import { fenceNodes } from '../../controller/metadata/node-states.ts'
 import { heartbeat, registerNode } from '../../controller/metadata/nodes.ts'
 import { reassign } from '../../controller/metadata/reassign.ts'
@@ -312,7 +312,7 @@ describe('a cluster to which anything happens', () => {
     }
     for (const state of world.topic.partitions) {
       expect(state.leader, 'the preferred leader leads').toBe(state.replicas[0])
-      expect(isMoving(state), 'every move has ended').toBe(false)
+      expect(isReassigning(state), 'every move has ended').toBe(false)
       expect(state.isr).toHaveLength(state.replicas.length)
     }
   }

@@ -5,8 +5,8 @@ it('nodes go first, and yet clients have a turn while nodes ask all the time', a
   const queue = new RequestQueue()
   const order: string[] = []
   const note = (who: string) => async (): Promise<void> => void order.push(who)
-  const asked = Array.from({ length: 20 }, () => queue.take('nodes', note('node')))
-  await Promise.all([queue.take('clients', note('client')), ...asked])
+  const asked = Array.from({ length: 20 }, () => queue.enqueue('nodes', note('node')))
+  await Promise.all([queue.enqueue('clients', note('client')), ...asked])
   expect(order.indexOf('client')).toBeGreaterThan(2)
   expect(order.indexOf('client')).toBeLessThan(10)
 })

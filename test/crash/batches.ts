@@ -1,4 +1,4 @@
-/** Batches as producers send them. */
+/** Encodes record batches the way a producer does. */
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
 import { bytesOf } from '../log/compaction-support.ts'
 import type { WrittenRecord } from './expected.ts'

@@ -1,4 +1,4 @@
-/** Opens an image as a node does and compares what is there with what was acknowledged. */
+/** Opens a crash image as a node would, and compares the recovered log with the acknowledged writes. */
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { verifyPartition } from '../../log/verify.ts'
 import { readBaseOffset, readLastOffset, readLeaderEpoch } from '../../protocol/batch-header.ts'
@@ -12,13 +12,13 @@ import { must } from '../sim/oracles.ts'
 import { encode } from './batches.ts'
 import type { Expected, WrittenRecord } from './expected.ts'
 
-/** What was found. */
+/** Offsets of the recovered log. */
 export interface Recovered {
   readonly startOffset: number
   readonly endOffset: number
 }
 
-/** Throws `Broken` when anything is not as it must be, and whatever the log throws. Changes the image. */
+/** Throws `Broken` if an invariant is violated, and propagates errors of the log. Modifies the image. */
 export async function checkImage(files: MemoryFiles, expected: Expected): Promise<Recovered> {
   const world = createWorld(files, new ManualTime(expected.nowMs))
   const dir = await openDir(world, { openFilesMax: 4 })
@@ -52,7 +52,7 @@ function checkEnds({ startOffset, endOffset }: Recovered, { records, durable, st
 async function readAll(log: PartitionLog): Promise<WrittenRecord[]> {
   const found: WrittenRecord[] = []
   for (const batch of await batchesOf(log)) {
-    // It may begin before the log does.
+    // Use the last offset, because the batch may begin before the log start offset.
     const { epoch } = log.leaderEpochs.at(readLastOffset(batch))
     must(epoch === readLeaderEpoch(batch), `offset ${readLastOffset(batch)} has epoch ${readLeaderEpoch(batch)}, the log says ${epoch}`)
     for (const { offset, key, value, timestampMs } of await readRecords(batch)) {
@@ -64,7 +64,7 @@ async function readAll(log: PartitionLog): Promise<WrittenRecord[]> {
   return found
 }
 
-/** Each record is one that was written there; what is missing was compacted away: there is a newer one of its key. */
+/** Every recovered record must have been written at its offset. A record may be missing only if compaction could have removed it. */
 function checkRecords(found: readonly WrittenRecord[], { startOffset, endOffset }: Recovered, { records, config }: Expected): void {
   const byOffset = new Map(found.map((record) => [record.offset, record]))
   must(byOffset.size === found.length, 'an offset is there twice')
@@ -86,7 +86,7 @@ function checkRecords(found: readonly WrittenRecord[], { startOffset, endOffset 
   if (isCompacted(config)) checkDeletions(found, newest)
 }
 
-/** A deletion that is gone has taken everything with it. */
+/** If compaction removed a tombstone, it must also have removed all earlier records of that key. */
 function checkDeletions(found: readonly WrittenRecord[], newest: ReadonlyMap<string | null, WrittenRecord>): void {
   const offsets = new Set(found.map(({ offset }) => offset))
   for (const record of found) {
@@ -107,7 +107,7 @@ function checkEpochs(log: PartitionLog, found: readonly WrittenRecord[]): void {
     must(last?.epoch === latest.epoch, `the last record is of epoch ${latest.epoch}, the log says ${last?.epoch}`)
 }
 
-/** Through the indexes the same is found as by looking at all of it. */
+/** Index lookups must return the same results as a full scan. */
 async function checkLookUps(log: PartitionLog, found: readonly WrittenRecord[]): Promise<void> {
   const step = Math.max(1, Math.floor(found.length / 8))
   for (let at = 0; at < found.length; at += step) {
@@ -123,7 +123,7 @@ async function checkLookUps(log: PartitionLog, found: readonly WrittenRecord[]):
   }
 }
 
-/** Whoever sends again is told that it is there; whoever goes on may. */
+/** A retried batch must be detected as a duplicate, and the producer's next batch must be accepted. */
 async function checkProducers(log: PartitionLog, { sent, nowMs }: Expected): Promise<void> {
   const foundEnd = log.logEndOffset
   for (const producerId of new Set(sent.map((batch) => batch.producerId))) {

@@ -1,4 +1,4 @@
-/** The power goes at any call to the disk, and leaves any state that it may. */
+/** Crash recovery of a log: simulates a power loss at every file system call, and checks the disk states that it can leave. */
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
@@ -6,16 +6,16 @@ import { MemoryFiles } from '../../testing/memory-files.ts'
 import { imagesOf } from './images.ts'
 import { runCrashes } from './run.ts'
 
-/** No test depends on speed: this is for a machine that does much else. */
+/** A generous timeout for heavily loaded machines. No test depends on speed. */
 const PATIENCE_MS = 3_600_000
 
 const IMAGES = Number(process.env['TIDEMARK_CRASH_IMAGES'] ?? 20_000)
 
-describe('a log at work', () => {
+describe('a log under load', () => {
   it(
-    `loses nothing that was acknowledged, has nothing that was not written, and is sound, in ${IMAGES.toLocaleString('en-US')} states that a crash may leave`,
+    `recovers intact, with every acknowledged record and no unwritten record, from ${IMAGES.toLocaleString('en-US')} crash images`,
     () => {
-      // A planted mistake is planted in that process, too.
+      // Applies the active mutant, if there is one, in the child process too.
       const plant = join(import.meta.dirname, '../sim/mutants/plant.ts')
       const args = ['--import', plant, join(import.meta.dirname, 'main.ts'), '--images', String(IMAGES), '--first-failure']
       const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
@@ -27,13 +27,13 @@ describe('a log at work', () => {
   )
 })
 
-describe('what crashes have found before', () => {
-  it('seed 1008: an index that is begun after the log was cut is there as a whole or not at all', async () => {
+describe('crash regressions', () => {
+  it('seed 1008: an index that is created after a truncation is either complete or absent', async () => {
     expect((await runCrashes({ seed: 1008 })).failure).toBeUndefined()
   })
 })
 
-describe('the images of a moment', () => {
+describe('the images of one crash point', () => {
   const files = async (): Promise<MemoryFiles> => {
     const made = new MemoryFiles()
     await made.makeDirectory('/d')
@@ -53,13 +53,13 @@ describe('the images of a moment', () => {
       .replaceAll(/x+/g, (part) => `x${part.length}`)
   }
 
-  it('are all there are: without the name, without bytes, without the end, with a hole, with a size alone', async () => {
+  it('cover all outcomes: missing file, empty file, missing tail, hole, and size without data', async () => {
     const images = [...imagesOf(await files(), 100, Math.random)]
     const texts = await Promise.all(images.map(({ files: image }) => textOf(image)))
     expect(new Set(texts)).toEqual(new Set(['no file', '', '0', 'x512', 'x5120', '0x512', 'x1024']))
   })
 
-  it('never lack what was synced', async () => {
+  it('always contain the synced data', async () => {
     const made = await files()
     const handle = await made.open('/d/a', 'readWrite')
     await handle.datasync()

@@ -1,6 +1,7 @@
 /**
- * A real disk whose power can be cut: ext4 in a file that lies on XFS, which clones a file at once. The clone has what the kernel had written by then,
- * in an order and to an extent that the kernel chose, and nothing of what it still held in memory.
+ * A real disk on which a power loss can be simulated: an ext4 image file stored on XFS, which clones a file atomically. The clone contains
+ * the data that the kernel had written back by then, in the order and amount that the kernel chose, and nothing that was only in the page
+ * cache.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs'
@@ -8,12 +9,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { canRun } from '../support/commands.ts'
 
-/** Neither takes more room than what is written to it. */
+/** Both images are sparse files. */
 const DISK_SIZE = '2G'
 const BELOW_SIZE = '8G'
 
 export class CuttableDisk {
-  /** Where its files are. */
+  /** Mount point. */
   readonly path: string
   readonly #place: string
   readonly #image: string
@@ -26,7 +27,7 @@ export class CuttableDisk {
     this.#clone = join(place, 'below/clone')
   }
 
-  /** An empty one; undefined where this process may not mount anything, or XFS is not there. */
+  /** Creates an empty disk. Returns undefined if this process cannot mount file systems or XFS is unavailable. */
   static make(): CuttableDisk | undefined {
     const place = mkdtempSync(join(tmpdir(), 'tidemark-power-'))
     const disk = new CuttableDisk(place)
@@ -44,19 +45,19 @@ export class CuttableDisk {
     return undefined
   }
 
-  /** The power goes now. Returns when it is known what is on the disk; until `restore`, files can be used as if nothing had happened. */
+  /** Captures the disk state that a power loss would leave now. The files remain usable until `restore`. */
   cut(): void {
     execFileSync('cp', ['--reflink=always', this.#image, this.#clone])
   }
 
-  /** The disk as the last cut left it. Nobody may have a file open there. */
+  /** Reverts the disk to the state that the last `cut` captured. No file on the disk may be open. */
   restore(): void {
     execFileSync('umount', [this.path])
     renameSync(this.#clone, this.#image)
     execFileSync('mount', ['-o', 'loop', this.#image, this.path])
   }
 
-  /** Also where a process that was just killed has files open there. */
+  /** Also works while a process that was just killed still has open files on the disk. */
   close(): void {
     for (const mounted of [this.path, join(this.#place, 'below')]) canRun('umount', '--lazy', mounted)
     rmSync(this.#place, { recursive: true })

@@ -1,4 +1,4 @@
-/** What has to hold of a log that is opened after a crash. */
+/** The expected state of a log that is opened after a crash. */
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 
 export interface WrittenRecord {
@@ -17,18 +17,18 @@ export interface SentBatch {
   readonly records: readonly WrittenRecord[]
 }
 
-/** At one moment. The arrays are never changed once they are here. */
+/** Expectations at one crash point. The arrays are never modified after they are stored here. */
 export interface Expected {
   readonly config: TopicConfig
   readonly nowMs: number
-  /** Everything that was appended, oldest first. */
+  /** All appended records, oldest first. */
   readonly records: readonly WrittenRecord[]
   readonly sent: readonly SentBatch[]
-  /** Offsets below were acknowledged as durable. */
+  /** Offsets below this one were acknowledged as durable. */
   readonly durable: number
-  /** The log starts no earlier, and no later. */
+  /** Inclusive bounds of the log start offset. */
   readonly startMin: number
   readonly startMax: number
-  /** It was stopped, or is just being stopped or started: whoever opens it may be told that it was left in order. */
+  /** The data directory was closed, closing or opening, so recovery may report a clean shutdown. */
   readonly mayBeClean: boolean
 }

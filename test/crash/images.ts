@@ -1,14 +1,16 @@
 /**
- * The states in which a crash at one moment may leave a disk.
+ * Generates the disk states (images) that a crash at one point can leave.
  *
- * What was synced is there. Of what was not, each sector of 512 bytes is there or not, whatever the order of the writes; a file may have grown without its
- * bytes, or kept its size; of the names that were made, moved and removed in a directory a first part is there. What is chosen is a tape of
- * decisions: all tapes are tried where there are few, else as many as wanted by chance, and always nothing and everything.
+ * Synced data always survives. Each unsynced 512-byte sector survives or not, regardless of the write order. A file may have grown without
+ * its data, or kept its old size. Of the creates, renames and removals in a directory, a prefix survives.
+ *
+ * The sequence of these decisions is called a tape. All tapes are tried if there are few; otherwise a random sample is. The two extremes
+ * (all unsynced changes survive, or none) are always included.
  */
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import type { Chance } from '../support/random.ts'
 
-/** Names the image among those of its moment. */
+/** Identifies an image among those of its crash point. */
 export type Tape = readonly number[]
 
 export interface Image {
@@ -18,7 +20,7 @@ export interface Image {
 
 const noPause = (): Promise<void> => Promise.resolve()
 
-/** Makes one image, and says between how many ways each decision was. */
+/** Builds one image. `ways` is the number of alternatives at each decision. */
 function imageOf(files: MemoryFiles, decide: (ways: number) => number, pause = noPause): Image & { readonly ways: readonly number[] } {
   const tape: number[] = []
   const ways: number[] = []
@@ -39,12 +41,12 @@ function imageOf(files: MemoryFiles, decide: (ways: number) => number, pause = n
   return { files: survivor, tape, ways }
 }
 
-/** One of them, by chance; `pause` is called before each call to it. */
+/** Returns a random image. `pause` is called before each file system call on it. */
 export function chooseImage(files: MemoryFiles, chance: Chance, pause: () => Promise<void>): MemoryFiles {
   return imageOf(files, byChance(chance), pause).files
 }
 
-/** At most `countMax` images of a crash now. */
+/** Yields at most `countMax` images of a crash at this point. */
 export function* imagesOf(files: MemoryFiles, countMax: number, chance: Chance): Generator<Image> {
   yield imageOf(files, (ways) => ways - 1)
   yield imageOf(files, () => 0)
@@ -57,20 +59,20 @@ export function* imagesOf(files: MemoryFiles, countMax: number, chance: Chance):
   for (let n = 2; n < countMax; n++) yield imageOf(files, byChance(chance))
 }
 
-/** Some disks are slow to write, others fast. */
+/** Draws a survival probability per image, because disks write back at different speeds. */
 function byChance(chance: Chance): (ways: number) => number {
   const inclination = chance()
   return (ways) => (ways === 2 ? Number(chance() < inclination) : Math.floor(chance() * ways))
 }
 
-/** Every image there is, in the order of their tapes; ends early after `countMax`. */
+/** Enumerates the images in tape order, up to `countMax`. */
 function* allTapes(files: MemoryFiles, countMax: number): Generator<Image> {
   let wanted: number[] = []
   for (let n = 0; n < countMax; n++) {
     let at = 0
     const image = imageOf(files, () => wanted[at++] ?? 0)
     yield image
-    // The last decision that has another way left takes it; those behind it begin anew.
+    // Increment the last decision that has an alternative left, and reset the decisions after it.
     const next = image.tape.findLastIndex((decision, place) => decision + 1 < (image.ways[place] ?? 0))
     if (next < 0) return
     wanted = [...image.tape.slice(0, next), (image.tape[next] ?? 0) + 1]

@@ -1,4 +1,7 @@
-/** A quorum's store at work in a process of its own, whose calls to the kernel somebody writes down: what is acknowledged it notes in a file, so that it stands between them. */
+/**
+ * Runs a workload on a quorum store in a child process, under strace. Each acknowledgement is written to a file so that it appears in the
+ * trace, in order with the store's system calls.
+ */
 import { openSync, writeSync } from 'node:fs'
 import { openLevelRaftStore } from '../../controller/level-raft-store.ts'
 import { nodeFiles } from '../../runtime/node-files.ts'

@@ -1,6 +1,6 @@
 /**
- * What a power cut may leave of a quorum's store, LevelDB's own files included: its calls to the kernel are repeated on files in memory, and after each the power may
- * go. Every image is put on a real disk and opened as a node does.
+ * Crash images of a quorum store, including LevelDB's own files. The store's system calls are replayed on in-memory files, with a simulated
+ * power loss after each call. Every image is copied to a real file system and opened as a node would open it.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
@@ -19,47 +19,47 @@ import type { Call } from './level-trace.ts'
 import { NOTHING_SAVED, textOf } from './quorum-at-work.ts'
 
 export interface LevelRun {
-  /** Calls after which the power may go. */
+  /** Number of crash points. */
   readonly moments: number
-  /** Different states of the disk that were opened. */
+  /** Number of distinct disk states that were opened. */
   readonly images: number
-  /** Of these, how many had what was under way as a whole; the others had nothing of it. */
+  /** Images that contained the whole in-flight save. The other recovered images contained none of it. */
   readonly withNext: number
-  /** Of these, how many were refused; see `isOutOfOrder`. */
+  /** Images that the store refused to open; see `isOutOfOrder`. */
   readonly refused: number
 }
 
 export interface LevelOptions {
   readonly seed: number
-  /** Where images are put. */
+  /** Directory to write the images to. */
   readonly directory: string
   readonly imagesPerMoment?: number
 }
 
-/** Opened at the same time. */
+/** Number of images that are opened concurrently. */
 const CONCURRENCY = 4
-/** In every one of so many images the work goes on. */
+/** Every nth image is also written to after recovery. */
 const GO_ON_EVERY = 8
 
 const STORE = '/store'
 const DATABASES = ['', '/log', '/log.end']
 
-interface Taken {
+interface CapturedImage {
   readonly files: MemoryFiles
-  /** What may be found: what was acknowledged, and with it what was under way. */
+  /** The valid states: the last acknowledged one, and the one that includes the in-flight save. */
   readonly texts: readonly string[]
   readonly place: string
   readonly goesOn: boolean
-  /** Tables that there were when the power went, synced each. */
+  /** Table files that existed at the crash point. Each of them was synced. */
   readonly tables: readonly string[]
 }
 
-/** A place for images: in memory where there is one, for every opening syncs a dozen times. */
+/** Creates a directory for images, in memory if possible, because opening a store takes a dozen fsyncs. */
 export function makePlace(): Promise<string> {
   return mkdtemp(join(existsSync('/dev/shm') ? '/dev/shm' : tmpdir(), 'tidemark-level-'))
 }
 
-/** Throws when an image is not what was acknowledged. */
+/** Throws if an image does not recover to the acknowledged state. */
 export async function runLevelCrashes(calls: readonly Call[], options: LevelOptions): Promise<LevelRun> {
   const counts = { moments: 0, images: 0, withNext: 0, refused: 0 }
   const images = imagesDuring(calls, options, () => counts.moments++)
@@ -80,7 +80,7 @@ async function* imagesDuring(
   calls: readonly Call[],
   { seed, imagesPerMoment = 6 }: LevelOptions,
   momentPassed: () => void,
-): AsyncGenerator<Taken> {
+): AsyncGenerator<CapturedImage> {
   const chance: Chance = streamOf(seed, 'images')
   const known = new Set<string>()
   const texts = [NOTHING_SAVED, ...calls.flatMap((call) => (call.kind === 'acknowledged' ? [call.text] : []))]
@@ -102,12 +102,12 @@ async function* imagesDuring(
   }
 }
 
-/** A disk on which the calls are made again. */
+/** An in-memory disk on which the system calls are replayed. */
 class Disk {
   readonly files = new MemoryFiles()
   readonly #ends = new Map<string, number>()
 
-  /** The directory above the store's is there, and whoever made the store's has synced it. */
+  /** Creates the store's directory and syncs its parent, as the creator of a real store does. */
   async begin(): Promise<void> {
     await this.files.makeDirectory(STORE)
     await this.files.syncDirectory('/')
@@ -170,25 +170,28 @@ async function tablesOf(files: MemoryFiles): Promise<string[]> {
 }
 
 /**
- * LevelDB writes the name of a new table into its list of files before it syncs the directory that the table is in. Where the list has grown on the disk and the
- * table's name is not there, it does not open. File systems with a journal make names in the order they were made and before files grow that are written
- * later, so that they leave no such image; this disk makes no such promise. Refused is what it may be, and nothing else.
+ * LevelDB records a new table in its manifest before it syncs the table's directory. If the manifest update survives and the directory
+ * entry does not, the database cannot be opened. Journaling file systems persist directory entries in order, and before later file growth,
+ * so they do not produce such an image. The simulated disk has no such guarantee, so the store may refuse this kind of image, and no other.
  */
-async function isOutOfOrder({ files, tables }: Taken, error: unknown): Promise<boolean> {
+async function isOutOfOrder({ files, tables }: CapturedImage, error: unknown): Promise<boolean> {
   if (!TidemarkError.is(error) || error.code !== 'CORRUPT_LOG' || !error.message.includes('missing files')) return false
   const present = await tablesOf(files)
   return tables.some((table) => !present.includes(table))
 }
 
-/** What is found there: all that was acknowledged, and what was under way as a whole or not at all. Undefined when it is refused and may be. */
-async function open(taken: Taken, path: string): Promise<string | undefined> {
+/**
+ * Returns the recovered state, which must contain every acknowledged save, and all or none of the in-flight save. Returns undefined for an
+ * expected refusal.
+ */
+async function open(taken: CapturedImage, path: string): Promise<string | undefined> {
   const { files, texts, place, goesOn } = taken
   await rm(path, { recursive: true, force: true })
   for (const database of DATABASES) await putThere(files, `${STORE}${database}`, `${path}${database}`)
   try {
     const found = await load(path)
     if (!texts.includes(found)) throw new Error(`found ${found}\nwhere ${texts.join('\nor ')} was to be found`)
-    if (goesOn) await goOn(path)
+    if (goesOn) await checkNextSave(path)
     return found
   } catch (error) {
     if (await isOutOfOrder(taken, error)) return undefined
@@ -214,8 +217,8 @@ async function load(path: string): Promise<string> {
   }
 }
 
-/** Whoever has recovered saves more, and finds it again. */
-async function goOn(path: string): Promise<void> {
+/** Checks that a recovered store accepts another save and returns it after reopening. */
+async function checkNextSave(path: string): Promise<void> {
   const store = await openLevelRaftStore(path, nodeFiles)
   let expected: string
   try {

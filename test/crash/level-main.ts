@@ -1,6 +1,7 @@
 /**
- * Runs crashes of quorum's stores at work, LevelDB's own files included: `npm run crash:quorum -- --images 100000` until so many states of the disk were opened;
- * `--seed 7` those of one store; `--recorded` those of the work that lies here, for machines without strace; `--record` makes that again.
+ * Crash tests of the quorum store, including LevelDB's own files. `npm run crash:quorum -- --images 100000` runs until that many disk
+ * states have been opened. `--seed 7` checks one store. `--recorded` replays the checked-in trace, for machines without strace, and
+ * `--record` regenerates that trace.
  */
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,7 +17,7 @@ const { values } = flagsOf({
     seed: { type: 'string' },
     from: { type: 'string', default: '1' },
     images: { type: 'string', default: '2000' },
-    /** How often a store is opened, and calls to it each time. */
+    /** `sessions` is the number of times the store is opened, and `steps` the number of calls in each session. */
     sessions: { type: 'string', default: '7' },
     steps: { type: 'string', default: '8' },
     'per-moment': { type: 'string', default: '14' },

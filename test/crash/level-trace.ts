@@ -1,8 +1,8 @@
 /**
- * What LevelDB, which is native code, asks of the kernel: written down by `strace`, and read as calls to files.
+ * Records the system calls of LevelDB, which is native code, with `strace`, and parses them into file operations.
  *
- * A call that takes a while stands there twice, when it begins and when it is over. What is written may be on the disk once the call has begun, what is synced
- * is there once it is over; names change when the call is over.
+ * A slow call appears twice in the trace, at its start and at its end. Written data may be on disk from the start of the call. A sync or a
+ * directory change takes effect at the end of the call.
  */
 import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
@@ -10,34 +10,34 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { gunzipSync, gzipSync } from 'node:zlib'
 
-/** Paths are relative to the store's; '' is its own. */
+/** Paths are relative to the store's directory; '' is that directory. */
 export type Call =
   | { readonly kind: 'mkdir' | 'create' | 'open' | 'sync' | 'unlink'; readonly path: string }
   | { readonly kind: 'rename'; readonly path: string; readonly to: string }
   | { readonly kind: 'truncate'; readonly path: string; readonly sizeBytes: number }
-  /** `position` undefined: where the last write ended. */
+  /** An undefined `position` means the end of the previous write. */
   | { readonly kind: 'write'; readonly path: string; readonly position: number | undefined; readonly bytes: Buffer }
-  /** This was acknowledged. */
+  /** The store acknowledged the state `text`. */
   | { readonly kind: 'acknowledged'; readonly text: string }
 
 export interface Work {
   readonly seed: number
-  /** How often the store is opened. */
+  /** Number of times the store is opened. */
   readonly sessions: number
-  /** Calls to it in each. */
+  /** Number of store calls per session. */
   readonly steps: number
 }
 
 const TRACED = 'openat,write,pwrite64,pwritev,fdatasync,fsync,rename,unlink,ftruncate,mkdir'
 const STRING_BYTES_MAX = 64 * 1024 * 1024
 
-/** Undefined: it can be done here. */
+/** Returns the reason why tracing is unavailable, or undefined if it works. */
 export function whyNoTrace(): string | undefined {
   const { status } = spawnSync('strace', ['-f', '-e', 'trace=none', 'true'])
   return status === 0 ? undefined : 'needs strace, and to be let use it'
 }
 
-/** Lets a store work, and returns what it asked of the kernel. */
+/** Runs a workload on a store and returns its system calls. */
 export function traceWork({ seed, sessions, steps }: Work): Call[] {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-level-trace-'))
   try {
@@ -52,7 +52,7 @@ export function traceWork({ seed, sessions, steps }: Work): Call[] {
   }
 }
 
-/** Calls as a small file, and back. */
+/** Serializes and compresses calls; the inverse of `unpackCalls`. */
 export function packCalls(calls: readonly Call[]): Buffer {
   const lines = calls.map((call) => JSON.stringify('bytes' in call ? { ...call, bytes: call.bytes.toString('base64') } : call))
   return gzipSync(lines.join('\n'), { level: 9 })
@@ -68,7 +68,7 @@ export function unpackCalls(packed: Buffer): Call[] {
     })
 }
 
-/** LevelDB's own diary and lock say nothing. */
+/** LevelDB's info log and lock file contain no state. */
 const IGNORED = /(^|\/)(LOG|LOG\.old|LOCK)$/
 
 function* callsIn(trace: string, store: string, notes: string): Generator<Call> {
@@ -80,7 +80,7 @@ function* callsIn(trace: string, store: string, notes: string): Generator<Call> 
     if (beginning !== undefined) begun.set(pid, beginning)
     const isWrite = /^p?write/.test(beginning ?? begun.get(pid) ?? '')
     let text = rest
-    // A write counts from its beginning on, everything else from its end.
+    // A write takes effect at its start, every other call at its end.
     if (beginning !== undefined) text = isWrite ? `${beginning}) = 0` : ''
     else if (resumed !== undefined) text = isWrite ? '' : `${begun.get(pid)}${resumed}`
     if (resumed !== undefined) begun.delete(pid)
@@ -123,7 +123,7 @@ function callOf(text: string, inStore: (path: string) => string | undefined, not
   }
 }
 
-/** `\x41` for each byte; what is between them as it is. */
+/** Decodes `\x41` escapes and leaves other characters unchanged. */
 function bytesOf(text: string): Buffer {
   return Buffer.from(
     text.replaceAll(/\\x([0-9a-f]{2})/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16))),

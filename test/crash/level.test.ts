@@ -1,4 +1,6 @@
-/** The power goes at any call that LevelDB makes to the kernel, and leaves any state that it may. */
+/**
+ * Crash recovery of the quorum store: simulates a power loss at every system call of LevelDB, and checks the disk states that it can leave.
+ */
 import { spawnSync } from 'node:child_process'
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -6,7 +8,7 @@ import { afterEach, beforeEach, expect, it } from 'vitest'
 import { makePlace, runLevelCrashes } from './level-images.ts'
 import { type Call, unpackCalls } from './level-trace.ts'
 
-/** No test depends on speed: this is for a machine that does much else. */
+/** A generous timeout for heavily loaded machines. No test depends on speed. */
 const PATIENCE_MS = 3_600_000
 
 let directory: string
@@ -22,7 +24,7 @@ afterEach(async () => {
 const recorded = async (): Promise<Call[]> => unpackCalls(await readFile(join(import.meta.dirname, 'recorded-level.ndjson.gz')))
 
 it(
-  "a quorum's store loses nothing that was acknowledged, has nothing that was not saved, and goes on, in 2,000 states that a crash may leave of LevelDB's files",
+  "a quorum store recovers every acknowledged save, contains nothing else and stays writable, in 2,000 crash images of LevelDB's files",
   () => {
     const args = [join(import.meta.dirname, 'level-main.ts'), '--images', '2000']
     const { status, stdout, stderr } = spawnSync(process.execPath, args, { encoding: 'utf8' })
@@ -35,10 +37,10 @@ it(
 
 it.each([
   ['of the write-ahead log', /^log\/\d+\.log$/],
-  ['of the lists of files', /MANIFEST/],
+  ['of the manifests', /MANIFEST/],
   ['of a snapshot', /snapshot/],
 ])(
-  'a store whose syncs %s do nothing is noticed',
+  'detects a store that skips the fsyncs %s',
   async (_, path) => {
     const calls = (await recorded()).filter((call) => call.kind !== 'sync' || !path.test(call.path))
     await expect(runLevelCrashes(calls, { seed: 1, directory, imagesPerMoment: 3 })).rejects.toThrow(/seed 1, call/)

@@ -1,6 +1,6 @@
 /**
- * A log at work, as a seed says: appends, flushes, checkpoints, rolling, retention or compaction, cutting, stopping, crashing. At every call to its
- * files `onCall` hears what would have to hold if the power went there.
+ * A seeded workload on a log: appends, flushes, checkpoints, segment rolls, retention or compaction, truncation, restarts and crashes. At
+ * every file system call, `onCall` receives the state that must be recovered after a power loss at that point.
  */
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
@@ -33,7 +33,7 @@ const ENDING: readonly Step[] = [
   { weight: 1, take: (log) => log.crash() },
 ]
 
-/** Of a log whose old records are deleted. */
+/** Steps for a log with retention. */
 const DELETING: readonly Step[] = [
   ...WRITING,
   { weight: 1, take: (log) => log.retain() },
@@ -42,7 +42,7 @@ const DELETING: readonly Step[] = [
   ...ENDING,
 ]
 
-/** Of one that is compacted. */
+/** Steps for a compacted log. */
 const COMPACTING: readonly Step[] = [
   ...WRITING,
   { weight: 2, take: (log) => log.compact() },
@@ -62,13 +62,13 @@ export class LogAtWork {
   /** Base offsets of the batches. */
   #starts: readonly number[] = []
   #durable = 0
-  /** The log is being cut there: what is acknowledged above will be gone. */
+  /** Offset of the truncation in progress. Acknowledged records from there on will be removed. */
   #cutAt = Number.POSITIVE_INFINITY
   #startMin = 0
   #startMax = 0
-  /** A data directory is open, and not being closed. */
+  /** The data directory is open and not closing. */
   #isInUse = false
-  /** Below, records may have been compacted away: nothing is cut there any more. */
+  /** Compaction may have removed records below this offset, so the workload does not truncate there. */
   #compactedBelow = 0
   #epoch = 1
   #count = 0
@@ -90,7 +90,7 @@ export class LogAtWork {
     this.#world = createWorld(new MemoryFiles({ pause: this.#called }), new ManualTime())
   }
 
-  /** Does so much work, begun with a log that is not there yet. */
+  /** Creates the log, runs `steps` random steps and closes it. */
   async work(steps: number): Promise<void> {
     await this.#open()
     const kinds = isCompacted(this.#config) ? COMPACTING : DELETING
@@ -117,7 +117,7 @@ export class LogAtWork {
     if (batch !== undefined) this.#sent = [...this.#sent, { ...batch, baseOffset: end, records }]
   }
 
-  /** What is under way goes on a little. */
+  /** Lets pending operations run for a few event loop turns. */
   async turn(): Promise<void> {
     for (let turns = 1 + Math.floor(this.#chance() * 3); turns > 0; turns--) await new Promise(setImmediate)
   }
@@ -126,7 +126,7 @@ export class LogAtWork {
     await this.#log.flush()
   }
 
-  /** Checkpoints and syncs are due, tombstones get old. */
+  /** Advances the clock, so that checkpoints and fsyncs become due and tombstones age. */
   async passTime(): Promise<void> {
     this.#world.time.advance(Math.floor(between(this.#chance, 500, 70_000)))
     await this.turn()
@@ -152,12 +152,12 @@ export class LogAtWork {
     await compact(this.#log, this.#world, { memoryBytes: pick(this.#chance, [1 << 12, 1 << 20]) })
   }
 
-  /** As a follower whose leader has something else there. */
+  /** Truncates the log, like a follower that has diverged from its leader. */
   async cut(): Promise<void> {
     const least = Math.max(this.#startMin, this.#compactedBelow, this.#log.logEndOffset - 12)
     const from = this.#starts.find((start) => start >= least) ?? this.#log.logEndOffset
     const offset = Math.floor(between(this.#chance, from, this.#log.logEndOffset + 1))
-    // A batch goes as a whole.
+    // Truncation removes whole batches.
     const kept = offset === this.#log.logEndOffset ? offset : (this.#starts.findLast((start) => start <= offset) ?? offset)
     this.#cutAt = kept
     this.#durable = Math.min(this.#durable, kept)
@@ -174,7 +174,7 @@ export class LogAtWork {
     await this.#open()
   }
 
-  /** The power goes, and what is found is gone on with. */
+  /** Simulates a power loss and continues with the recovered log. */
   async crash(): Promise<void> {
     const { files, time } = this.#world
     this.#isInUse = false
@@ -209,7 +209,7 @@ export class LogAtWork {
     await this.#dir.close()
   }
 
-  /** From here on what it has counts, no more and no less. */
+  /** Resets the expectations to the current contents of `log`. */
   #take(log: PartitionLog): void {
     this.#log = log
     const end = log.logEndOffset

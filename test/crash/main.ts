@@ -1,5 +1,5 @@
 /**
- * Runs crashes of logs at work: `npm run crash -- --images 1000000` until so many states of the disk were opened; `--seed 7` those of one log.
+ * Crash tests of the log. `npm run crash -- --images 1000000` runs until that many disk states have been opened; `--seed 7` checks one log.
  */
 import { noteFigures } from '../support/figures.ts'
 import { countOf, flagsOf } from '../../scripts/flags.ts'
@@ -7,9 +7,9 @@ import { runCrashes } from './run.ts'
 
 const { values } = flagsOf({
   options: {
-    /** One log alone. */
+    /** Checks only the log of this seed. */
     seed: { type: 'string' },
-    /** Logs from this seed on. */
+    /** First seed. */
     from: { type: 'string', default: '1' },
     images: { type: 'string', default: '20000' },
     steps: { type: 'string', default: '40' },

@@ -1,6 +1,7 @@
 /**
- * A real node that is worked with until its power goes, and what it has acknowledged by then: records, the newest of each key of a compacted topic, topics made and
- * deleted, offsets of a group. `check` says what of that is not there when the node is back; what was found then counts as acknowledged, too.
+ * Runs a workload against a real node until a power cut, and tracks the acknowledged writes: records, the latest value of each key of a
+ * compacted topic, topic creations and deletions, and committed offsets. After the restart, `check` reports missing writes. Data that
+ * `check` reads counts as acknowledged from then on.
  */
 import { connect, type Durability, type Producer, type Tidemark } from '../../client/index.ts'
 
@@ -9,18 +10,18 @@ const PARTITIONS = 4
 const LATEST = 'latest'
 const KEYS = 200
 const GROUP = 'readers'
-/** Sends under way at a time. */
+/** Number of concurrent sends. */
 const WINDOW = 48
 const VALUE_BYTES_MAX = 4000
 
 export class NodeAtWork {
   readonly #address: string
-  /** Records have the numbers from 1 on. */
+  /** Records are numbered from 1. */
   #sent = 0
-  /** Of `orders`: numbers by offset, of each partition. */
+  /** Record numbers of `orders`, by partition and offset. */
   readonly #orders: readonly number[][] = Array.from({ length: PARTITIONS }, () => [])
   readonly #latest = new Map<string, number>()
-  /** Whether it is there; those that are just being made or deleted are not in it. */
+  /** Whether each topic exists. A topic is absent from the map while its creation or deletion is in flight. */
   readonly #topics = new Map<string, boolean>()
   #topicCount = 0
   #committed = 0n
@@ -43,23 +44,23 @@ export class NodeAtWork {
     await tm.close()
   }
 
-  /** Works until `powerGoes` has returned, which is called when `until` has settled: what is acknowledged later does not count. */
+  /** Runs the workload until `until` settles, then calls `powerGoes`. Later acknowledgements are ignored. */
   async work(until: Promise<unknown>, powerGoes: () => void): Promise<void> {
     const tm = await connect(this.#address)
     const producer = tm.producer()
     const state = { isOver: false }
-    const lanes = [
+    const tasks = [
       ...Array.from({ length: WINDOW }, () => this.#sendMany(producer, state)),
       this.#changeTopics(tm, state),
       this.#commit(tm, state),
     ]
     try {
-      await Promise.race([until, Promise.all(lanes)])
-      // Nothing is noted while this runs, nor after it.
+      await Promise.race([until, Promise.all(tasks)])
+      // Synchronous, so no acknowledgement is recorded during or after the cut.
       powerGoes()
     } finally {
       state.isOver = true
-      await Promise.allSettled(lanes)
+      await Promise.allSettled(tasks)
       await tm.close()
     }
   }
@@ -84,7 +85,7 @@ export class NodeAtWork {
       this.#topics.set(name, true)
       const old = `passing-${this.#topicCount - 4}`
       if (this.#topics.get(old) !== true) continue
-      // Neither is wrong until the answer has come.
+      // Until the response arrives, the topic may or may not exist.
       this.#topics.delete(old)
       await tm.admin.deleteTopic(old)
       if (!state.isOver) this.#topics.set(old, false)
@@ -99,7 +100,7 @@ export class NodeAtWork {
     }
   }
 
-  /** What was acknowledged and is not there, or is there and was never sent. The node is back. */
+  /** Reports acknowledged writes that are missing, and records that were never sent. The node must be running again. */
   async check(): Promise<string[]> {
     const tm = await connect(this.#address)
     try {
@@ -152,13 +153,13 @@ export class NodeAtWork {
   }
 }
 
-/** The number, in as many bytes as it says itself. */
+/** The record number, repeated to a length that is derived from the number. */
 function valueOf(number: number): Buffer {
   const text = `${number}.`
   return Buffer.alloc(Math.max(text.length, (Math.imul(number, 0x9e3779b1) >>> 0) % VALUE_BYTES_MAX), text)
 }
 
-/** Undefined when a byte is not as it was sent. */
+/** Returns undefined if the value is corrupt. */
 function numberOf(value: Buffer | null): number | undefined {
   const number = Number.parseInt(value?.toString('latin1', 0, 20) ?? '')
   return value !== null && number > 0 && value.equals(valueOf(number)) ? number : undefined

@@ -1,4 +1,4 @@
-/** Cuts the power of a real node on a real file system, again and again. */
+/** Repeatedly simulates a power loss under a real node on a real file system. */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Durability } from '../../client/index.ts'
@@ -9,17 +9,17 @@ import { NodeAtWork } from './node-at-work.ts'
 
 export interface PowerCuts {
   readonly cuts: number
-  /** Acknowledged or read by the last one. */
+  /** Records acknowledged or read up to the last cut. */
   readonly records: number
-  /** What was wrong after the last cut; with an empty list all was well. */
+  /** Problems found after the last cut; empty on success. */
   readonly problems: readonly string[]
 }
 
 const WORK_MS_MAX = 1500
-/** Compaction is to be under way when the power goes. */
+/** Frequent checks, so that compaction is likely to be running at the cut. */
 const ENVIRONMENT = { TIDEMARK_COMPACTION_CHECK: '200ms' }
 
-/** Each time the node goes on with what the cut has left. Ends with the first cut after which something is wrong. */
+/** After each cut, the node restarts on the surviving data. Stops at the first cut that causes a problem. */
 export async function cutPower(
   disk: CuttableDisk,
   { seed, cuts, durability = 'fsync' }: { readonly seed: number; readonly cuts: number; readonly durability?: Durability },

@@ -4,7 +4,7 @@ import { countOf, flagsOf, refuse } from '../../scripts/flags.ts'
 import { CuttableDisk } from './cuttable-disk.ts'
 import { cutPower } from './power-cuts.ts'
 
-/** Then a new disk is taken: what is on it is read after each cut. */
+/** The disk is replaced after this many cuts, because all of its data is read after each cut. */
 const CUTS_OF_A_DISK = 20
 
 const { values } = flagsOf({ options: { cuts: { type: 'string', default: '200' }, seed: { type: 'string', default: '1' } } })

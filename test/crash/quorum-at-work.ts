@@ -1,10 +1,10 @@
-/** A quorum's store at work, as a seed says, and what it must give back. */
+/** A seeded workload on a quorum store, which tracks the state that the store must return. */
 import type { Entry } from '../../controller/raft/messages.ts'
 import type { RaftState, RaftStore } from '../../controller/raft-store.ts'
 import { between, type Chance, pick } from '../support/random.ts'
 import { entryOf, snapshotOf, stateOf, textsOf } from '../conformance/raft-store.ts'
 
-/** All that `load` gives, as text. */
+/** Formats the result of `load` for comparison. */
 export function textOf({ hardState, snapshot, entries, compacted }: RaftState): string {
   const { term, vote, commit } = hardState
   return [
@@ -17,7 +17,7 @@ export function textOf({ hardState, snapshot, entries, compacted }: RaftState): 
 
 const NEW: RaftState = { hardState: stateOf(0), snapshot: undefined, entries: [], compacted: { index: 0, term: 0 }, generation: 0 }
 
-/** Of a store to which nothing was saved. */
+/** The state of an empty store. */
 export const NOTHING_SAVED: string = textOf(NEW)
 
 export class QuorumAtWork {
@@ -28,12 +28,12 @@ export class QuorumAtWork {
     this.#chance = chance
   }
 
-  /** What was acknowledged. */
+  /** The acknowledged state. */
   get text(): string {
     return textOf(this.#state)
   }
 
-  /** One call; what it acknowledges counts when it resolves. */
+  /** Makes one store call. Its change counts as acknowledged when the call resolves. */
   async step(store: RaftStore): Promise<void> {
     const { hardState, entries, compacted } = this.#state
     if (entries.length > 6 && this.#chance() < 0.3) {
@@ -51,7 +51,7 @@ export class QuorumAtWork {
     }
     const term = hardState.term + (this.#chance() < 0.4 ? 1 : 0)
     const last = entries.at(-1)?.index ?? compacted.index
-    // A new term may put something else in the place of what is there.
+    // A new term may overwrite existing entries.
     const from = term > hardState.term ? Math.floor(between(this.#chance, Math.max(compacted.index, last - 3) + 1, last + 2)) : last + 1
     const count = Math.floor(this.#chance() * 4)
     const added: Entry[] = Array.from({ length: count }, (_, at) => {

@@ -1,7 +1,7 @@
 /**
- * What a power cut may leave of a quorum's store, whose databases are native code: nobody stands between them and the disk. So the files are
- * read before and after a call. In between, LevelDB only ever appends to a write-ahead log and syncs it, first the one of `log`, then that
- * of `log.end`; of what is appended each sector may be there or not, and the file may end anywhere in it.
+ * Crash images of a quorum store, derived from its files before and after a call, because LevelDB's native I/O cannot be intercepted.
+ * During a call, LevelDB only appends to a write-ahead log and syncs it, first in `log` and then in `log.end`. Each appended sector may
+ * survive or not, and the file may end anywhere in the appended range.
  */
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -10,10 +10,10 @@ import { must } from '../sim/oracles.ts'
 
 const SECTOR_BYTES = 512
 
-/** The bytes of each file, by its path below the store's. */
+/** File contents by path, relative to the store's directory. */
 export type Content = ReadonlyMap<string, Buffer>
 
-/** LevelDB's own diary and lock say nothing. */
+/** LevelDB's info log and lock file contain no state. */
 const IGNORED = /(^|\/)(LOG|LOG\.old|LOCK)$/
 
 export async function readContent(path: string): Promise<Content> {
@@ -25,7 +25,7 @@ export async function readContent(path: string): Promise<Content> {
   return content
 }
 
-/** Puts these files there, and nothing else. */
+/** Replaces the contents of the directory with these files. */
 export async function writeContent(path: string, content: Content): Promise<void> {
   await rm(path, { recursive: true, force: true })
   for (const [name, bytes] of content) {
@@ -34,9 +34,9 @@ export async function writeContent(path: string, content: Content): Promise<void
   }
 }
 
-/** At most so many of each of the two syncs, some of them alike. */
+/** Yields at most `countMax` images for each of the two syncs. Some may be identical. */
 export function* imagesBetween(before: Content, after: Content, countMax: number, chance: Chance): Generator<Content> {
-  // A snapshot is synced before the databases hear of it, and the older one goes when they are.
+  // A new snapshot is synced before the databases refer to it, and the old one is removed after they are synced.
   let settled: Content = new Map([...before, ...[...after].filter(([name]) => !name.includes('/'))])
   for (const database of ['log/', 'log.end/']) {
     const grown = [...after].filter(([name, bytes]) => name.startsWith(database) && !before.get(name)?.equals(bytes))
@@ -49,7 +49,7 @@ export function* imagesBetween(before: Content, after: Content, countMax: number
   }
 }
 
-/** Nothing of what lies behind `from`, all of it, a first part of it, or as it comes. */
+/** Of the bytes after `from`, keeps none (n = 0), all (n = 1), a prefix (even n), or a prefix with random sectors zeroed (odd n). */
 function torn(bytes: Buffer, from: number, n: number, chance: Chance): Buffer {
   if (n === 0) return bytes.subarray(0, from)
   if (n === 1) return bytes

@@ -1,4 +1,4 @@
-/** The power goes while a controller's store saves what Raft must not forget. */
+/** Power loss while a controller's store saves the persistent Raft state. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { streamOf } from '../support/random.ts'
 import { type Content, imagesBetween, readContent, writeContent } from './quorum-images.ts'
 import { QuorumAtWork, textOf } from './quorum-at-work.ts'
 
-/** No test depends on speed: this is for a machine that does much else. */
+/** A generous timeout for heavily loaded machines. No test depends on speed. */
 const PATIENCE_MS = 600_000
 const SEEDS = [1, 2, 3]
 const STEPS = 12
@@ -26,7 +26,7 @@ afterEach(async () => {
   await rm(path, { recursive: true, force: true })
 })
 
-/** What a node finds there, or that it refuses. */
+/** Returns the state that a node recovers from these files, or 'refused'. */
 async function open(content: Content): Promise<string> {
   const place = join(path, 'image')
   await writeContent(place, content)
@@ -41,10 +41,10 @@ async function open(content: Content): Promise<string> {
   }
 }
 
-/** Calls `look` after each call, with the files and what was acknowledged before it and after it. */
+/** Calls `inspect` after each store call, with the files and the acknowledged state before and after the call. */
 async function work(
   seed: number,
-  look: (before: Content, after: Content, texts: readonly [string, string]) => Promise<void>,
+  inspect: (before: Content, after: Content, texts: readonly [string, string]) => Promise<void>,
 ): Promise<void> {
   const work = new QuorumAtWork(streamOf(seed, 'quorum'))
   const live = join(path, 'live')
@@ -54,7 +54,7 @@ async function work(
     for (let n = 0; n < STEPS; n++) {
       const before = { content: await readContent(live), text: work.text }
       await work.step(store)
-      await look(before.content, await readContent(live), [before.text, work.text])
+      await inspect(before.content, await readContent(live), [before.text, work.text])
     }
   } finally {
     await store.close()
@@ -62,7 +62,7 @@ async function work(
 }
 
 it.each(SEEDS)(
-  'a crash during a save leaves all of it or nothing of it, and what was saved before, as seed %i has it',
+  'a save is atomic in a crash, and earlier saves survive (seed %i)',
   async (seed) => {
     const chance = streamOf(seed, 'images')
     const counts = { before: 0, after: 0 }
@@ -83,13 +83,13 @@ it.each(SEEDS)(
 )
 
 it(
-  'bytes that were synced and are gone are noticed: a store with less than was acknowledged is refused',
+  'refuses to open a store that has lost synced, acknowledged bytes',
   async () => {
     const chance = streamOf(4, 'images')
     await work(4, async (before, after, [, textAfter]) => {
       for (const [name, bytes] of after) {
         if (!/^log\/\d+\.log$/.test(name)) continue
-        // The last save is gone, or torn.
+        // The last save is missing or torn.
         const least = before.get(name)?.length ?? 0
         const cut = least + Math.floor(chance() * (bytes.length - least))
         expect(await open(new Map([...after, [name, bytes.subarray(0, cut)]])), textAfter).toBe('refused')
@@ -100,7 +100,7 @@ it(
 )
 
 it(
-  'what was saved since the store was opened is there though its opening is undone in the directories',
+  'keeps later saves when a crash undoes the directory changes made by opening the store',
   async () => {
     const work = new QuorumAtWork(streamOf(5, 'quorum'))
     const live = join(path, 'live')
@@ -111,7 +111,7 @@ it(
       for (let n = 0; n < 5; n++) {
         await work.step(store)
         const content = await readContent(live)
-        // LevelDB does not sync the directory once it has put a new CURRENT in the place of the old one: what it removed after that may be back.
+        // LevelDB does not sync the directory after it replaces CURRENT, so the files that it removed afterwards may reappear.
         const olds = [...closed].filter(([name]) => /^log(\.end)?\//.test(name))
         for (const undone of [/^log\//, /^log\.end\//, /^log/]) {
           const back = olds.filter(([name]) => undone.test(name) && (name.endsWith('/CURRENT') || !content.has(name)))
@@ -125,7 +125,7 @@ it(
   PATIENCE_MS,
 )
 
-it('a store that is open is there after a crash: its directory and those in it are synced', async () => {
+it('opening a store syncs its directory and the parent directory', async () => {
   const synced: string[] = []
   const files = {
     ...nodeFiles,

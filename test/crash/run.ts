@@ -1,4 +1,4 @@
-/** Lets one log work, and opens what crashes at every moment would leave of it. */
+/** Runs a workload on one log, and checks the crash images of every crash point. */
 import type { MemoryFiles } from '../../testing/memory-files.ts'
 import { createWorld, ManualTime, openDir, openOrders } from '../log/support.ts'
 import { streamOf } from '../support/random.ts'
@@ -9,11 +9,11 @@ import { LogAtWork } from './log-at-work.ts'
 
 export interface CrashRun {
   readonly seed: number
-  /** Calls to the files at which the power may go. */
+  /** Number of crash points (file system calls). */
   readonly moments: number
-  /** Different states of the disk that were opened. */
+  /** Number of distinct disk states that were opened. */
   readonly images: number
-  /** Of these, how many were left by a crash during the recovery from another. */
+  /** How many of the images come from a crash during recovery. */
   readonly secondImages: number
   readonly failure: Error | undefined
 }
@@ -21,16 +21,16 @@ export interface CrashRun {
 export interface CrashOptions {
   readonly seed: number
   readonly steps?: number
-  /** At most so many of one moment. */
+  /** Maximum number of images per crash point. */
   readonly imagesPerMoment?: number
 }
 
-/** Of these many images one is opened with the power going again. */
+/** The recovery of every nth image is itself crashed. */
 const SECOND_EVERY = 40
 
 const SECOND_IMAGES_PER_MOMENT = 3
 
-interface Taken {
+interface CapturedImage {
   readonly files: MemoryFiles
   readonly expected: Expected
   readonly place: string
@@ -38,43 +38,43 @@ interface Taken {
 
 export async function runCrashes({ seed, steps = 40, imagesPerMoment = 8 }: CrashOptions): Promise<CrashRun> {
   const chance = streamOf(seed, 'images')
-  const album = new Album()
+  const imageSet = new ImageSet()
   const log = new LogAtWork(seed, (files, expected) => {
-    album.moments++
+    imageSet.moments++
     for (const { files: image, tape } of imagesOf(files, imagesPerMoment, chance))
-      album.add(image, expected, `call ${album.moments}, tape ${tape.join('')}`)
+      imageSet.add(image, expected, `call ${imageSet.moments}, tape ${tape.join('')}`)
   })
   const counts = { images: 0, secondImages: 0 }
   let failure: Error | undefined
   try {
     await log.work(steps)
-    for (const [at, taken] of album.taken.entries()) {
+    for (const [at, taken] of imageSet.taken.entries()) {
       if (at % SECOND_EVERY === 0) counts.secondImages += await recoverTwice(taken, chance)
-      await look(taken)
+      await verify(taken)
       counts.images++
     }
   } catch (error) {
     failure = error instanceof Error ? error : new Error(String(error))
   }
-  return { seed, moments: album.moments, images: counts.images + counts.secondImages, secondImages: counts.secondImages, failure }
+  return { seed, moments: imageSet.moments, images: counts.images + counts.secondImages, secondImages: counts.secondImages, failure }
 }
 
-/** The power goes at every call of the recovery. Returns how many images that made. */
-async function recoverTwice({ files, expected, place }: Taken, chance: () => number): Promise<number> {
-  const album = new Album()
+/** Simulates a power loss at every file system call of the recovery. Returns the number of images checked. */
+async function recoverTwice({ files, expected, place }: CapturedImage, chance: () => number): Promise<number> {
+  const imageSet = new ImageSet()
   const copy: MemoryFiles = files.imageAfterCrash({ keep: () => true }, () => {
-    album.moments++
+    imageSet.moments++
     for (const { files: image, tape } of imagesOf(copy, SECOND_IMAGES_PER_MOMENT, chance))
-      album.add(image, expected, `${place}; then call ${album.moments} of the recovery, tape ${tape.join('')}`)
+      imageSet.add(image, expected, `${place}; then call ${imageSet.moments} of the recovery, tape ${tape.join('')}`)
     return Promise.resolve()
   })
   const dir = await openDir(createWorld(copy, new ManualTime(expected.nowMs)), { openFilesMax: 4 })
   await openOrders(dir, expected.config)
-  for (const taken of album.taken) await look(taken)
-  return album.taken.length
+  for (const taken of imageSet.taken) await verify(taken)
+  return imageSet.taken.length
 }
 
-async function look({ files, expected, place }: Taken): Promise<void> {
+async function verify({ files, expected, place }: CapturedImage): Promise<void> {
   try {
     await checkImage(files, expected)
   } catch (error) {
@@ -82,10 +82,10 @@ async function look({ files, expected, place }: Taken): Promise<void> {
   }
 }
 
-/** Images, each once: the same state of which the same is expected says nothing new. */
-class Album {
+/** Collects images, skipping those with the same disk state and the same expectations. */
+class ImageSet {
   moments = 0
-  readonly taken: Taken[] = []
+  readonly taken: CapturedImage[] = []
   readonly #known = new Set<string>()
 
   add(files: MemoryFiles, expected: Expected, place: string): void {

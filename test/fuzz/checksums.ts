@@ -1,5 +1,5 @@
 /** The right checksum around whatever is inside, for each file of a data directory that has one: what lies behind it is reached only so. */
-import { BATCH_HEADER_BYTES, readBatchSize, renewChecksum } from '../../protocol/batch-header.ts'
+import { BATCH_HEADER_BYTES, readBatchSize, updateChecksum } from '../../protocol/batch-header.ts'
 import { crc32c } from '../../protocol/crc32c.ts'
 import { jsonFile } from '../../log/data-dir-files.ts'
 
@@ -36,7 +36,7 @@ export function mendSegment(input: Buffer): Buffer {
   for (let at = 0; at + BATCH_HEADER_BYTES <= out.length; ) {
     const size = readBatchSize(out, at)
     if (size < BATCH_HEADER_BYTES || at + size > out.length) break
-    renewChecksum(out, at)
+    updateChecksum(out, at)
     at += size
   }
   return out

@@ -63,7 +63,7 @@ describe('the fuzzer', () => {
       while (process.cpuUsage(begun).user < 300_000) await promisify(pbkdf2)('', '', 100_000, 64, 'sha512')
     })
     const { failures } = await replay(aside, [Buffer.alloc(1)])
-    // Timers of other tests in this process may allocate meanwhile, which is reported as a second problem.
+    // The test runner may allocate in this process meanwhile, which is reported as a second problem.
     expect(failures.map(({ problem }) => problem)).toContainEqual(expect.stringContaining('takes too long'))
   })
 

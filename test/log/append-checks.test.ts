@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { TURN_BYTES_MAX } from '../../log/append-decompressor.ts'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { AT, BATCH_HEADER_BYTES, isChecksumRight, renewChecksum, writeInt64 } from '../../protocol/batch-header.ts'
+import { AT, BATCH_HEADER_BYTES, isChecksumValid, updateChecksum, writeInt64 } from '../../protocol/batch-header.ts'
 import type { CompressionName } from '../../protocol/compression.ts'
 import type { TopicConfig } from '../../protocol/topic-config.ts'
 import { keyedBatch } from './compaction-support.ts'
@@ -18,7 +18,7 @@ async function openLog(changes: Partial<TopicConfig> = {}) {
 function changed(batch: Buffer, change: (batch: Buffer) => unknown): Buffer {
   change(batch)
   batch.writeInt32BE(batch.length - 12, AT.batchLength)
-  renewChecksum(batch, 0)
+  updateChecksum(batch, 0)
   return batch
 }
 
@@ -58,7 +58,7 @@ describe.each<CompressionName>(['gzip', 'snappy', 'lz4', 'zstd'])('a %s batch', 
     }
     await log.flush()
     expect(await log.offsetForTimestamp(NOW + 3, 5)).toEqual({ offset: 3, timestampMs: NOW + 3 })
-    expect(isChecksumRight((await log.read(0, 1, 5))[0] as Buffer)).toBe(true)
+    expect(isChecksumValid((await log.read(0, 1, 5))[0] as Buffer)).toBe(true)
   })
 
   it('is refused if any record is older than message.timestamp.before.max.ms', async () => {

@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { cleanBatch, type CleaningRules } from '../../log/batch-cleaner.ts'
 import { CompactionPace } from '../../log/compaction-pace.ts'
 import { KeyOffsets } from '../../log/key-offsets.ts'
-import { AT, patchBatch, readAttributes, renewChecksum } from '../../protocol/batch-header.ts'
+import { AT, patchBatch, readAttributes, updateChecksum } from '../../protocol/batch-header.ts'
 import { readRecords } from '../../protocol/batch-reader.ts'
 import { readDeleteHorizon } from '../../protocol/batch-rewrite.ts'
 import { type KeyedRecord, keyedBatch } from './compaction-support.ts'
@@ -12,11 +12,11 @@ const { runtime } = createWorld()
 
 function rulesOf(newest: Readonly<Record<string, number>>, changes: Partial<CleaningRules> = {}): CleaningRules {
   const keys = new KeyOffsets(100, 1 << 20, runtime.random)
-  for (const [key, offset] of Object.entries(newest)) keys.note(Buffer.from(key), 0, key.length, offset)
+  for (const [key, offset] of Object.entries(newest)) keys.put(Buffer.from(key), 0, key.length, offset)
   return {
     keys,
     endOffset: 1000,
-    tombstonesStayFrom: 1000,
+    retainTombstonesFrom: 1000,
     nowMs: NOW,
     newHorizonMs: NOW + 500,
     deleteRetentionMs: 500,
@@ -69,7 +69,7 @@ describe('cleaning a batch', () => {
     const batch = await batchAt(10, ['a', null], ['b', '1'], ['c', null])
     const marked = (await cleanBatch(batch, rulesOf({}), countsOf())) as Buffer
     const counts = countsOf()
-    const cleaned = (await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 500, tombstonesStayFrom: 12 }), counts)) as Buffer
+    const cleaned = (await cleanBatch(marked, rulesOf({}, { nowMs: NOW + 500, retainTombstonesFrom: 12 }), counts)) as Buffer
     expect((await readRecords(cleaned)).map(({ offset }) => offset)).toEqual([11, 12])
     expect(counts.tombstonesUntilMs).toBe(NOW + 500 + 60_000)
   })
@@ -96,13 +96,13 @@ describe('cleaning a batch', () => {
   it('leaves what nobody can read, and what is not records at all', async () => {
     const lies = await batchAt(10, ['a', '1'])
     lies.writeInt16BE(readAttributes(lies) | 3, AT.attributes)
-    renewChecksum(lies, 0)
+    updateChecksum(lies, 0)
     const counts = countsOf()
     expect(await cleanBatch(lies, rulesOf({ a: 90 }), counts)).toBe(lies)
     expect(counts.unreadableCount).toBe(1)
     const control = await batchAt(10, ['a', '1'])
     control.writeInt16BE(0x20, AT.attributes)
-    renewChecksum(control, 0)
+    updateChecksum(control, 0)
     expect(await cleanBatch(control, rulesOf({ a: 90 }), countsOf())).toBe(control)
   })
 })

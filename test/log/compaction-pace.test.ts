@@ -39,15 +39,15 @@ describe('the pace of compaction', () => {
     const { runtime, time } = createWorld()
     const pace = new CompactionPace(runtime, 0)
     await pace.pause(running)
-    expect(pace.isTurnOver).toBe(false)
+    expect(pace.shouldYield).toBe(false)
     time.advance(2)
-    expect(pace.isTurnOver).toBe(true)
+    expect(pace.shouldYield).toBe(true)
     let hadTurn = false
     setImmediate(() => {
       hadTurn = true
     })
     await pace.pause(running)
-    expect([hadTurn, pace.isTurnOver]).toEqual([true, false])
+    expect([hadTurn, pace.shouldYield]).toEqual([true, false])
   })
 
   it('ends a wait at once, with its timer, when it is told to stop', async () => {

@@ -1,6 +1,6 @@
 /** Logs of keyed records, and what is left of them. */
 import { CompactionPace } from '../../log/compaction-pace.ts'
-import type { Compacted } from '../../log/compaction.ts'
+import type { CompactionResult } from '../../log/compaction.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
 import { BatchBuilder, type ProducerStamp } from '../../protocol/batch-builder.ts'
 import { readBaseOffset, readLastOffset } from '../../protocol/batch-header.ts'
@@ -103,9 +103,9 @@ export function compact(
   log: PartitionLog,
   world: TestWorld,
   options: { highWatermark?: number; replicatedBelow?: number; memoryBytes?: number } = {},
-): Promise<Compacted> {
+): Promise<CompactionResult> {
   const { highWatermark = log.flushedOffset, replicatedBelow = log.flushedOffset, memoryBytes = 1 << 20 } = options
-  log.compactor.replicated(replicatedBelow)
+  log.compactor.setReplicatedOffset(replicatedBelow)
   return log.compactor.run(highWatermark, { pace: new CompactionPace(world.runtime, 0), memoryBytes })
 }
 

@@ -27,7 +27,7 @@ describe('what meets compaction on its way', () => {
       message: expect.stringMatching(/00000000000000000002\.log at byte 0: the checksum/),
     })
     expect(log.compactor.failure).toMatchObject({ code: 'CORRUPT_LOG' })
-    expect(await log.compactor.need(4)).toBeUndefined()
+    expect(await log.compactor.dirtyRatioIfDue(4)).toBeUndefined()
     expect((await namesIn(world)).filter((name) => name.endsWith('.log'))).toEqual(before.filter((name) => name.endsWith('.log')))
     expect((await namesIn(world)).filter((name) => name.endsWith('.cleaned'))).toEqual([])
   })
@@ -163,7 +163,7 @@ describe('a log that is not compacted', () => {
     const dir = await openDir(world)
     const log = await openOrders(dir, compactedConfig({ cleanupPolicy: 'delete', segmentBytes: 4096 }))
     for (let n = 0; n < 3; n++) await put(log, `${n}${BIG}`)
-    expect(await log.compactor.need(3)).toBeUndefined()
+    expect(await log.compactor.dirtyRatioIfDue(3)).toBeUndefined()
     await roll(log, world)
     for (let n = 3; n < 6; n++) await put(log, `${n}${BIG}`)
     await dir.close()

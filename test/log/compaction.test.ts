@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { verifyPartition } from '../../log/verify.ts'
-import { codecOf, readAttributes, readBatchHeader, readLastOffset, readRecordCount, renewChecksum } from '../../protocol/batch-header.ts'
+import { codecOf, readAttributes, readBatchHeader, readLastOffset, readRecordCount, updateChecksum } from '../../protocol/batch-header.ts'
 import { readDeleteHorizon } from '../../protocol/batch-rewrite.ts'
 import { COMPRESSIONS } from '../../protocol/compression.ts'
 import { batchesOf, compact, compactedConfig, keyedBatch, putAll, putKeyed, recordsOf, roll, textsOf } from './compaction-support.ts'
@@ -196,13 +196,13 @@ describe('compaction', () => {
   it('goes on where it ended: only what was written since is looked through for newer keys', async () => {
     const { log, world, dir } = await filled('a=1', 'b=1', 'a=2')
     await compact(log, world)
-    expect(await log.compactor.need(log.flushedOffset)).toBeUndefined()
+    expect(await log.compactor.dirtyRatioIfDue(log.flushedOffset)).toBeUndefined()
     await dir.close()
     const again = await openFresh(compactedConfig(), world)
-    expect(await again.log.compactor.need(3)).toBeUndefined()
+    expect(await again.log.compactor.dirtyRatioIfDue(3)).toBeUndefined()
     await putAll(again.log, 'b=2')
     await roll(again.log, world)
-    expect(await again.log.compactor.need(4)).toBeGreaterThan(0)
+    expect(await again.log.compactor.dirtyRatioIfDue(4)).toBeGreaterThan(0)
     await compact(again.log, world)
     expect(await textsOf(again.log)).toEqual(['2 a=2', '3 b=2'])
   })
@@ -265,12 +265,12 @@ describe('a record without a value', () => {
     expect((await batchesOf(log)).map(readDeleteHorizon)).toContain(horizonMs)
     expect((await recordsOf(log)).map(({ timestampMs }) => timestampMs)).toEqual(Array.from({ length: 3 }, () => 1_800_000_000_000))
     world.time.advance(59_999)
-    expect(await log.compactor.need(4)).toBeUndefined()
+    expect(await log.compactor.dirtyRatioIfDue(4)).toBeUndefined()
     world.time.advance(1)
-    expect(await log.compactor.need(4)).toBe(0)
+    expect(await log.compactor.dirtyRatioIfDue(4)).toBe(0)
     await compact(log, world)
     expect(await textsOf(log)).toEqual(['1 b=1', '3 c=1'])
-    expect(await log.compactor.need(4)).toBeUndefined()
+    expect(await log.compactor.dirtyRatioIfDue(4)).toBeUndefined()
   })
 
   it('is no longer needed when the key comes back', async () => {
@@ -349,7 +349,7 @@ describe('a compacted topic', () => {
     const lies = Buffer.from(batch)
     lies.writeInt32BE(9, 57)
     lies.writeInt32BE(8, 23)
-    renewChecksum(lies, 0)
+    updateChecksum(lies, 0)
     expect(() => log.append(lies, { leaderEpoch: 0 })).toThrow(expect.objectContaining({ code: 'CORRUPT_BATCH' }))
   })
 
@@ -366,16 +366,16 @@ describe('a compacted topic', () => {
     const { log, world } = await openFresh(compactedConfig({ minCleanableDirtyRatio: 0.5, segmentBytes: 300 }))
     for (let n = 0; n < 8; n++) await putKeyed(log, [[`k${n}`, BIG]], { timestampMs: world.time.nowMs })
     await roll(log, world)
-    expect(await log.compactor.need(8)).toBe(1)
+    expect(await log.compactor.dirtyRatioIfDue(8)).toBe(1)
     await compact(log, world)
     await putKeyed(log, [['k0', BIG]], { timestampMs: world.time.nowMs })
     await roll(log, world)
-    expect(await log.compactor.need(9)).toBeUndefined()
+    expect(await log.compactor.dirtyRatioIfDue(9)).toBeUndefined()
     log.configure(compactedConfig({ minCleanableDirtyRatio: 0.5, maxCompactionLagMs: 5000 }))
     world.time.advance(-log.config.segmentMs)
-    expect(await log.compactor.need(9)).toBeUndefined()
+    expect(await log.compactor.dirtyRatioIfDue(9)).toBeUndefined()
     world.time.advance(log.config.segmentMs + 5001)
-    expect(await log.compactor.need(9)).toBeGreaterThan(0)
+    expect(await log.compactor.dirtyRatioIfDue(9)).toBeGreaterThan(0)
   })
 
   it('closes its active segment when the lag says so', async () => {

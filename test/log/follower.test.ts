@@ -3,7 +3,7 @@ import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { AT, patchBatch, readBaseOffset, renewChecksum } from '../../protocol/batch-header.ts'
+import { AT, patchBatch, readBaseOffset, updateChecksum } from '../../protocol/batch-header.ts'
 import { MemoryFiles } from '../../testing/memory-files.ts'
 import { recordsOf } from './compaction-support.ts'
 import { batchOf, coin, configOf, contentOf, crashed, createWorld, openDir, openOrders, TOPIC_ID, type TestWorld } from './support.ts'
@@ -112,7 +112,7 @@ describe('a log that follows', () => {
     expect(() => log.appendAsFollower(replica(Number.MAX_SAFE_INTEGER, 2), 9, Number.MAX_SAFE_INTEGER)).toThrow(isRefused)
     const backwards = replica(3, 2)
     backwards.writeInt32BE(-1, AT.lastOffsetDelta)
-    renewChecksum(backwards, 0)
+    updateChecksum(backwards, 0)
     expect(() => log.appendAsFollower(backwards, 9)).toThrow(isRefused)
     expect(log.logEndOffset).toBe(3)
   })

@@ -55,7 +55,7 @@ describe('the newest offsets of keys', () => {
         const model = new Map<number, number>()
         const keysMax = Math.max(1, Math.floor(Math.max(2, room) * 0.8))
         for (const [offset, n] of keys.entries()) {
-          const isNoted = noted.note(key(n), 0, key(n).length, offset)
+          const isNoted = noted.put(key(n), 0, key(n).length, offset)
           expect(isNoted).toBe(model.has(n) || model.size < keysMax)
           if (isNoted) model.set(n, offset)
         }
@@ -72,7 +72,7 @@ describe('the newest offsets of keys', () => {
 
   it('keep large offsets exact', () => {
     const noted = new KeyOffsets(10, 1000, random)
-    noted.note(key(1), 0, 5, Number.MAX_SAFE_INTEGER)
+    noted.put(key(1), 0, 5, Number.MAX_SAFE_INTEGER)
     expect(noted.newestOf(key(1), 0, 5)).toBe(Number.MAX_SAFE_INTEGER)
   })
 })

@@ -2,7 +2,7 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { DataDir } from '../../log/data-dir.ts'
 import type { PartitionLog } from '../../log/partition-log.ts'
-import { SCRUB_BEGIN, type ScrubPlace } from '../../log/scrub.ts'
+import { SCRUB_BEGIN, type ScrubCursor } from '../../log/scrub.ts'
 import type { TidemarkError } from '../../protocol/errors.ts'
 import { compact, compactedConfig, putKeyed, recordsOf, roll } from './compaction-support.ts'
 import { configOf, createWorld, flipBit, openDir, openOrders, PARTITION, put, type TestWorld } from './support.ts'
@@ -29,7 +29,7 @@ function segment(base: number): string {
 async function scrubAll(stepBytes: number): Promise<{ bytes: number; steps: number }> {
   let bytes = 0
   let steps = 0
-  for (let place: ScrubPlace | undefined = SCRUB_BEGIN; place !== undefined; steps++) {
+  for (let place: ScrubCursor | undefined = SCRUB_BEGIN; place !== undefined; steps++) {
     const step = await log.scrub(place, stepBytes)
     bytes += step.bytes
     place = step.next
@@ -77,7 +77,7 @@ describe('scrubbing', () => {
     const first = await log.scrub(SCRUB_BEGIN, 1000)
     expect(first.next?.baseOffset).toBe(0)
     await log.deleteRecordsBefore(16)
-    const next = await log.scrub(first.next as ScrubPlace, 1 << 20)
+    const next = await log.scrub(first.next as ScrubCursor, 1 << 20)
     expect(next).toMatchObject({ next: undefined, isDamaged: false })
     expect(next.bytes).toBeGreaterThan(0)
   })
@@ -91,7 +91,7 @@ describe('scrubbing', () => {
     expect(before.next).toMatchObject({ baseOffset: 0, generation: 0 })
     await compact(log, world)
     expect((await recordsOf(log)).length).toBeLessThan(10)
-    expect(await log.scrub(before.next as ScrubPlace, 1 << 20)).toEqual(await log.scrub(SCRUB_BEGIN, 1 << 20))
+    expect(await log.scrub(before.next as ScrubCursor, 1 << 20)).toEqual(await log.scrub(SCRUB_BEGIN, 1 << 20))
     expect((await scrubAll(200)).bytes).toBe(log.describe().sizeBytes)
     expect(damage).toEqual([])
   })

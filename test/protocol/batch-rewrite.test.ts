@@ -1,7 +1,7 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { BatchBuilder } from '../../protocol/batch-builder.ts'
-import { AT, isChecksumRight, patchBatch, readBatchHeader, stampAppendTime, validateProducedBatch } from '../../protocol/batch-header.ts'
+import { AT, isChecksumValid, patchBatch, readBatchHeader, stampAppendTime, validateProducedBatch } from '../../protocol/batch-header.ts'
 import { readRecords } from '../../protocol/batch-reader.ts'
 import { readDeleteHorizon, withoutRecords, withRecords } from '../../protocol/batch-rewrite.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -111,7 +111,7 @@ describe('a batch with fewer records', () => {
       baseTimestamp: T,
       maxTimestamp: T + 3,
     })
-    expect(isChecksumRight(rewritten)).toBe(true)
+    expect(isChecksumValid(rewritten)).toBe(true)
     expect((await readRecords(rewritten)).map(({ offset, timestampMs, key }) => [offset, timestampMs, String(key)])).toEqual([
       [101, T + 1, 'k1'],
       [103, T + 3, 'k3'],
@@ -137,9 +137,9 @@ describe('a batch with fewer records', () => {
       baseTimestamp: T + 9,
       maxTimestamp: T + 9,
     })
-    expect(isChecksumRight(empty)).toBe(true)
+    expect(isChecksumValid(empty)).toBe(true)
     expect(await readRecords(empty)).toEqual([])
-    expect(isChecksumRight(batch)).toBe(true)
+    expect(isChecksumValid(batch)).toBe(true)
   })
 
   it('keeps the mark of a time that the node stamped', () => {

@@ -1,7 +1,7 @@
 import { fc } from '../support/properties.ts'
 import { describe, expect, it } from 'vitest'
 import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
-import { isChecksumRight, isControl, patchBatch, readBatchHeader, validateProducedBatch } from '../../protocol/batch-header.ts'
+import { isChecksumValid, isControl, patchBatch, readBatchHeader, validateProducedBatch } from '../../protocol/batch-header.ts'
 import { readRecords, splitBatches } from '../../protocol/batch-reader.ts'
 import { crc32c } from '../../protocol/crc32c.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -161,7 +161,7 @@ describe('a produced batch is refused', () => {
     const claimed = readBatchHeader(batch).maxTimestamp
     validateProducedBatch(batch)
     expect(readBatchHeader(batch).maxTimestamp).toBe(claimed + 1)
-    expect(isChecksumRight(batch)).toBe(true)
+    expect(isChecksumValid(batch)).toBe(true)
   })
 
   it.each([
@@ -172,7 +172,7 @@ describe('a produced batch is refused', () => {
     const batch = batchOf(recordsHex, times)
     expect(codeOf(() => validateProducedBatch(batch))).toBe('none')
     expect(readBatchHeader(batch)).toMatchObject({ maxTimestamp })
-    expect(isChecksumRight(batch)).toBe(true)
+    expect(isChecksumValid(batch)).toBe(true)
   })
 
   it.each([

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { BatchBuilder, type HeaderEntry } from '../../protocol/batch-builder.ts'
 import {
   batchSizeAt,
-  isChecksumRight,
+  isChecksumValid,
   patchBatch,
   patchProducer,
   readBatchHeader,
@@ -119,11 +119,11 @@ describe('a record batch', () => {
   it('keeps its checksum right when offset, epoch, time or producer are set', () => {
     const batch = oneRecord()
     patchBatch(batch, 0, Number.MAX_SAFE_INTEGER - 1, 2 ** 31 - 1)
-    expect(isChecksumRight(batch)).toBe(true)
+    expect(isChecksumValid(batch)).toBe(true)
     stampAppendTime(batch, 0, 123)
-    expect(isChecksumRight(batch)).toBe(true)
+    expect(isChecksumValid(batch)).toBe(true)
     patchProducer(batch, 0, { id: 9, epoch: 2, baseSequence: 2 ** 31 - 1 })
-    expect(isChecksumRight(batch)).toBe(true)
+    expect(isChecksumValid(batch)).toBe(true)
     expect(readBatchHeader(batch)).toMatchObject({
       baseOffset: Number.MAX_SAFE_INTEGER - 1,
       maxTimestamp: 123,

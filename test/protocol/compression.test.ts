@@ -1,6 +1,6 @@
 import { fc } from '../support/properties.ts'
 import { beforeAll, describe, expect, it } from 'vitest'
-import { type Codec, codecNumber, compressAside, compressionOfNumber, decompressAside, loadCodec } from '../../protocol/compression.ts'
+import { type Codec, codecNumber, compressAsync, compressionOfNumber, decompressAsync, loadCodec } from '../../protocol/compression.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
 
 const NAMES = ['gzip', 'snappy', 'lz4', 'zstd'] as const
@@ -131,12 +131,12 @@ describe.each(NAMES)('%s', (name) => {
 
   it('does the same for those who wait', async () => {
     const plain = Buffer.from(PLAIN.repeat(500))
-    const packed = await compressAside(name, plain)
+    const packed = await compressAsync(name, plain)
     expect(packed.length).toBeLessThan(plain.length / 10)
     expect(codec(name).decompress(packed, MIB).equals(plain)).toBe(true)
-    expect((await decompressAside(name, packed, MIB)).equals(plain)).toBe(true)
-    await expect(decompressAside(name, packed, plain.length - 1)).rejects.toMatchObject({ code: 'LIMIT_EXCEEDED' })
-    await expect(decompressAside(name, packed.subarray(0, -9), MIB)).rejects.toMatchObject({ code: 'CORRUPT_BATCH' })
+    expect((await decompressAsync(name, packed, MIB)).equals(plain)).toBe(true)
+    await expect(decompressAsync(name, packed, plain.length - 1)).rejects.toMatchObject({ code: 'LIMIT_EXCEEDED' })
+    await expect(decompressAsync(name, packed.subarray(0, -9), MIB)).rejects.toMatchObject({ code: 'CORRUPT_BATCH' })
   })
 
   it('answers damage and truncation with a code of ours, and at once', () => {

@@ -3,7 +3,7 @@ import net from 'node:net'
 import type * as grpc from '@grpc/grpc-js'
 import { expect, it, vi } from 'vitest'
 import { CHANNEL_OPTIONS, dialGrpc } from '../../protocol/grpc-dial.ts'
-import { topicsNow } from '../../client/topic-metadata.ts'
+import { metadataRequest } from '../../client/topic-metadata.ts'
 import { PeerChannels } from '../../controller/peer-channels.ts'
 import { ClusterService } from '../../protocol/gen/tidemark/v1/cluster.ts'
 import { nodeClock } from '../../runtime/node.ts'
@@ -62,7 +62,7 @@ it('a connection lives as long as bytes pass, either way, however late the answe
   // Each is named in the answer.
   const names = Array.from({ length: 2000 }, (_, n) => String(n).padStart(200, 'x'))
   const about = { host: '127.0.0.1', port: proxy.port }
-  const { response } = await channels.call(about, ClusterService.describeTopics, topicsNow(names), { timeoutMs: 60_000 })
+  const { response } = await channels.call(about, ClusterService.describeTopics, metadataRequest(names), { timeoutMs: 60_000 })
   expect(response.topics.map(({ name }) => name)).toEqual(names)
   expect(proxy.connectionCount).toBe(1)
   channels.close()

@@ -1,8 +1,9 @@
-/** Nodes and clients in one process, on virtual time, network and disks. Nothing in it is a model: it is the code that runs in production. */
+/** Nodes and clients in one process, on a virtual clock, network and disks. The nodes and clients run the production code, not a model. */
 import { ClusterClient } from '../../client/cluster-client.ts'
 import { Tidemark } from '../../client/connect.ts'
 import { createGrpcTransport } from '../../client/transport/grpc-transport.ts'
-import { defaultNodeConfig, type NodeConfig } from '../../broker/config/config.ts'
+import { defaultNodeConfig } from '../../broker/config/config.ts'
+import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
 import { EMPTY_IMAGE, type MetadataImage, type PartitionMetadata } from '../../controller/metadata/image.ts'
 import { simDial } from './grpc-client.ts'
@@ -17,18 +18,18 @@ import { VirtualTime } from './virtual-time.ts'
 export interface ClusterOptions {
   readonly seed: number
   readonly nodeCount?: number
-  /** The first so many have the role `controller`. Default: all. */
+  /** Number of nodes, from the first, that have the role `controller`. Default: all. */
   readonly controllerCount?: number
   readonly config?: Partial<Omit<NodeConfig, 'limits'>>
-  /** Nodes with the settings they are shipped with, not `SIM_CONFIG`. */
+  /** Uses the production defaults instead of `SIM_CONFIG`. */
   readonly isShipped?: boolean
-  /** Memory of a node for its newest batches: what is not there is read from the disk. */
+  /** Size of each node's cache of recent batches. Other batches are read from disk. */
   readonly tailCacheBytes?: number
-  /** Gets every line of the trace. */
+  /** Receives every line of the trace. */
   readonly print?: (line: string) => void
 }
 
-/** Short ones: a virtual second costs real time. */
+/** Short timeouts, because every virtual second costs CPU time. */
 export const SIM_CONFIG = {
   sessionTimeoutMs: 1500,
   heartbeatIntervalMs: 300,
@@ -41,14 +42,14 @@ export const SIM_CONFIG = {
   scrubPeriodMs: 2000,
 } as const
 
-/** A client and the process it is in. */
+/** A client and its simulated process. */
 export interface SimClient {
   readonly process: SimProcess
   readonly client: ClusterClient
   readonly tm: Tidemark
 }
 
-/** So many times as long as in `SIM_CONFIG` sessions and the like are as shipped: four times for nodes, fifteen for groups. */
+/** Approximate ratio of the production timeouts to those of the simulation: 4 for node sessions, 15 for group sessions. */
 const SHIPPED_PACE = 10
 
 const RESTART_AFTER_MS = 300
@@ -57,16 +58,16 @@ const QUIET_EVENTS = new Set(['heartbeat.lost', 'registration.retried', 'connect
 
 export class SimCluster {
   readonly seed: number
-  /** How many times as long as usual things take that go by the settings: what is to outlast a session is made so much longer. */
+  /** Scale factor for durations that depend on the timeouts, such as a pause that must outlast a session. */
   readonly pace: number
   readonly time = new VirtualTime()
   readonly network: SimNetwork
   readonly nodes: readonly SimNode[]
   readonly trace: Trace
   readonly oracles: Oracles
-  /** Told of everything that nodes log. */
+  /** Called for every event that a node logs. */
   onEvent: (nodeId: number, event: string, fields: Readonly<Record<string, unknown>>) => void = () => {}
-  /** Whether a node that ends by itself is started again. */
+  /** Whether a node that exits by itself is restarted. */
   isSupervised: (node: SimNode) => boolean = () => true
   readonly #chance: Chance
   readonly #config: Partial<Omit<NodeConfig, 'limits'>>
@@ -98,7 +99,7 @@ export class SimCluster {
     this.oracles = new Oracles(this)
   }
 
-  /** A node that is none of `nodes` unless the cluster begins: one more process that says it is node `nodeId`, from `host`. */
+  /** Creates a node with id `nodeId` on `host`. After construction, this is an additional process with that id, which is not in `nodes`. */
   makeNode(nodeId: number, host = hostOf(nodeId)): SimNode {
     const node = new SimNode({
       nodeId,
@@ -119,17 +120,17 @@ export class SimCluster {
     return node
   }
 
-  /** Lets time pass; after every event everything that must hold is checked. */
+  /** Advances virtual time, and checks the invariants after every event. */
   async advance(ms: number): Promise<void> {
     const untilMs = this.time.nowMs + ms
-    // What was asked for just now begins.
+    // Let the operations that the caller just started begin.
     await this.time.advance(0)
     this.oracles.touched()
     while (await this.time.step(untilMs)) this.oracles.check()
     this.time.nowMs = untilMs
   }
 
-  /** Lets time pass until `isTrue`. False when it is not within `timeoutMs`. */
+  /** Advances virtual time until `isTrue` holds. Returns false after `timeoutMs`. */
   async until(isTrue: () => boolean, timeoutMs: number): Promise<boolean> {
     const untilMs = this.time.nowMs + timeoutMs
     await this.time.advance(0)
@@ -144,7 +145,7 @@ export class SimCluster {
     return true
   }
 
-  /** Lets time pass until `work` is done, and gives what it comes to. */
+  /** Advances virtual time until `work` settles, and returns its result. */
   async run<T>(work: Promise<T>, timeoutMs = 60_000): Promise<T> {
     let isOver = false
     const over = (): void => {
@@ -155,7 +156,7 @@ export class SimCluster {
     return work
   }
 
-  /** Starts all nodes and waits until the cluster counts on all of them. */
+  /** Starts all nodes and waits until they are up and unfenced. */
   async begin(): Promise<void> {
     for (const node of this.nodes) node.start()
     if (!(await this.until(() => this.isWhole, 30_000))) throw new Error('the cluster did not come up')
@@ -176,13 +177,13 @@ export class SimCluster {
     return newest
   }
 
-  /** What one node knows. */
+  /** The metadata image of one node. */
   imageOf({ life }: SimNode): MetadataImage | undefined {
     if (life === undefined || !life.process.isAlive) return undefined
     return life.inside?.controllerNode()?.controller.image ?? life.inside?.broker()?.view.image
   }
 
-  /** The partition on a node, if it is there and open. */
+  /** The node's replica of the partition, if it is open. */
   partitionOf(node: SimNode, topic: string, partition = 0): Partition | undefined {
     try {
       return node.life?.process.isAlive === true ? node.life.inside?.broker()?.partitions.find(topic, partition, undefined) : undefined
@@ -208,7 +209,7 @@ export class SimCluster {
     return this.nodes.filter(({ nodeId }) => nodeId !== state?.leader && state?.replicas.includes(nodeId) === true)
   }
 
-  /** The node whose controller is active, as it thinks; the newest of several. */
+  /** The node that considers itself the active controller. If several do, the one with the highest epoch. */
   get activeController(): SimNode | undefined {
     const epochOf = (node: SimNode): number => {
       const leadership = node.life?.process.isAlive === true ? node.life.inside?.controllerNode()?.log.leadership : undefined
@@ -218,7 +219,7 @@ export class SimCluster {
     return first !== undefined && epochOf(first) >= 0 ? first : undefined
   }
 
-  /** What looks after processes starts one again that ended by itself. */
+  /** Restarts a node that exited by itself, as a process supervisor would. */
   #supervise(node: SimNode, failure: unknown): void {
     this.trace.say(`n${node.nodeId}`, `ENDED: ${reasonOf(failure)}`)
     const { life } = node
@@ -241,7 +242,7 @@ export class SimCluster {
     return new SimProcess(name, this.time, chanceOf(Math.floor(this.#chance() * 2 ** 32)))
   }
 
-  /** `first`: the node it asks first. */
+  /** `first` is the id of the first bootstrap node. */
   openClient(name = `c${++this.#clientCount}`, first = 1): SimClient {
     const process = this.openProcess(name)
     const client = new ClusterClient({

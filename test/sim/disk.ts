@@ -1,9 +1,9 @@
 /**
- * The disk of a node over its lives: its files, and what its controller must not forget.
+ * The disk of a node, which persists across restarts: its files and its controller's quorum store.
  *
- * Fault model. Every operation takes its time; a disk may become slow, or hang. When a process is killed all it wrote is there; when the
- * power goes, what was not synced is there or not, sector by sector, as chance decides. The quorum's store writes whole batches (LevelDB's log does): the
- * one that was under way is there or not. A disk may be wiped, or replaced by an earlier image of itself.
+ * Fault model: operations take time, and a disk may become slow or hang. All writes survive a process kill. After a power loss, each
+ * unsynced sector survives or not at random. The quorum store writes batches atomically, like LevelDB's log, so an in-flight batch survives
+ * completely or not at all. A disk may be wiped, or replaced by an earlier image of itself.
  */
 import { MemoryRaftStore } from '../../controller/memory-raft-store.ts'
 import type { Snapshot } from '../../controller/raft/messages.ts'
@@ -12,7 +12,7 @@ import { MemoryFiles } from '../../testing/memory-files.ts'
 import type { SimProcess } from './process.ts'
 import type { Chance } from '../support/random.ts'
 
-/** What takes a disk time, at most so many milliseconds. Everything else is done at once. */
+/** Maximum latency in milliseconds, by operation. Other operations complete immediately. */
 const SLOW: ReadonlyMap<string, number> = new Map([
   ['write', 0.5],
   ['datasync', 4],
@@ -20,7 +20,7 @@ const SLOW: ReadonlyMap<string, number> = new Map([
   ['save', 5],
 ])
 
-/** A disk as it was once. */
+/** A point-in-time copy of a disk. */
 export interface DiskImage {
   readonly files: MemoryFiles
   readonly quorum: RaftState
@@ -30,13 +30,13 @@ export class SimDisk {
   readonly #chance: Chance
   files: MemoryFiles
   #store = new MemoryRaftStore()
-  /** Whoever uses it. */
+  /** The process that currently uses the disk. */
   #process: SimProcess | undefined
-  /** Writes of the quorum's store that are under way. */
+  /** In-flight writes to the quorum store. */
   readonly #saving = new Set<() => Promise<void>>()
-  /** Everything takes so many times longer. */
+  /** Latency multiplier. */
   slowness = 1
-  /** Calls `told` with each operation that takes time, for the trace. */
+  /** Called for each operation that takes time, for the trace. */
   onOperation: (operation: string) => void = () => {}
 
   constructor(chance: Chance) {
@@ -44,7 +44,7 @@ export class SimDisk {
     this.files = new MemoryFiles({ pause: (operation) => this.#take(operation) })
   }
 
-  /** A process takes it over. */
+  /** Attaches the disk to a process. */
   use(process: SimProcess): RaftStore {
     this.#process = process
     return this.#storeOf(process)
@@ -54,18 +54,18 @@ export class SimDisk {
   killed(): void {
     this.#process = undefined
     this.files = this.files.kill()
-    // The kernel has them.
+    // In-flight writes have reached the kernel, so they survive.
     this.#settleSaves(() => true)
   }
 
-  /** `isAllLost`: nothing that was not synced is there; default: as chance decides. */
+  /** With `isAllLost`, no unsynced data survives. Default: random. */
   powerLost(isAllLost: boolean = this.#chance() < 0.3): void {
     this.#process = undefined
     this.files = this.files.crash(() => !isAllLost && this.#chance() < 0.5)
     this.#settleSaves(() => this.#chance() < 0.5 && !isAllLost)
   }
 
-  /** Nothing is on it any more. */
+  /** Erases the disk. */
   wiped(): void {
     this.files.kill()
     this.files = new MemoryFiles({ pause: (operation) => this.#take(operation) })
@@ -73,12 +73,12 @@ export class SimDisk {
     this.#saving.clear()
   }
 
-  /** What a backup made now would have. */
+  /** Takes a backup of the disk. */
   async image(): Promise<DiskImage> {
     return { files: this.files.copy(), quorum: await this.#store.load() }
   }
 
-  /** Replaced by one on which an image was put. Nobody uses it. */
+  /** Replaces the disk's contents with an image. No process may be using the disk. */
   restored({ files, quorum }: DiskImage): void {
     this.files.kill()
     this.files = files.copy()
@@ -86,7 +86,7 @@ export class SimDisk {
     this.#saving.clear()
   }
 
-  /** One bit of a file is another one from now on, and no program wrote it. */
+  /** Flips one bit of a file, to simulate silent corruption. */
   async flip(path: string, position: number): Promise<void> {
     const handle = await this.files.open(path, 'readWrite')
     const byte = Buffer.alloc(1)
@@ -118,7 +118,7 @@ export class SimDisk {
     const write = async (change: () => Promise<void>): Promise<void> => {
       this.#saving.add(change)
       await this.#take('save')
-      // Of another life, or settled by the end of this one.
+      // The process has died, and the kill or power loss has already decided whether this write survives.
       if (!process.isAlive || !this.#saving.delete(change)) return new Promise<never>(() => {})
       await change()
     }

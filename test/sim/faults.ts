@@ -1,6 +1,6 @@
 /**
- * What goes wrong in a run, and how often. Everything here is something that three nodes with durability `fsync` have to survive without losing an
- * acknowledged record; damage to the records themselves has scenarios of its own.
+ * The faults of a run and their frequencies. Three nodes with durability `fsync` must survive all of them without losing an acknowledged
+ * record. Data corruption is covered by separate scenarios.
  */
 import type { SimClient, SimCluster } from './cluster.ts'
 import type { SimDisk } from './disk.ts'
@@ -10,7 +10,7 @@ import { between, type Chance, pick, pickWeighted } from '../support/random.ts'
 
 interface Fault {
   readonly name: string
-  /** How often, beside the others. */
+  /** Relative frequency. */
   readonly weight: number
   begin(faults: Faults, node: SimNode): void
 }
@@ -34,7 +34,7 @@ const FAULTS: readonly Fault[] = [
   { name: 'clock', weight: 0.7, begin: (faults, node) => faults.moveClock(node) },
 ]
 
-/** What a node says whose disk fails. */
+/** Events that a node logs when its disk fails. */
 const DISK_EVENTS: ReadonlySet<string> = new Set(['storage.failed', 'partition.open-failed', 'partition.failed', 'retention.failed'])
 
 const DISK_LOOK_MS = 300
@@ -51,19 +51,19 @@ export class Faults {
   #isReplaced = false
   #operator: SimClient | undefined
 
-  /** `names`: of the faults there may be. Default: all. */
+  /** `names` selects the faults to inject. Default: all. */
   constructor(cluster: SimCluster, chance: Chance, names?: readonly string[]) {
     this.cluster = cluster
     this.chance = chance
     this.#kinds = FAULTS.filter(({ name }) => names?.includes(name) ?? true)
-    // A disk that fails is said aloud; nothing else is.
+    // Only a failing or lost disk may cause an error-level log event.
     cluster.oracles.expectsError = (nodeId, event) => {
       const node = cluster.node(nodeId)
       return (this.#failingDisks.has(node.disk) && DISK_EVENTS.has(event)) || (node === this.#withoutDisk && event === 'cluster.lost')
     }
   }
 
-  /** One more; or some relief. */
+  /** Injects one fault or repairs one. */
   step(): void {
     const { cluster, chance } = this
     const node = pick(chance, cluster.nodes)
@@ -77,7 +77,7 @@ export class Faults {
     fault.begin(this, node)
   }
 
-  /** A node comes back, or the network is whole again. */
+  /** Repairs a fault: restarts a node, heals the network, or ends a slowdown or pause. */
   relieve(node: SimNode): void {
     const { cluster, chance } = this
     const failed = cluster.nodes.find(({ hasFailedDisk }) => hasFailedDisk)
@@ -92,7 +92,7 @@ export class Faults {
     }
   }
 
-  /** All is well from here on. */
+  /** Repairs all faults and starts the recovery phase. */
   heal(): void {
     const { cluster } = this
     this.#isPeace = true
@@ -107,7 +107,7 @@ export class Faults {
     this.#replaceFailedDisks()
   }
 
-  /** Some fail only now. */
+  /** Runs periodically, because an injected disk error may trigger after the last fault. */
   #replaceFailedDisks(): void {
     const { cluster } = this
     for (const node of cluster.nodes) {
@@ -118,7 +118,7 @@ export class Faults {
     cluster.time.after(DISK_LOOK_MS, () => this.#replaceFailedDisks())
   }
 
-  /** As whoever looks after a node does. One that lost its disk is let in anew. */
+  /** Starts a node as an operator would. A node that lost its disk rejoins as a new member. */
   start(node: SimNode): void {
     if (node === this.#withoutDisk && !this.#isReplaced) {
       if (!this.#isReplacing) void this.#replace(node)
@@ -166,7 +166,7 @@ export class Faults {
     }
   }
 
-  /** Two nodes that both reach the third do not reach each other. */
+  /** Cuts the link between two nodes, which can both still reach the third. */
   cutOneLink({ nodeId }: SimNode): void {
     const other = pick(this.chance, this.cluster.nodes)
     if (other.nodeId !== nodeId) this.cluster.split([`n${nodeId}`], [`n${other.nodeId}`])
@@ -185,7 +185,7 @@ export class Faults {
     this.cluster.network.slowness = between(this.chance, 5, 60)
   }
 
-  /** The next syncs of a log, or writes to it, fail. */
+  /** Makes the next fsync of a segment file, or the next write to one, fail. */
   failDisk({ disk, isUp }: SimNode): void {
     if (!isUp) return
     const operation = this.chance() < 0.7 ? 'datasync' : 'write'
@@ -193,7 +193,10 @@ export class Faults {
     disk.files.inject({ operation, code: 'EIO', pathEnd: '.log' })
   }
 
-  /** Once in a run, where one in sync is never enough, and only while every record is on two other disks. */
+  /**
+   * Happens at most once per run, only in runs where `min.insync.replicas` is never 1 (odd seeds), and only while every record is on two
+   * other disks.
+   */
   loseDisk(node: SimNode): void {
     const { cluster } = this
     const others = cluster.nodes.filter((one) => one !== node)
@@ -205,11 +208,11 @@ export class Faults {
     node.loseDisk()
     this.#withoutDisk = node
     cluster.trace.say(`n${node.nodeId}`, 'DISK LOST')
-    // Somebody starts it as if nothing had happened. It is turned away, again and again.
+    // Restart the node unchanged, as a careless operator would. The cluster must reject it every time.
     if (this.chance() < 0.6) node.start()
   }
 
-  /** Becomes leader, takes records perhaps, and is gone before the others have them. */
+  /** Makes the node leader, lets it accept records briefly, and kills it before the followers have them. */
   leadAndDie(node: SimNode): void {
     const { cluster } = this
     const [topic] = [...cluster.image.topics.values()].filter(({ partitions }) => partitions[0]?.isr.includes(node.nodeId))
@@ -236,7 +239,7 @@ export class Faults {
     return this.#operator
   }
 
-  /** The operator takes the controller whose votes are lost out of the quorum, and starts the node as one that joins. */
+  /** Removes the controller that lost its Raft state from the quorum, and restarts it as a joining node. */
   async #replace(node: SimNode): Promise<void> {
     const { cluster } = this
     const { process, tm } = this.#operatorNow()
@@ -257,7 +260,7 @@ export class Faults {
     }
     node.join = cluster.nodes.filter((one) => one !== node).map(({ nodeId }) => nodeId)
     this.#isReplaced = true
-    // Whoever looks after processes may have started it meanwhile, as it was.
+    // The supervisor may have restarted the node with its old configuration in the meantime.
     if (isAlive(node)) node.kill()
     this.start(node)
   }

@@ -1,14 +1,14 @@
 /**
- * What must hold of a group, as its members see it.
+ * Invariants of a consumer group, as observed by its members.
  *
- * - No commit that moves an offset is taken when it is sent after somebody else has been given the partition.
- * - No partition is held by two members that are awake and within their session; none is given to two members in the same epoch.
- * - An offset that was acknowledged never goes back, save by a reset.
+ * - A commit that advances an offset is rejected if it was sent after the partition was assigned to another member.
+ * - No partition is held by two running members with valid sessions, or assigned to two members in the same epoch.
+ * - An acknowledged offset never decreases, except by a reset.
  */
 import type { PartitionKey } from '../../broker/groups/partition-keys.ts'
 import type { SimMember } from './group-member.ts'
 
-/** How long the effects of a reset may take to be all there. */
+/** Maximum time for a reset to take full effect. */
 const RESET_MS = 20_000
 
 export class GroupChecks {
@@ -17,7 +17,7 @@ export class GroupChecks {
   /** Largest offset acknowledged since the last reset. */
   readonly #acknowledged = new Map<PartitionKey, number>()
   readonly #resetUntilMs = new Map<PartitionKey, number>()
-  /** Who was given a partition in an epoch. */
+  /** Member id by partition and assignment epoch. */
   readonly #owners = new Map<string, string>()
   readonly #newest = new Map<PartitionKey, { readonly memberId: string; readonly assigned: number }>()
   acknowledgedCount = 0
@@ -35,13 +35,13 @@ export class GroupChecks {
     if (assigned > (this.#newest.get(key)?.assigned ?? 0)) this.#newest.set(key, { memberId, assigned })
   }
 
-  /** Somebody else has been given the partition since. */
+  /** Whether the partition has since been assigned to another member. */
   isLate({ memberId }: SimMember, key: PartitionKey, assigned: number): boolean {
     const newest = this.#newest.get(key)
     return newest !== undefined && newest.assigned > assigned && newest.memberId !== memberId
   }
 
-  /** No answer to a question asked now may be smaller. */
+  /** Lower bound for the result of an offset fetch that starts now. */
   leastOffset(key: PartitionKey): number {
     return this.#acknowledged.get(key) ?? 0
   }
@@ -50,16 +50,16 @@ export class GroupChecks {
     if (offset < least && !this.#isResetting(key)) this.#broke(`${key} was committed up to ${least}, and is told to be at ${offset}`)
   }
 
-  /** `isLate`: it was when the commit was sent. */
+  /** `isLate` is the result of `isLate()` at the time the commit was sent. */
   acknowledged(key: PartitionKey, offset: number, isLate: boolean): void {
     this.acknowledgedCount++
-    // What was committed before may be said again: that changes nothing, and a former coordinator may say so too.
+    // Repeating an earlier commit changes nothing, so even a former coordinator may acknowledge it.
     if (isLate && offset > this.leastOffset(key))
       this.#broke(`a commit to ${key} was taken that was sent when somebody else had the partition`)
     if (!this.#isResetting(key)) this.#acknowledged.set(key, Math.max(offset, this.leastOffset(key)))
   }
 
-  /** Somebody wants it somewhere else: whatever it was at does not count any more. */
+  /** Records an offset reset, which invalidates the acknowledged offset. */
   resets(key: PartitionKey): void {
     this.#acknowledged.delete(key)
     this.#resetUntilMs.set(key, this.#nowMs() + RESET_MS)

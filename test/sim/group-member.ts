@@ -1,6 +1,7 @@
 /**
- * A member of the simulation: the rules of groups.proto, and no more. It holds what it was told, lets go of what it was told to when its handler is done,
- * commits what it holds, and drops everything when it has not been answered for a session.
+ * A simulated group member that implements only the rules of groups.proto. It holds its assigned partitions, releases a revoked partition
+ * when its handler finishes, commits offsets for the partitions it holds, and drops all of them after a session timeout without a heartbeat
+ * response.
  */
 import type { Heartbeat } from '../../broker/groups/member-changes.ts'
 import type { Commit, CommitResult } from '../../broker/groups/offsets.ts'
@@ -10,16 +11,16 @@ import { between, type Chance } from '../support/random.ts'
 import type { Timer } from '../../runtime/runtime.ts'
 import type { VirtualTime } from './virtual-time.ts'
 
-/** What a member is told. */
-export interface Told {
+/** A heartbeat response. */
+export interface HeartbeatResult {
   readonly epoch: number
-  /** What it shall hold, and since which epoch. */
+  /** The assigned partitions and their assignment epochs. */
   readonly assigned: ReadonlyMap<PartitionKey, number>
 }
 
-/** Whoever coordinates the group, as a member asks it. */
+/** The group coordinator, as called by a member. */
 export interface MemberTarget {
-  beat(beat: Heartbeat): Promise<Told>
+  beat(beat: Heartbeat): Promise<HeartbeatResult>
   commit(commit: Commit): Promise<readonly Pick<CommitResult, 'error'>[]>
   fetch(memberId: string, key: PartitionKey, assignedEpoch: number): Promise<number | undefined>
 }
@@ -28,32 +29,32 @@ export interface MemberTimes {
   readonly sessionMs: number
   readonly rebalanceMs: number
   readonly beatMs: number
-  /** So long it waits for an answer. */
+  /** Response timeout. */
   readonly answerMs: number
-  /** Most handlers are done within this, a few take much longer. */
+  /** Most handlers finish within `handlerMs`; a few take up to `longHandlerMs`. */
   readonly handlerMs: number
   readonly longHandlerMs: number
 }
 
 interface Holding {
   readonly assigned: number
-  /** What comes next; undefined: to be asked for. */
+  /** Next offset to process, or undefined until the committed offset has been fetched. */
   position: number | undefined
-  /** It is letting go, and has to have done so by then, monotonic; infinite: it is not. */
+  /** Monotonic deadline for releasing a revoked partition. Infinite if the partition is not revoked. */
   letGoByMs: number
 }
 
-/** Where it lives. */
+/** The member's environment: clock, transport and invariant checks. */
 export interface MemberWorld {
   readonly time: VirtualTime
   readonly times: MemberTimes
   request<T>(call: (target: MemberTarget) => Promise<T>, done: (value: T) => void, failed: (error: TidemarkError) => void): void
-  /** It was given the partition. */
+  /** Called when the member is assigned a partition. */
   took(member: SimMember, key: PartitionKey, assigned: number): void
-  /** What a question asked now must be answered with at least. */
+  /** Lower bound for the result of an offset fetch that starts now. */
   leastOffset(key: PartitionKey): number
   fetched(key: PartitionKey, offset: number, least: number): void
-  /** Somebody else has been given the partition since. */
+  /** Whether the partition has since been assigned to another member. */
   isLate(member: SimMember, key: PartitionKey, assigned: number): boolean
   acknowledged(key: PartitionKey, offset: number, isLate: boolean): void
 }
@@ -67,10 +68,10 @@ export class SimMember {
   isGone = false
   readonly #world: MemberWorld
   readonly #chance: Chance
-  /** When the last heartbeat was sent that was answered. */
+  /** Send time of the last heartbeat that got a response. */
   #answeredMs = Number.NEGATIVE_INFINITY
   #beatTimer: Timer | undefined
-  /** Of the heartbeat sent last: only its answer counts. */
+  /** Sequence number of the latest heartbeat. Responses to earlier ones are ignored. */
   #beatCount = 0
   #backlog: (() => void)[] | undefined
 
@@ -88,7 +89,7 @@ export class SimMember {
     return this.#backlog !== undefined
   }
 
-  /** It does something with the partition: it holds it, and is not overdue. */
+  /** Whether the member is processing the partition: it is running, holds the partition, and has missed no deadline. */
   believes(key: PartitionKey): boolean {
     return !this.isGone && !this.isPaused && !this.#isOverdue && this.held.has(key)
   }
@@ -110,7 +111,7 @@ export class SimMember {
     this.held.clear()
   }
 
-  /** It stops in order. */
+  /** Leaves the group gracefully. */
   leave(intent: 'leave' | 'leave-for-a-while'): void {
     if (this.isPaused || this.isGone) return
     this.#checkSession()
@@ -123,7 +124,7 @@ export class SimMember {
     )
   }
 
-  /** The coordinator may have given it up. */
+  /** Whether the session or a revocation deadline has expired, so that the coordinator may have removed the member. */
   get #isOverdue(): boolean {
     const nowMs = this.#world.time.monotonic()
     if (this.held.size > 0 && nowMs - this.#answeredMs >= this.#world.times.sessionMs) return true
@@ -172,7 +173,7 @@ export class SimMember {
     )
   }
 
-  #answered({ epoch, assigned }: Told, sentMs: number): void {
+  #answered({ epoch, assigned }: HeartbeatResult, sentMs: number): void {
     this.#checkSession()
     if (epoch < this.epoch || this.#world.time.monotonic() - sentMs >= this.#world.times.sessionMs) return
     this.epoch = epoch
@@ -189,7 +190,7 @@ export class SimMember {
 
   #refused({ code }: TidemarkError): void {
     if (code === 'UNKNOWN_MEMBER_ID' || code === 'FENCED_MEMBER_EPOCH') this.#dropAll()
-    // Another process has its place: it ends.
+    // Another process has taken over the instance id, so this member exits.
     if (code === 'FENCED_INSTANCE_ID') this.kill()
   }
 
@@ -201,7 +202,7 @@ export class SimMember {
   }
 
   #askPosition(key: PartitionKey, holding: Holding): void {
-    // What it has committed itself it knows better than a former coordinator may.
+    // Once the member has a position, that position is more recent than a former coordinator's response may be.
     if (this.held.get(key) !== holding || holding.position !== undefined) return
     const least = this.#world.leastOffset(key)
     this.#world.request(
@@ -214,11 +215,11 @@ export class SimMember {
         }),
       () => {},
     )
-    // Lost on the way, or refused.
+    // Retry if the request is lost or rejected.
     this.#after(this.#world.times.answerMs, () => this.#askPosition(key, holding))
   }
 
-  /** When its handler is done, and what it did is committed or not. */
+  /** Releases the partition when the handler finishes, without waiting for the final commit. */
   #letGo(key: PartitionKey, holding: Holding): void {
     const { handlerMs, longHandlerMs } = this.#world.times
     holding.letGoByMs = this.#world.time.monotonic() + this.#world.times.rebalanceMs
@@ -227,16 +228,16 @@ export class SimMember {
       if (this.held.get(key) !== holding) return
       this.#commit(key, holding)
       this.held.delete(key)
-      // A handler that was forgotten comes to its end.
+      // Simulates an abandoned handler that finishes late and commits.
       if (this.#chance() < 0.3) this.#after(between(this.#chance, 100, handlerMs * 10), () => this.#commit(key, holding))
       this.#beat()
     })
   }
 
-  /** It handles records, and commits. */
+  /** Processes records and commits their offsets. */
   #work(): void {
     this.#after(between(this.#chance, 100, 1000), () => this.#work())
-    // Now and then one that was paused looks at the clock too late.
+    // Sometimes skip the check, like a member that resumes from a pause just after checking its session.
     if (this.#chance() < 0.9) this.#checkSession()
     for (const [key, holding] of this.held) {
       if (holding.position === undefined || this.#chance() < 0.5) continue

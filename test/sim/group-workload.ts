@@ -1,4 +1,7 @@
-/** Members of a group in the simulated cluster, by raw calls: they hold, hand over and commit while nodes fail, and die and are paused themselves. */
+/**
+ * Group members that use raw gRPC calls in the simulated cluster. They hold partitions, rebalance and commit while nodes fail, and are
+ * killed and paused themselves.
+ */
 import type { Heartbeat } from '../../broker/groups/member-changes.ts'
 import type { Commit } from '../../broker/groups/offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../../broker/groups/partition-keys.ts'
@@ -15,7 +18,7 @@ import {
 } from '../../protocol/gen/tidemark/v1/groups.ts'
 import type { SimCluster } from './cluster.ts'
 import { GroupChecks } from './group-checks.ts'
-import { type MemberTarget, type MemberTimes, type MemberWorld, SimMember, type Told } from './group-member.ts'
+import { type MemberTarget, type MemberTimes, type MemberWorld, SimMember, type HeartbeatResult } from './group-member.ts'
 import { simDial } from './grpc-client.ts'
 import { between, type Chance, pick, streamOf } from '../support/random.ts'
 import type { VirtualTime } from './virtual-time.ts'
@@ -23,14 +26,14 @@ import type { VirtualTime } from './virtual-time.ts'
 const GROUP = 'billing'
 const MEMBERS_MAX = 5
 
-/** At the usual pace. */
+/** Timeouts at pace 1. */
 const TIMES: MemberTimes = { sessionMs: 2000, rebalanceMs: 2000, beatMs: 300, answerMs: 800, handlerMs: 200, longHandlerMs: 3000 }
 
 function timesAt(pace: number): MemberTimes {
   return Object.fromEntries(Object.entries(TIMES).map(([name, ms]) => [name, ms * pace])) as unknown as MemberTimes
 }
 
-/** Nodes asked one after the other for one request. */
+/** Maximum number of nodes to try per request. */
 const ATTEMPTS_MAX = 3
 
 const INTENTS = {
@@ -39,7 +42,7 @@ const INTENTS = {
   'leave-for-a-while': HeartbeatIntent.LEAVE_FOR_A_WHILE,
 } as const
 
-/** The coordinator as one member reaches it. */
+/** One member's connection to the coordinator. */
 class GroupTarget implements MemberTarget {
   readonly #channels: PeerChannels
   readonly #nodes: readonly PeerAddress[]
@@ -53,7 +56,7 @@ class GroupTarget implements MemberTarget {
     this.#next = first
   }
 
-  async beat(beat: Heartbeat): Promise<Told> {
+  async beat(beat: Heartbeat): Promise<HeartbeatResult> {
     const { owned, ...rest } = beat
     const request: HeartbeatRequest = {
       ...rest,
@@ -109,7 +112,7 @@ class GroupTarget implements MemberTarget {
   }
 }
 
-/** Where one member lives. */
+/** The environment of one member. */
 class MemberPlace implements MemberWorld {
   readonly time: VirtualTime
   readonly times: MemberTimes
@@ -178,22 +181,22 @@ export class GroupWorkload {
     this.#cluster.time.after(1000, again)
   }
 
-  /** Members go on; nothing happens to them any more. */
+  /** Stops injecting faults into the members, which keep running. */
   stop(): void {
     this.#isStopped = true
   }
 
-  /** Every partition is held by one member. */
+  /** Whether every partition is held by exactly one member. */
   get isWell(): boolean {
     const members = this.#members.filter(({ isGone }) => !isGone)
     return this.#keys().every((key) => members.filter((member) => member.believes(key)).length === 1)
   }
 
-  /** What was acknowledged is there in the end. */
+  /** Checks that no acknowledged commit was lost. */
   async checkFinal(): Promise<void> {
     const target = new GroupTarget(this.#cluster, 'g-final', 0)
     for (const key of this.#keys()) {
-      // Members go on committing: what counts is what was acknowledged before the question.
+      // Members are still committing, so compare with the offset that was acknowledged before the fetch.
       const least = this.checks.leastOffset(key)
       this.checks.fetched(key, (await this.#untilAnswered(() => target.fetch('', key, 0))) ?? 0, least)
     }
@@ -227,7 +230,7 @@ export class GroupWorkload {
     this.#members.push(new SimMember(place, memberId, instanceId, this.#topics, streamOf(this.#cluster.seed, memberId)))
   }
 
-  /** Of topics as they are now. */
+  /** The partitions of the topics in the current metadata. */
   #keys(): PartitionKey[] {
     const { topics } = this.#cluster.image
     return this.#topics.flatMap((name) => {

@@ -1,4 +1,4 @@
-/** One call of the simulated gRPC, at its two ends. Messages cross as bytes, through the codecs of the contract. */
+/** The client and server ends of a simulated gRPC call. Messages are serialized with the real codecs of the gRPC API. */
 import { EventEmitter } from 'node:events'
 import * as grpc from '@grpc/grpc-js'
 import type { Connection } from './network.ts'
@@ -12,7 +12,7 @@ export interface Status {
   readonly metadata: grpc.Metadata
 }
 
-/** What a call comes to. */
+/** Receives the responses and the final status of a call. */
 export interface CallEvents {
   received(bytes: Buffer): void
   over(status: Status): void
@@ -20,13 +20,13 @@ export interface CallEvents {
 
 const OK: Status = { code: grpc.status.OK, details: 'OK', metadata: new grpc.Metadata() }
 
-/** Whose call it is. */
+/** The server that owns a call. */
 interface CallHost {
   readonly process: SimProcess
   over(call: ServerCall): void
 }
 
-/** One call at the server: the face of all four kinds of calls of grpc-js. */
+/** The server end of a call. Implements the interfaces of all four grpc-js call types. */
 export class ServerCall extends EventEmitter {
   readonly connection: Connection
   readonly metadata: grpc.Metadata
@@ -70,7 +70,7 @@ export class ServerCall extends EventEmitter {
     this.#finish({ ...OK, metadata: trailers ?? OK.metadata })
   }
 
-  /** The request comes in any number of messages. */
+  /** Whether the request is a stream. */
   get isStreaming(): boolean {
     return this.#definition.requestStream
   }
@@ -83,7 +83,7 @@ export class ServerCall extends EventEmitter {
     return this.#authority
   }
 
-  /** A server is not told it: the client ends its call itself. */
+  /** The deadline is not sent to the server; the client enforces it. */
   getDeadline(): number {
     return Number.POSITIVE_INFINITY
   }
@@ -125,7 +125,7 @@ export class ServerCall extends EventEmitter {
     return this
   }
 
-  // From the other end.
+  // Called by the client end.
 
   received(bytes: Buffer): void {
     this.#read(() => this.emit('data', this.#definition.requestDeserialize(bytes)))
@@ -135,7 +135,7 @@ export class ServerCall extends EventEmitter {
     this.#read(() => this.emit('end'))
   }
 
-  /** The client gave up or is gone. */
+  /** The client has cancelled the call or disconnected. */
   abandon(): void {
     if (this.#isOver) return
     this.cancelled = true
@@ -167,12 +167,12 @@ export class ServerCall extends EventEmitter {
   sendMetadata(): void {}
 }
 
-/** One call at the client. */
+/** The client end of a call. */
 export class ClientCall extends EventEmitter {
   readonly #process: SimProcess
   readonly #told: CallEvents
   #isOver = false
-  /** What is to be sent before there is a connection. */
+  /** Messages queued until the connection is established. */
   #early: ((server: ServerCall) => void)[] | undefined = []
   #server: ServerCall | undefined
   #connection: Connection | undefined
@@ -180,18 +180,18 @@ export class ClientCall extends EventEmitter {
   readonly writableLength = 0
   readonly #serialize: (message: unknown) => Buffer
 
-  constructor(process: SimProcess, serialize: (message: unknown) => Buffer, told: CallEvents) {
+  constructor(process: SimProcess, serialize: (message: unknown) => Buffer, events: CallEvents) {
     super()
     this.#process = process
     this.#serialize = serialize
-    this.#told = told
+    this.#told = events
   }
 
   get isOver(): boolean {
     return this.#isOver
   }
 
-  /** The connection is there. Everything that is asked goes through `pass`. */
+  /** Called when the connection is established. Every request message goes through `pass`. */
   connected(connection: Connection, pass: (go: () => void) => void): void {
     this.#connection = connection
     this.#pass = pass
@@ -236,7 +236,7 @@ export class ClientCall extends EventEmitter {
     this.#told.over(status)
   }
 
-  /** Ends in time, or with DEADLINE_EXCEEDED. */
+  /** Fails the call with DEADLINE_EXCEEDED unless it ends within `remainingMs`. */
   limit(remainingMs: number): void {
     const timer = this.#process.timers.after(remainingMs, () => {
       if (this.#isOver) return
@@ -258,7 +258,7 @@ export class ClientCall extends EventEmitter {
   }
 }
 
-/** As grpc-js does: the one copy behind the head of its frame, of all that it wants of a message. */
+/** Copies a message as grpc-js does when it builds a frame, using only `length` and one `copy` call. */
 function framed(message: Buffer): Buffer {
   const frame = Buffer.allocUnsafe(message.length)
   message.copy(frame, 0)

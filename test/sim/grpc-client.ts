@@ -1,4 +1,4 @@
-/** How processes of the simulation dial: what `@grpc/grpc-js` is to a client, as far as ours use it. */
+/** The simulated gRPC client: the subset of `@grpc/grpc-js` that tidemark's clients use. */
 import * as grpc from '@grpc/grpc-js'
 import type { Dial, GrpcClient } from '../../protocol/grpc-dial.ts'
 import { type CallEvents, ClientCall, type Status, unavailable } from './grpc-calls.ts'
@@ -6,12 +6,12 @@ import type { SimGrpcServer } from './grpc-server.ts'
 import { Connection, type SimNetwork } from './network.ts'
 import type { SimProcess } from './process.ts'
 
-/** SYN is sent again so often over a link that is cut. */
+/** SYN retransmission interval on a cut link. */
 const CONNECT_RETRY_MS = 1000
-/** After a connection was refused, calls fail at once for so long. */
+/** After a refused connection, calls fail immediately for this long. */
 const BACKOFF_MS = 50
 
-/** How `process` dials. */
+/** Returns the `Dial` function of `process`. */
 export function simDial(network: SimNetwork, process: SimProcess): Dial {
   return (address, options) => new SimGrpcClient(network, process, address, options) as unknown as GrpcClient
 }
@@ -88,21 +88,21 @@ class SimGrpcClient {
     })
   }
 
-  /** Calls under way go on, as with grpc-js. */
+  /** In-flight calls continue, as in grpc-js. */
   close(): void {
     this.#isClosed = true
     if (this.#calls.size === 0) this.#connection?.close()
   }
 
-  #open(path: string, serialize: (request: unknown) => Buffer, metadata: grpc.Metadata, told: CallEvents): ClientCall {
-    // As grpc-js does, and not through the callback.
+  #open(path: string, serialize: (request: unknown) => Buffer, metadata: grpc.Metadata, events: CallEvents): ClientCall {
+    // grpc-js also throws here instead of calling the callback.
     if (this.#isClosed) throw new Error('Channel has been shut down')
     const call: ClientCall = new ClientCall(this.#process, serialize, {
-      received: told.received,
+      received: events.received,
       over: (status) => {
         this.#calls.delete(call)
         call.emit('over')
-        told.over(status)
+        events.over(status)
         if (this.#isClosed && this.#calls.size === 0) this.#connection?.close()
       },
     })

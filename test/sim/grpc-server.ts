@@ -1,4 +1,7 @@
-/** A gRPC server of the simulation: what a node adds its services to. No flow control: nothing here is slow enough to need it. */
+/**
+ * The simulated gRPC server, on which a node registers its services. It has no flow control, because no simulated peer is slow enough to
+ * need it.
+ */
 import type * as grpc from '@grpc/grpc-js'
 import type { ServiceHost } from '../../broker/transport/grpc/services.ts'
 import { type Definition, ServerCall } from './grpc-calls.ts'
@@ -27,7 +30,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
     this.process = process
     this.keepaliveMs = keepaliveMs
     this.#gone = gone
-    // Clients know their connections to it for as long as they live: the node behind it must not live as long.
+    // Clients keep references to their connections. Drop the references to the dead node so that it can be garbage-collected.
     process.onDeath(() => {
       this.#served.clear()
       this.#calls.clear()
@@ -41,7 +44,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
       this.#served.set(definition.path, { definition: definition as Definition, handler: implementation[name] as unknown as Handler })
   }
 
-  /** The number of a connection stands for the port it comes from. */
+  /** The connection number serves as the source port. */
   accept(host: string): string {
     return `${host}:${++this.#connectionCount}`
   }
@@ -54,7 +57,7 @@ export class SimGrpcServer implements ServiceHost, Listener {
     return server
   }
 
-  /** A unary call waits for its request, which comes right behind it. */
+  /** The handler of a unary call runs when the request message arrives. */
   handle(path: string, call: ServerCall): void {
     const handle = (): void => this.#served.get(path)?.handler(call, call.callback)
     if (call.isStreaming) handle()

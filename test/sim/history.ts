@@ -1,9 +1,12 @@
 /**
- * What clients did and saw, and what that must amount to. Values are unique, so that each can be recognised.
+ * Records the clients' sends and reads, and checks them for anomalies. Values are unique, so each one identifies its send.
  *
- * - inconsistent: one offset, two values; duplicate: one value, two offsets; lost: acknowledged and not there in the end
- * - phantom: a send that certainly failed, and is there; disorder: of one key and producer, against the order of the sends
- * - skip, back: a reader that misses an offset or gets one again
+ * - Inconsistent: two values at one offset.
+ * - Duplicate: one value at two offsets.
+ * - Lost: an acknowledged record is missing from the final log.
+ * - Phantom: a send that definitely failed is in the log.
+ * - Reordered: records of one producer and key are not in send order.
+ * - Skip or rewind: a reader misses an offset or receives it twice.
  */
 import { Broken } from './oracles.ts'
 
@@ -12,9 +15,9 @@ export interface Sent {
   readonly topic: string
   readonly key: string
   readonly value: string
-  /** Once it is not open, it never is again. */
+  /** Never returns to 'open'. */
   outcome: 'open' | 'ok' | 'failed' | 'indeterminate'
-  /** Where it was seen, by whoever sent it or read it; -1 before. */
+  /** Where the producer or a reader observed the record; -1 until then. */
   partition: number
   offset: number
 }
@@ -22,9 +25,9 @@ export interface Sent {
 export class History {
   readonly sends: Sent[] = []
   readonly #byValue = new Map<string, Sent>()
-  /** What anybody has seen at each offset, by `topic-partition`. */
+  /** The record observed at each offset, by `topic-partition`. */
   readonly #places = new Map<string, (Sent | undefined)[]>()
-  /** All sends before this one have ended. */
+  /** Index of the first send that may still be in flight. */
   #firstOpen = 0
   readCount = 0
 
@@ -40,7 +43,7 @@ export class History {
     this.#seen(sent, partition, offset)
   }
 
-  /** A reader got a record. */
+  /** Records that a reader received a record. */
   read(topic: string, partition: number, offset: number, value: string): void {
     this.readCount++
     const sent = this.#byValue.get(value)
@@ -57,7 +60,7 @@ export class History {
     return this.#firstOpen === this.sends.length
   }
 
-  /** `final`: all records of a topic as they are in the end, by partition, in order. */
+  /** `final` contains the topic's records at the end of the run, by partition, in offset order. */
   checkFinal(topic: string, final: ReadonlyMap<number, readonly { readonly offset: number; readonly value: string }[]>): void {
     const places = new Map<string, string>()
     for (const [partition, records] of final) {

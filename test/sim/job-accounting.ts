@@ -8,7 +8,7 @@
  * - Only jobs that fail or crash by themselves are dead letters.
  * - With ordering, the jobs of a key succeed in order.
  */
-import type { NodeConfig } from '../../broker/config/config.ts'
+import type { NodeConfig } from '../../broker/config/node-config.ts'
 import type { Partition } from '../../broker/partitions/partition.ts'
 import type { Job } from '../../client/queue/types.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
@@ -65,7 +65,7 @@ export class JobAccounting {
     const { admin } = this.#client.tm
     const configs = { 'segment.ms': '1s', ...VARIANTS[this.#variant] }
     await cluster.run(admin.createTopic(QUEUE.topic, { partitions: 1, replicas: 3, configs }))
-    // With the default retention, so that the letters are still there in the end.
+    // Use the default retention, so that the dead letters still exist at the end of the run.
     await cluster.run(admin.createTopic(deadLetterTopic(QUEUE.topic, QUEUE.group), { partitions: 1, replicas: 3 }))
     this.#hire()
     this.#hire()
@@ -79,7 +79,7 @@ export class JobAccounting {
     this.#isStopped = true
   }
 
-  /** Why not all jobs are finished. Undefined: they are, and everything was checked. */
+  /** Describes the unfinished jobs. If there are none, runs the final checks and returns undefined. */
   async unfinished(): Promise<string | undefined> {
     if (this.#sendingCount > 0) return `${this.#sendingCount} requests are under way`
     const queues = await this.#client.tm.admin.queues.describe(QUEUE)
@@ -172,14 +172,15 @@ export class JobAccounting {
   }
 
   #succeeded({ partition, offset, key }: Job<Buffer, Buffer>): void {
-    const lane = `${partition} ${String(key)}`
-    const newest = this.#newest.get(lane) ?? -1
-    if (this.#ordering === 'key' && offset < newest) this.#cluster.oracles.broke(`accounting: ${lane}: job ${offset} follows job ${newest}`)
-    this.#newest.set(lane, Number(offset))
+    const orderingKey = `${partition} ${String(key)}`
+    const newest = this.#newest.get(orderingKey) ?? -1
+    if (this.#ordering === 'key' && offset < newest)
+      this.#cluster.oracles.broke(`accounting: ${orderingKey}: job ${offset} follows job ${newest}`)
+    this.#newest.set(orderingKey, Number(offset))
     this.#processed.add(`${partition}@${offset}`)
   }
 
-  /** The value of each letter, by `partition@offset` of its job. */
+  /** The value of each dead letter, by `partition@offset` of its job. */
   async #letters(): Promise<ReadonlyMap<string, string>> {
     const records = await this.#read(deadLetterTopic(QUEUE.topic, QUEUE.group), 0)
     return new Map(

@@ -1,6 +1,6 @@
 /**
- * An idempotent producer of the simulation that speaks Kafka's protocol, as Java's does: batches are numbered by partition, several are under way at a time, and
- * whatever was not acknowledged is sent again in its order, until it is.
+ * A simulated idempotent producer that uses the Kafka protocol like the Java client. Batches have per-partition sequence numbers, several
+ * are in flight at a time, and unacknowledged batches are retried in order until they succeed.
  */
 import type net from 'node:net'
 import { KAFKA_CODE } from '../../broker/transport/kafka/errors.ts'
@@ -22,7 +22,6 @@ const IN_FLIGHT_MAX = 5
 const REQUEST_MS = 3000
 const AGAIN_MS = 200
 
-/** Errors after which a batch is sent again. */
 const RETRIABLE: ReadonlySet<number> = new Set([
   KAFKA_CODE.unknownTopicOrPartition,
   KAFKA_CODE.leaderNotAvailable,
@@ -38,24 +37,24 @@ interface Batch {
   readonly baseSequence: number
 }
 
-/** What goes to one partition. */
-interface Line {
+/** Send state of one partition. */
+interface PartitionState {
   readonly topic: string
-  /** Known also while no node is up to say it. */
+  /** Cached, because it is also needed while all nodes are down. */
   readonly topicId: string
   readonly partition: number
   nextSequence: number
-  /** Not acknowledged, in the order of their numbers. */
+  /** Unacknowledged batches in sequence order. */
   batches: Batch[]
-  /** The first so many are under way. */
+  /** Number of leading `batches` that have been sent. */
   sentCount: number
   openCount: number
   /**
-   * Something was acknowledged. Before that one batch is under way: a node takes the first that it sees of a producer for its first, also when it has overtaken
-   * one that went to the former leader.
+   * Whether a batch has been acknowledged. Until then only one batch is in flight, because a node accepts any sequence number from an
+   * unknown producer, even from a batch that overtook one sent to the previous leader.
    */
   isKnown: boolean
-  /** Something went wrong: nothing more is sent until all under way has ended. */
+  /** A request failed. Nothing more is sent until all in-flight requests have ended. */
   isBroken: boolean
 }
 
@@ -66,8 +65,8 @@ export class SimKafkaProducer {
   readonly #history: History
   readonly #chance: Chance
   readonly #clients = new Map<number, RawClient>()
-  readonly #lines = new Map<string, Line>()
-  /** Of `topic-partition`, as far as it knows. */
+  readonly #lines = new Map<string, PartitionState>()
+  /** Cached leader id by `topic-partition`. */
   readonly #leaders = new Map<string, number>()
   #producer: { readonly id: number; readonly epoch: number } | undefined
   #count = 0
@@ -81,7 +80,7 @@ export class SimKafkaProducer {
     this.#chance = chance
   }
 
-  /** Sends a few records after a while, again and again, until `stop`. */
+  /** Sends a few records at random intervals until `stop`. */
   start(topics: readonly string[], pauseMs: number): void {
     for (const topic of topics) {
       const { topicId = '', partitions: { length } = [] } = this.#cluster.image.topics.get(topic) ?? {}
@@ -103,7 +102,7 @@ export class SimKafkaProducer {
     this.#isStopped = true
   }
 
-  /** Gets a producer id, from whoever answers. */
+  /** Gets a producer id from any available node. */
   async #begin(): Promise<void> {
     while (this.#producer === undefined) {
       const answer = await this.#client(this.#anybody())
@@ -114,7 +113,7 @@ export class SimKafkaProducer {
     }
   }
 
-  #add(line: Line): void {
+  #add(line: PartitionState): void {
     const key = pick(this.#chance, KEYS)
     const sends = Array.from({ length: 1 + Math.floor(this.#chance() * 3) }, () =>
       this.#history.sending(this.name, line.topic, key, `${this.name}.${this.#count++}`),
@@ -124,7 +123,7 @@ export class SimKafkaProducer {
     this.#pump(line)
   }
 
-  #pump(line: Line): void {
+  #pump(line: PartitionState): void {
     if (line.isBroken) return
     for (
       let next = line.batches[line.sentCount];
@@ -144,7 +143,7 @@ export class SimKafkaProducer {
     }
   }
 
-  async #send(line: Line, batch: Batch, client: RawClient): Promise<void> {
+  async #send(line: PartitionState, batch: Batch, client: RawClient): Promise<void> {
     const { topic, partition } = line
     const builder = new BatchBuilder()
     for (const { key, value } of batch.sends) builder.append(Buffer.from(key), Buffer.from(value), this.#process.clock.now())
@@ -165,7 +164,7 @@ export class SimKafkaProducer {
     else if (line.openCount === 0) await this.#mend(line)
   }
 
-  #acknowledged(line: Line, batch: Batch, baseOffset: number): void {
+  #acknowledged(line: PartitionState, batch: Batch, baseOffset: number): void {
     line.isKnown = true
     line.batches.splice(line.batches.indexOf(batch), 1)
     line.sentCount--
@@ -180,20 +179,20 @@ export class SimKafkaProducer {
     }
   }
 
-  /** Responses come in the order of the requests. */
+  /** Checks that responses arrive in request order. */
   #checkOrder({ answered }: RawClient): void {
     const [before = 0, last = 0] = answered.slice(-2)
     if (answered.length > 1 && last < before) this.#cluster.oracles.broke(`${this.name} is answered ${last} after ${before}`)
   }
 
-  #checkError(line: Line, batch: Batch, code: number): void {
-    // A gap is what follows from an earlier batch that was not written; the first one has none before it.
+  #checkError(line: PartitionState, batch: Batch, code: number): void {
+    // A sequence gap is expected after an earlier batch failed, but never for the oldest unacknowledged batch.
     if (RETRIABLE.has(code) || (code === ERRORS.OUT_OF_ORDER_SEQUENCE.number && line.batches[0] !== batch)) return
     this.#cluster.oracles.broke(`${batch.sends[0]?.value} of ${this.name} ended with Kafka's error ${code}`)
   }
 
-  /** Everything under way has ended: it looks for the leader, and begins with the first that was not acknowledged. */
-  async #mend(line: Line): Promise<void> {
+  /** Called when no request is in flight. Refreshes the leaders and resends from the first unacknowledged batch. */
+  async #mend(line: PartitionState): Promise<void> {
     await this.#sleep(AGAIN_MS)
     const answer = await this.#client(this.#anybody())
       ?.ask(METADATA, 12, {

@@ -1,6 +1,7 @@
 /**
- * Runs the simulation: `npm run sim -- --seed 7 --trace` plays one seed and prints what happens; `--seeds 300` plays many, each twice,
- * and compares. `--again 10` does so with every tenth: what makes two runs of a seed differ is seldom in one seed alone.
+ * Runs the simulation. `npm run sim -- --seed 7 --trace` runs one seed and prints its trace. `--seeds 300` runs many seeds twice each and
+ * compares the runs. `--again 10` repeats only every tenth seed, which is usually enough because nondeterminism rarely affects just one
+ * seed.
  */
 import { spawn } from 'node:child_process'
 import { noteFigures } from '../support/figures.ts'
@@ -9,20 +10,20 @@ import { type RunResult, runSeed } from './run.ts'
 
 const { values } = flagsOf({
   options: {
-    /** One seed alone. */
+    /** Runs only this seed. */
     seed: { type: 'string' },
-    /** So many, beginning with `from`. */
+    /** Number of seeds, starting at `from`. */
     seeds: { type: 'string', default: '20' },
     from: { type: 'string', default: '1' },
-    /** Processes that share the seeds. */
+    /** Number of processes to divide the seeds among. */
     jobs: { type: 'string', default: '1' },
-    /** Prints everything that happens. */
+    /** Prints the full trace. */
     trace: { type: 'boolean', default: false },
-    /** Plays no seed a second time. */
+    /** Skips the second run that checks determinism. */
     once: { type: 'boolean', default: false },
-    /** Plays a second time each seed that this number divides. */
+    /** Repeats only the seeds that are divisible by this number. */
     again: { type: 'string', default: '1' },
-    /** How long things go wrong in a run, in virtual milliseconds. */
+    /** Duration of the fault phase, in virtual milliseconds. */
     'fault-ms': { type: 'string' },
     /** See `RunOptions`. */
     calm: { type: 'string' },
@@ -30,7 +31,7 @@ const { values } = flagsOf({
     shipped: { type: 'boolean', default: false },
     /** Stops at the first seed that fails. */
     'first-failure': { type: 'boolean', default: false },
-    /** Ends with one line of JSON instead of one for people. */
+    /** Prints the summary as one line of JSON. */
     json: { type: 'boolean', default: false },
   },
 })
@@ -53,18 +54,18 @@ const again = countOf('again', values.again, 1)
 const faultMs = values['fault-ms'] === undefined ? undefined : countOf('fault-ms', values['fault-ms'])
 const calm = values.calm === undefined ? undefined : countOf('calm', values.calm)
 
-/** What a run depends on, beside its seed. */
+/** Flags that are needed, with the seed, to reproduce a run. */
 const runFlags = [
   ...(faultMs === undefined ? [] : ['--fault-ms', String(faultMs)]),
   ...(calm === undefined ? [] : ['--calm', String(calm)]),
   ...(values.shipped ? ['--shipped'] : []),
 ]
 
-// Nodes refuse a lot while things go wrong, and each refusal would note where it was made. With the trace a seed that fails says so too.
+// Faults cause many errors, and capturing their stack traces is slow. `--trace` keeps the stack traces.
 if (!values.trace) Error.stackTraceLimit = 0
 
 const startedMs = performance.now()
-const totals = jobCount > 1 ? await share() : await playAll()
+const totals = jobCount > 1 ? await runInParallel() : await runAll()
 const seconds = (performance.now() - startedMs) / 1000
 console.log(values.json ? JSON.stringify(totals) : summary(totals))
 if (!values.json) {
@@ -81,16 +82,16 @@ if (!values.json) {
 }
 process.exitCode = totals.failedCount === 0 ? 0 : 1
 
-async function playAll(): Promise<Totals> {
+async function runAll(): Promise<Totals> {
   const sum: Totals = { seedCount: count, failedCount: 0, virtualSeconds: 0, events: 0, faults: 0, acknowledged: 0, read: 0 }
   for (let seed = first; seed < first + count; seed++) {
-    const result = await play(seed)
+    const result = await runOne(seed)
     sum.virtualSeconds += result.virtualMs / 1000
     sum.events += result.eventCount
     sum.faults += result.faultCount
     sum.acknowledged += result.acknowledgedCount
     sum.read += result.readCount
-    const problem = result.failure ?? (isOnce || seed % again > 0 ? undefined : differenceOf(result, await play(seed)))
+    const problem = result.failure ?? (isOnce || seed % again > 0 ? undefined : differenceOf(result, await runOne(seed)))
     if (problem === undefined) continue
     sum.failedCount++
     console.error(`seed ${seed} failed: ${problem.name === 'Broken' ? problem.message : problem.stack}`)
@@ -101,7 +102,7 @@ async function playAll(): Promise<Totals> {
   return sum
 }
 
-function play(seed: number): Promise<RunResult> {
+function runOne(seed: number): Promise<RunResult> {
   return runSeed({
     seed,
     ...(faultMs !== undefined && { faultMs }),
@@ -116,11 +117,11 @@ function differenceOf(one: RunResult, other: RunResult): Error | undefined {
   return new Error(`two runs differ: ${one.eventCount} events with hash ${one.traceHash}, and ${other.eventCount} with ${other.traceHash}`)
 }
 
-/** Several processes play a part of the seeds each. */
-async function share(): Promise<Totals> {
+/** Divides the seeds among child processes. */
+async function runInParallel(): Promise<Totals> {
   const size = Math.ceil(count / jobCount)
   const parts = await Promise.all(
-    Array.from({ length: jobCount }, (_, at) => playElsewhere(first + at * size, Math.min(size, count - at * size))),
+    Array.from({ length: jobCount }, (_, at) => runInChild(first + at * size, Math.min(size, count - at * size))),
   )
   return parts.reduce((sum, part) => {
     for (const name of Object.keys(sum) as (keyof Totals)[]) sum[name] += part[name]
@@ -128,7 +129,7 @@ async function share(): Promise<Totals> {
   })
 }
 
-async function playElsewhere(from: number, seeds: number): Promise<Totals> {
+async function runInChild(from: number, seeds: number): Promise<Totals> {
   const args = [
     '--json',
     '--from',

@@ -1,56 +1,57 @@
 /**
- * The network between the processes of a simulation.
+ * The network between simulated processes.
  *
- * Fault model. A connection carries what is sent each way in order and, while it lives, loses nothing, as TCP does. A link may be cut,
- * each way by itself: what is sent then waits, and arrives some time after the link is whole again. The ends of a
- * connection over which nothing comes notice by keepalive, each for itself, and give it up; what was under way is lost, and whoever sent it
- * does not know whether it arrived. A process that is killed resets its connections, as far as the links let that through. One that is paused accepts and
- * answers nothing. Any connection may be reset at any time.
+ * Fault model:
+ * - Like TCP, an open connection delivers data in order and without loss in each direction.
+ * - Each direction of a link can be cut separately. Data then waits, and arrives some time after the link heals.
+ * - Each end of a silent connection closes it independently after its keepalive timeout. In-flight data is lost, and the sender does not
+ *   know whether it arrived.
+ * - A killed process resets its connections, if the links let the reset through. A paused process neither accepts nor responds.
+ * - Any connection may be reset at any time.
  */
 import { between, type Chance } from '../support/random.ts'
 import type { SimProcess } from './process.ts'
 import type { VirtualTime } from './virtual-time.ts'
 
-/** How long one way takes, mostly and at most. */
+/** One-way latency: the usual maximum, the maximum of an outlier, and the probability of an outlier. */
 const DELAY_MS = { usual: 0.6, most: 8, rare: 0.03 }
 
-/** Until what was held up by a link is sent again after it is whole. */
+/** Retransmission delay after a link heals. */
 const RESEND_MS = 150
 
-/** How often a connection looks whether the other end is there, while something is open on it. */
+/** Interval of the keepalive check on a connection with open calls. */
 const WATCH_EVERY_MS = 500
 
 export type Direction = 'toServer' | 'toClient'
 
-/** What listens on an address. */
 export interface Listener {
   readonly process: SimProcess
   readonly keepaliveMs: number
-  /** A connection comes from `host`; the answer names it. */
+  /** Accepts a connection from `host` and returns its peer address. */
   accept(host: string): string
-  /** It is gone. */
+  /** Called when the server end of a connection closes. */
   closed(connection: Connection): void
 }
 
-/** A message of a call on its way. */
+/** A request or response message of a call. */
 export interface CallMessage {
   readonly from: string
   readonly to: string
-  /** As `/tidemark.v1.Controller/AlterPartitions`. */
+  /** For example `/tidemark.v1.Controller/AlterPartitions`. */
   readonly path: string
   readonly isAnswer: boolean
 }
 
-/** Messages that a scenario holds up. */
+/** Messages that a scenario delays. */
 export interface Hold {
-  /** So many so far. */
+  /** Number of messages currently held. */
   readonly count: number
-  /** They go on their way, in their order; no more are held up. */
+  /** Sends the held messages in order and stops holding new ones. */
   release(): void
 }
 
 export interface ConnectionEvents {
-  /** The end that is told has lost the connection. */
+  /** Called when the client end loses the connection. */
   lost(reason: string): void
 }
 
@@ -59,12 +60,12 @@ export class SimNetwork {
   readonly #chance: Chance
   readonly #listeners = new Map<string, Listener>()
   readonly #connections = new Set<Connection>()
-  /** `from>to`. */
+  /** Cut links, as `from>to`. */
   readonly #cut = new Set<string>()
   readonly #holds = new Set<{ readonly picks: (message: CallMessage) => boolean; readonly held: (() => void)[] }>()
-  /** Told of every frame that arrives, for the trace. */
+  /** Called for every delivered frame, for the trace. */
   onFrame: (from: string, to: string, bytes: number) => void = () => {}
-  /** Makes everything so many times slower. */
+  /** Latency multiplier. */
   slowness = 1
 
   constructor(time: VirtualTime, chance: Chance) {
@@ -98,12 +99,12 @@ export class SimNetwork {
     for (const connection of [...this.#connections]) connection.healed()
   }
 
-  /** Resets some connections of those that are open. */
+  /** Resets each open connection with probability `share`. */
   resetSome(share: number): void {
     for (const connection of [...this.#connections]) if (this.#chance() < share) connection.reset()
   }
 
-  /** From now on messages that `picks` names do not leave, as though who sends them were slow. What others send on the same connection passes them. */
+  /** Holds all future messages that match `picks`, as if their sender were slow. Other messages on the same connection overtake them. */
   hold(picks: (message: CallMessage) => boolean): Hold {
     const hold = { picks, held: [] as (() => void)[] }
     this.#holds.add(hold)
@@ -118,7 +119,7 @@ export class SimNetwork {
     }
   }
 
-  /** Nothing is held up any more. */
+  /** Releases all holds. */
   releaseAll(): void {
     for (const hold of this.#holds) {
       this.#holds.delete(hold)
@@ -126,7 +127,7 @@ export class SimNetwork {
     }
   }
 
-  /** A message wants to leave: `go` is called now, or when it is released. */
+  /** Calls `go` to send the message, immediately or when its hold is released. */
   pass(message: CallMessage, go: () => void): void {
     for (const { picks, held } of this.#holds) {
       if (!picks(message)) continue
@@ -159,20 +160,20 @@ export class Connection {
   readonly #network: SimNetwork
   readonly client: SimProcess
   readonly listener: Listener
-  /** How the server knows it. */
+  /** The client's address, as seen by the server. */
   readonly peer: string
   readonly #keepaliveMs: number
   readonly #events: ConnectionEvents
   readonly #earliestMs: Record<Direction, number> = { toServer: 0, toClient: 0 }
-  /** What is on its way, in its order, which no repetition changes. */
+  /** In-flight frames. Retransmission preserves their order. */
   readonly #sent: Record<Direction, Frame[]> = { toServer: [], toClient: [] }
-  /** So many of them have met a link that is cut. */
+  /** Number of in-flight frames that a cut link is blocking. */
   readonly #heldCount: Record<Direction, number> = { toServer: 0, toClient: 0 }
   readonly #stalledSinceMs: Record<Direction, number | undefined> = { toServer: undefined, toClient: undefined }
   #isClientEndOpen = true
   #isServerEndOpen = true
   #isWatched = false
-  /** Calls that are open: nobody looks after a connection on which nothing is. */
+  /** Keepalive runs only while this is positive. */
   openCalls = 0
 
   constructor(network: SimNetwork, client: SimProcess, listener: Listener, keepaliveMs: number, events: ConnectionEvents) {
@@ -183,7 +184,7 @@ export class Connection {
     this.#keepaliveMs = keepaliveMs
     this.#events = events
     network.add(this)
-    // The kernel of who dies tells the other.
+    // When a process dies, its kernel resets the connection.
     client.onDeath(() => this.#clientGone())
     listener.process.onDeath(() => this.#serverGone())
   }
@@ -192,7 +193,7 @@ export class Connection {
     return this.#isClientEndOpen
   }
 
-  /** `arrive` happens at the other end when what is sent gets there. */
+  /** Sends a frame. `arrive` runs at the other end on delivery. */
   send(direction: Direction, bytes: number, arrive: () => void): void {
     if (!this.#isEndOpen(direction === 'toServer' ? 'toClient' : 'toServer')) return
     if (this.openCalls > 0) this.#watch()
@@ -200,7 +201,7 @@ export class Connection {
     this.#pass(direction)
   }
 
-  /** The links are whole again: what was held up is on its way. */
+  /** Retransmits the blocked frames after the links heal. */
   healed(): void {
     for (const direction of ['toServer', 'toClient'] as const) {
       const count = this.#heldCount[direction]
@@ -217,19 +218,19 @@ export class Connection {
     this.#loseServerEnd()
   }
 
-  /** The client has no use for it any more. */
+  /** Closes the client end. */
   close(): void {
     this.#isClientEndOpen = false
     this.send('toServer', 0, () => {})
     this.#loseServerEndLater()
   }
 
-  /** The server has no use for it any more. */
+  /** Closes the server end. */
   hangUp(): void {
     this.#loseServerEnd()
   }
 
-  /** The next one in order gets there, after a while. */
+  /** Schedules the delivery of the next frame. */
   #pass(direction: Direction): void {
     const { time } = this.#network
     const atMs = Math.max(this.#earliestMs[direction], time.nowMs + this.#network.delay())
@@ -250,12 +251,12 @@ export class Connection {
       to.run(() => {
         if (this.#isEndOpen(direction)) frame.arrive()
       })
-    // Nobody knows of this connection there: it is reset.
+    // The receiving end is closed, so it responds with a reset.
     else if (direction === 'toServer') this.#loseClientEndLater()
     else this.#loseServerEndLater()
   }
 
-  /** The end that what goes in this direction comes to. */
+  /** Whether the receiving end for this direction is open. */
   #isEndOpen(direction: Direction): boolean {
     return direction === 'toServer' ? this.#isServerEndOpen : this.#isClientEndOpen
   }
@@ -265,16 +266,16 @@ export class Connection {
     return direction === 'toServer' ? [this.client, server] : [server, this.client]
   }
 
-  /** As long as calls are open each end pings the other; a ping that is not answered for the keepalive time ends the connection at that end. */
+  /** While calls are open, each end pings the other, and closes when no response arrives within its keepalive time. */
   #watch(): void {
     if (this.#isWatched) return
     this.#isWatched = true
     let silentMs = 0
-    const look = (): void => {
+    const checkKeepalive = (): void => {
       this.#isWatched = false
       if (!this.#isClientEndOpen && !this.#isServerEndOpen) return
       const [client, server] = this.#ends('toServer')
-      // A ping to who does not know the connection is answered with a reset.
+      // A ping to a closed end causes a reset.
       if (!this.#isServerEndOpen) this.#loseClientEndLater()
       else if (!this.#isClientEndOpen) this.#loseServerEndLater()
       const isCut = this.#network.isCut(client.host, server.host) || this.#network.isCut(server.host, client.host)
@@ -285,7 +286,7 @@ export class Connection {
     }
     const schedule = (): void => {
       this.#isWatched = true
-      this.#network.time.after(WATCH_EVERY_MS, look)
+      this.#network.time.after(WATCH_EVERY_MS, checkKeepalive)
     }
     schedule()
   }
@@ -300,7 +301,7 @@ export class Connection {
     this.#loseClientEndLater()
   }
 
-  /** The news gets through when the link lets it. */
+  /** Sends a reset to the client, unless the link is cut. */
   #loseClientEndLater(): void {
     this.#tell(this.listener.process.host, this.client, () => this.#loseClientEnd('ECONNRESET'))
   }
@@ -312,7 +313,7 @@ export class Connection {
   #tell(from: string, to: SimProcess, lose: () => void): void {
     const { time } = this.#network
     time.after(this.#network.delay(), () => {
-      // The one who waits finds out by keepalive.
+      // If the link is cut, the peer detects the loss by keepalive.
       if (!this.#network.isCut(from, to.host)) to.run(lose)
     })
   }

@@ -1,10 +1,10 @@
-/** A node of the simulation over its lives: the real one of `broker/node/server.ts`, on a simulated disk, network and time. */
-import type { NodeConfig } from '../../broker/config/config.ts'
+/** A simulated node across its restarts: the real node of `broker/node/server.ts` on a simulated disk, network and clock. */
+import type { NodeConfig } from '../../broker/config/node-config.ts'
 import { defaultNodeConfig } from '../../broker/config/config.ts'
 import type { NodeNetwork } from '../../broker/transport/node-network.ts'
 import { type RunningNode, startNode } from '../../broker/node/server.ts'
 import { addNodeServices, addServices } from '../../broker/transport/grpc/services.ts'
-// Loaded before the simulation begins: a module that has to be read from a real disk takes real time.
+// Preload lazily imported modules, because loading one from the real disk during a run takes real time.
 import '../../controller/peer-channels.ts'
 import '../../broker/groups/coordinator.ts'
 import '../../broker/transport/grpc/groups-service.ts'
@@ -24,7 +24,7 @@ import type { VirtualTime } from './virtual-time.ts'
 
 const PORT = 9092
 
-/** Few batches: a run is short. */
+/** Metadata batches between snapshots. Small, because runs are short. */
 const SNAPSHOT_EVERY = 12
 
 export function hostOf(nodeId: number): string {
@@ -35,12 +35,12 @@ export function addressOf(nodeId: number): string {
   return `${hostOf(nodeId)}:${PORT}`
 }
 
-/** One port serves both, and its first bytes tell which; here they are two listeners. */
+/** In production, one port serves gRPC and Kafka and detects the protocol from the first bytes. The simulation uses two listeners. */
 export function kafkaAddressOf(address: string): string {
   return `kafka ${address}`
 }
 
-/** The connections of Kafka's clients to one life of a node. */
+/** The Kafka listener of one incarnation of a node. */
 class SimKafka {
   readonly listener: SocketListener
   #server: KafkaServer | undefined
@@ -66,7 +66,7 @@ class SimKafka {
   }
 }
 
-/** What a test may look at from outside, as a debugger would. */
+/** Node internals that tests may inspect. */
 export interface NodeInside {
   readonly broker: Parameters<NodeNetwork['listen']>[0]['broker']
   readonly controllerNode: Parameters<NodeNetwork['listen']>[0]['controllerNode']
@@ -74,26 +74,26 @@ export interface NodeInside {
 
 export interface SimNodeParts {
   readonly nodeId: number
-  /** Where it is; default: the host of its number. */
+  /** Default: `hostOf(nodeId)`. */
   readonly host?: string
   readonly time: VirtualTime
   readonly network: SimNetwork
   readonly chance: Chance
   readonly tailCacheBytes: number
   readonly config: Partial<Omit<NodeConfig, 'limits'>>
-  /** The process ended itself. */
+  /** Called when the process exits by itself. */
   readonly ended: (node: SimNode, failure: unknown) => void
   readonly log: (nodeId: number, level: keyof Log, event: string, fields: Readonly<Record<string, unknown>>) => void
 }
 
-/** One life of a node. */
+/** One incarnation of a node, from process start to exit. */
 export interface Life {
   readonly process: SimProcess
   inside: NodeInside | undefined
   running: RunningNode | undefined
-  /** It has come up. */
+  /** Startup has completed. */
   isStarted: boolean
-  /** Why it did not, or why it ended by itself. */
+  /** The error that failed the startup or made the process exit. */
   failure: unknown
 }
 
@@ -103,7 +103,7 @@ export class SimNode {
   disk: SimDisk
   readonly #parts: SimNodeParts
   life: Life | undefined
-  /** Nodes of the cluster that this one joins, instead of being one of its first; for the lives to come. */
+  /** Nodes to join through at later starts. If empty, the node starts as an initial member of the cluster. */
   join: readonly number[] = []
 
   constructor(parts: SimNodeParts) {
@@ -117,7 +117,7 @@ export class SimNode {
     return this.life?.isStarted === true && this.life.process.isAlive
   }
 
-  /** Begins a life; it comes up in time, or says in `failure` why not. */
+  /** Starts a new incarnation. Startup completes asynchronously, or sets `failure`. */
   start(overrides: Partial<Omit<NodeConfig, 'limits'>> = {}): Life {
     const { nodeId, time, chance, config, log } = this.#parts
     const process = new SimProcess(this.host, time, chanceOf(Math.floor(chance() * 2 ** 32)))
@@ -152,7 +152,7 @@ export class SimNode {
     return life
   }
 
-  /** SIGTERM: hands over, stops in order. */
+  /** SIGTERM: hands over leadership and shuts down cleanly. */
   async stop(): Promise<void> {
     const { life } = this
     await life?.running?.close()
@@ -162,7 +162,7 @@ export class SimNode {
     this.life = undefined
   }
 
-  /** `kill -9`: what it wrote is there. */
+  /** `kill -9`: all written data survives. */
   kill(): void {
     if (this.life === undefined) return
     this.life.process.kill()
@@ -170,7 +170,7 @@ export class SimNode {
     this.disk.killed()
   }
 
-  /** The machine loses its power: what it had not synced is there or not. */
+  /** Power loss: unsynced data may be lost. */
   losePower(isAllLost?: boolean): void {
     if (this.life !== undefined) this.life.process.kill()
     this.life = undefined
@@ -183,12 +183,12 @@ export class SimNode {
     this.disk.wiped()
   }
 
-  /** Its data directory took itself out of service: the process has to be started anew. */
+  /** Whether the data directory is offline after a storage failure, which requires a restart. */
   get hasFailedDisk(): boolean {
-    return this.life?.process.isAlive === true && this.life.inside?.broker()?.storageTrouble()?.code === 'STORAGE_FAILED'
+    return this.life?.process.isAlive === true && this.life.inside?.broker()?.status.storageError()?.code === 'STORAGE_FAILED'
   }
 
-  /** A process that cannot go on ends itself; the next one finds what it wrote. */
+  /** The process exits after a fatal error. Its written data survives. */
   #ended(life: Life, failure: unknown): void {
     life.failure = failure
     life.isStarted = false

@@ -1,10 +1,10 @@
-/** What the operator of a run must not do, for its faults to be fair. */
+/** The simulated operator must not create configurations in which the injected faults would legitimately lose data. */
 import { expect, it } from 'vitest'
 import { streamOf } from '../support/random.ts'
 import { SimCluster } from './cluster.ts'
 import { Operator } from './operator.ts'
 
-it('makes no topic for which one in sync is enough, in runs that may lose a disk', async () => {
+it('creates no topic with min.insync.replicas=1 in runs that may lose a disk', async () => {
   const cluster = new SimCluster({ seed: 1 })
   await cluster.begin()
   await cluster.run(cluster.openClient().tm.admin.createTopic('orders', { replicas: 3 }))

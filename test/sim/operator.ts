@@ -1,4 +1,7 @@
-/** An operator who changes things while others go wrong: moves replicas, gives leadership back, changes settings, makes and deletes topics. */
+/**
+ * A simulated operator that works during the faults: it reassigns replicas, elects preferred leaders, changes settings, and creates and
+ * deletes topics.
+ */
 import { TidemarkError } from '../../protocol/errors.ts'
 import type { SimClient, SimCluster } from './cluster.ts'
 import { between, type Chance, pick } from '../support/random.ts'
@@ -54,7 +57,8 @@ export class Operator {
       })
     const name = `other-${this.#count++ % 3}`
     if (kind >= 0.9) return admin.deleteTopic(name)
-    // Where a disk may be lost one in sync is never enough, not even here: until its node is missed, it may get a replica, and be the last in sync.
+    // Runs that may lose a disk need min.insync.replicas=2 here too. Until the node with the lost disk is fenced, it may be assigned a
+    // replica and become the last ISR member.
     const configs = this.#cluster.seed % 2 === 0 ? {} : { 'min.insync.replicas': '2' }
     return admin.createTopic(name, { partitions: 2, replicas: this.#chance() < 0.5 ? 2 : REPLICAS, configs })
   }

@@ -1,13 +1,12 @@
 /**
- * What must hold at every moment, whatever happens. Looked at after each event, so it has to be cheap: a node to which nothing happened
- * since is as it was.
+ * Invariants that must hold at all times. They are checked after every event, so nodes that have not changed are skipped.
  *
- * - One controller leads in a term, one node a partition in a leader epoch.
- * - Nodes that know the same version of the metadata know the same; it never goes back within a life.
- * - Of the metadata: a leader is in sync, who is fenced is in no ISR and leads nothing, an ISR that is large enough has no ELR beside it, epochs
- *   only grow.
- * - A high watermark never goes back while its leader leads; what it covers is on the disk of everybody that the controller counts on (ISR
- *   and ELR), and of the leader.
+ * - There is at most one active controller per term, and one partition leader per leader epoch.
+ * - Nodes with the same metadata version have the same metadata, and a running node's version never decreases.
+ * - In the metadata, the leader is in the ISR, a fenced node is neither in an ISR nor a leader, the ELR is empty if the ISR is large
+ *   enough, and epochs never decrease.
+ * - The high watermark never decreases within a leader epoch. The records below it are on disk on the leader and on every member of the ISR
+ *   and ELR.
  */
 import { hash } from 'node:crypto'
 import type { Partition } from '../../broker/partitions/partition.ts'
@@ -24,29 +23,28 @@ export class Broken extends Error {
   }
 }
 
-/** What is looked at. */
+/** The cluster under observation. */
 export interface Watched {
   readonly nodes: readonly SimNode[]
-  /** What a node knows. */
   imageOf(node: SimNode): MetadataImage | undefined
 }
 
-/** How things were when a node was looked at. */
-interface Look {
+/** Change counters at the last check of a node. */
+interface LastCheck {
   readonly life: Life
   readonly happenings: number
   readonly knowledge: number
 }
 
-/** An open partition of a node, with what it last was as a leader. */
+/** An open replica, with its last epoch and high watermark as leader. */
 interface Replica {
-  /** Topic id and number; made once, for it is asked for all the time. */
+  /** Topic id and partition number. Cached, because every check uses it. */
   readonly name: string
   epoch: number
   highWatermark: number
 }
 
-/** What nodes may say at level error when faults are in play that need a person. */
+/** Returns whether a node may log this event at level error, given the injected faults. */
 export type ExpectedError = (nodeId: number, event: string) => boolean
 
 export class Oracles {
@@ -55,34 +53,34 @@ export class Oracles {
   readonly #leaders = new Map<string, number>()
   readonly #digests = new Map<number, string>()
   readonly #seen = new WeakMap<Life, MetadataImage>()
-  /** Highest of each partition, by topic id and number. */
+  /** Highest high watermark seen, by topic id and partition number. */
   readonly #committed = new Map<string, number>()
   readonly #replicas = new WeakMap<Partition, Replica>()
   #newest: MetadataImage | undefined
-  /** Grows with what nodes are compared with: the newest metadata and what is committed. */
+  /** Incremented when the newest metadata or a committed offset changes, because nodes are checked against both. */
   #knowledge = 0
-  readonly #looks = new Map<SimNode, Look>()
+  readonly #looks = new Map<SimNode, LastCheck>()
   #failure: Broken | undefined
   readonly #others: (() => void)[] = []
   expectsError: ExpectedError = () => false
-  /** Records are lost that no rule can save, or an operator has chosen to lose: nobody can be asked to have everything. */
+  /** Disables the durability checks, for scenarios in which data loss is unavoidable or chosen by the operator. */
   acceptsLoss = false
 
   constructor(cluster: Watched) {
     this.#cluster = cluster
   }
 
-  /** How far records of a partition were ever committed. */
+  /** The highest high watermark that the partition has ever had. */
   committed(topicId: string, partition: number): number {
     return this.#committed.get(`${topicId}-${partition}`) ?? 0
   }
 
-  /** Something broke where nothing can be thrown: the next `check` does. */
+  /** Records a violation where throwing is not possible. The next `check` throws it. */
   broke(what: string): void {
     this.#failure ??= new Broken(what)
   }
 
-  /** Does `work`; should it throw, the next `check` does. */
+  /** Runs `work`, and defers any exception to the next `check`. */
   attempt(work: () => void): void {
     try {
       work()
@@ -96,12 +94,12 @@ export class Oracles {
       this.broke(`node ${nodeId} said ${event}: ${JSON.stringify(fields, (_, value) => (value instanceof Error ? value.message : value))}`)
   }
 
-  /** Looked at after each event as well. */
+  /** Registers another check to run after every event. */
   also(check: () => void): void {
     this.#others.push(check)
   }
 
-  /** A script had its hands on the nodes: the next `check` looks at all of them. */
+  /** Makes the next `check` inspect all nodes, because a script may have modified them. */
   touched(): void {
     this.#looks.clear()
   }
@@ -113,9 +111,9 @@ export class Oracles {
       const { life } = node
       if (life === undefined || !life.process.isAlive) continue
       const { happenings } = life.process
-      const look = this.#looks.get(node)
-      if (look?.life === life && look.happenings === happenings && look.knowledge === this.#knowledge) continue
-      // Before the look: what it adds to the knowledge concerns this node as well.
+      const lastCheck = this.#looks.get(node)
+      if (lastCheck?.life === life && lastCheck.happenings === happenings && lastCheck.knowledge === this.#knowledge) continue
+      // Store the counters first: if this check increments `#knowledge`, this node must be checked again too.
       this.#looks.set(node, { life, happenings, knowledge: this.#knowledge })
       this.#checkNode(node, life)
     }
@@ -189,7 +187,7 @@ export class Oracles {
     this.#knowledge++
   }
 
-  /** Whoever the controller counts on, and knows that it does, has what is committed. */
+  /** A member of the ISR or ELR that is in the current leader epoch must have all committed records on disk. */
   #checkCounted(node: SimNode, partition: Partition, name: string): void {
     const committed = this.#committed.get(name)
     if (
@@ -245,7 +243,7 @@ function checkGrowth(before: MetadataImage, now: MetadataImage): void {
     for (const [number, state] of topic.partitions.entries()) {
       const was: PartitionMetadata | undefined = earlier.partitions[number]
       if (was === undefined || was === state) continue
-      // A snapshot makes other objects of the same state.
+      // Loading a snapshot creates new objects for the same state.
       must(
         state.partitionEpoch > was.partitionEpoch || isSameState(state, was),
         () => `${topic.name}-${number} changed in partition epoch ${was.partitionEpoch}`,
@@ -263,12 +261,12 @@ function isSameState(one: PartitionMetadata, other: PartitionMetadata): boolean 
   return one.partitionEpoch === other.partitionEpoch && JSON.stringify(one) === JSON.stringify(other)
 }
 
-/** The same for the same metadata, however it was come by. */
+/** Equal metadata has the same digest, whether it came from the log or from a snapshot. */
 function digestOf(image: MetadataImage): string {
   return hash('sha1', MetadataSnapshot.encode(imageToSnapshot(image)).finish(), 'base64')
 }
 
-/** `otherwise` as a function where it is asked so often that the words would cost more than the question. */
+/** Pass `otherwise` as a function on hot paths, where building the message costs more than the check. */
 export function must(holds: boolean, otherwise: string | (() => string)): void {
   if (!holds) throw new Broken(typeof otherwise === 'string' ? otherwise : otherwise())
 }

@@ -1,6 +1,7 @@
 /**
- * How long partitions cannot be written to after a fault, in virtual time: `node scripts/run.mjs test/sim/pauses.ts [--runs 40] [--session 2000]`.
- * What a real machine adds (start of processes, load) is not in it: it shows what the protocol and its settings cost.
+ * Measures how long partitions are unavailable for writes after a fault, in virtual time: `node scripts/run.mjs test/sim/pauses.ts [--runs
+ * 40] [--session 2000]`. The result shows the cost of the protocol and its settings, without real-world delays such as process startup and
+ * load.
  */
 import { parseArgs } from 'node:util'
 import { SimCluster } from './cluster.ts'
@@ -32,7 +33,7 @@ for (const kind of values.kinds.split(',') as Kind[]) {
   console.log(`${kind}: median ${at(0.5)}, 90 % ${at(0.9)}, worst ${at(1)}`)
 }
 
-/** The longest time in which a partition acknowledged nothing. */
+/** Returns the longest interval without an acknowledgement on any one partition. */
 async function pauseAfter(kind: Kind, seed: number): Promise<number> {
   const print = (line: string): void => console.log(line)
   const cluster = new SimCluster({

@@ -1,4 +1,7 @@
-/** What must become of a cluster once nothing goes wrong any more: everybody is back, every send has ended, all replicas are the same, nothing is lost. */
+/**
+ * Checks for the recovery phase ("peace") after the last fault: all nodes return, every send completes, the replicas converge, and no
+ * acknowledged record is lost.
+ */
 import type { Partition } from '../../broker/partitions/partition.ts'
 import { readLastOffset } from '../../protocol/batch-header.ts'
 import { splitBatches } from '../../protocol/batch-reader.ts'
@@ -10,7 +13,7 @@ import type { QueueWorkload } from './queue-workload.ts'
 import { reasonOf } from './trace.ts'
 import { SimReader } from './workload.ts'
 
-/** Within this all must be well again: sessions, elections and pauses between attempts add up to less. */
+/** Deadline for recovery. Longer than the session timeouts, elections and retry backoffs combined. */
 const HEAL_MS = 60_000
 
 export async function checkPeace(cluster: SimCluster, history: History, topics: readonly string[]): Promise<void> {
@@ -29,13 +32,13 @@ export async function checkPeace(cluster: SimCluster, history: History, topics: 
     const final = await cluster.run(reader.readAll(topic), HEAL_MS)
     cluster.oracles.check()
     history.checkFinal(topic, final)
-    // A node that came back may have been given replicas meanwhile.
+    // A restarted node may have been assigned replicas in the meantime.
     await untilConverged(cluster, [topic])
     await checkSameBytes(cluster, topic)
   }
 }
 
-/** Every partition has an owner, and what the group has committed is there. */
+/** Checks that every partition has an owner and that no committed offset was lost. */
 export async function checkGroupPeace(cluster: SimCluster, group: GroupWorkload): Promise<void> {
   if (!(await cluster.until(() => group.isWell && group.checks.acknowledgedCount > 0, HEAL_MS)))
     throw new Broken(`the group does not become well again: ${group.describe()}`)
@@ -43,7 +46,7 @@ export async function checkGroupPeace(cluster: SimCluster, group: GroupWorkload)
   cluster.oracles.check()
 }
 
-/** Every record has been worked on, and the cluster knows that it is done. */
+/** Checks that every job was processed and that the queue reports it as finished. */
 export async function checkQueuePeace(cluster: SimCluster, queue: Pick<QueueWorkload, 'unfinished'>): Promise<void> {
   const untilMs = cluster.time.nowMs + HEAL_MS
   for (let left = await cluster.run(queue.unfinished()); left !== undefined; left = await cluster.run(queue.unfinished())) {
@@ -63,7 +66,7 @@ function partitionsOf(cluster: SimCluster, topic: string): (Partition | undefine
   return partitions.map((state, number) => state.replicas.map((id) => cluster.partitionOf(cluster.node(id), topic, number)))
 }
 
-/** Everybody is in sync and has the same, all of it committed. */
+/** Whether all replicas are in the ISR and have the same log end offset, with all records committed. */
 function isConverged(cluster: SimCluster, topic: string): boolean {
   const states = cluster.image.topics.get(topic)?.partitions ?? []
   return partitionsOf(cluster, topic).every((replicas, number) => {

@@ -1,19 +1,19 @@
 /**
- * A process of the simulation: its clock, its timers and its chance. Everything that reaches it comes through `run`, so that it
- * can be paused, as by SIGSTOP, and killed, after which nothing reaches it any more.
+ * A simulated process with its own clock, timers and random source. Every event reaches it through `run`, so it can be paused (like
+ * SIGSTOP) or killed. A killed process receives no more events.
  */
 import { type Log, type Random, type Timer, type Timers } from '../../runtime/runtime.ts'
 import type { Chance } from '../support/random.ts'
 import type { VirtualTime } from './virtual-time.ts'
 
 export class SimProcess {
-  /** Who it is on the network. */
+  /** Host name on the simulated network. */
   readonly host: string
   readonly time: VirtualTime
   readonly chance: Chance
-  /** Its wall clock is off by this much. */
+  /** Wall clock skew. */
   wallOffsetMs = 0
-  /** How much has happened to it so far: as long as this stays the same, so does everything in it. */
+  /** Number of events delivered so far. The state of the process changes only when this does. */
   happenings = 0
   #isAlive = true
   #backlog: (() => void)[] | undefined
@@ -33,7 +33,7 @@ export class SimProcess {
     return this.#backlog !== undefined
   }
 
-  /** Something happens to the process: now, when it goes on, or never. */
+  /** Delivers an event: immediately, on resume if the process is paused, or never if it is dead. */
   run(happens: () => void): void {
     if (!this.#isAlive) return
     if (this.#backlog !== undefined) {
@@ -44,7 +44,7 @@ export class SimProcess {
     happens()
   }
 
-  /** Nothing happens to it until `resume`. */
+  /** Queues all events until `resume`. */
   pause(): void {
     this.#backlog ??= []
   }
@@ -58,12 +58,12 @@ export class SimProcess {
   kill(): void {
     this.#isAlive = false
     this.#backlog = undefined
-    for (const told of this.#onDeath) told()
+    for (const callback of this.#onDeath) callback()
     this.#onDeath.clear()
   }
 
-  onDeath(told: () => void): void {
-    this.#onDeath.add(told)
+  onDeath(callback: () => void): void {
+    this.#onDeath.add(callback)
   }
 
   get clock(): { now(): number; monotonic(): number } {
@@ -107,12 +107,12 @@ export class SimProcess {
     }
   }
 
-  /** Calls `tell` with what the process logs. */
-  logTo(tell: (level: keyof Log, event: string, fields: Readonly<Record<string, unknown>>) => void): Log {
+  /** Returns a logger that passes the events of the process to `sink`. */
+  logTo(sink: (level: keyof Log, event: string, fields: Readonly<Record<string, unknown>>) => void): Log {
     const at =
       (level: keyof Log) =>
       (event: string, fields: Readonly<Record<string, unknown>> = {}): void => {
-        if (this.#isAlive) tell(level, event, fields)
+        if (this.#isAlive) sink(level, event, fields)
       }
     return { debug: at('debug'), info: at('info'), warn: at('warn'), error: at('error') }
   }

@@ -1,14 +1,14 @@
 /**
- * Workers of a queue in the simulated cluster, with the real client: some let `work` do it all, others settle their jobs themselves. They are
- * slow at times, stand still, die and end in order, while nodes fail.
+ * Queue workers that use the real client in the simulated cluster. Some use `work`; others settle their jobs explicitly. While nodes fail,
+ * the workers are slow at times, and are paused, killed and stopped.
  *
- * What must hold of their jobs:
- * - Nobody is given a job that another one is at work on and may believe to be its own.
- * - Nobody is given a job whose acknowledgement was answered.
- * - Nobody is told that an acknowledgement counts when somebody else was given the job since.
- * - With order by key, which every other run has: nobody is given a job while an earlier one of its key is unfinished.
- * - What is given up is done only when it is in the topic of dead letters, as it was.
- * - In the end every record has been worked on or is a dead letter, and the cluster says that all are done.
+ * Invariants:
+ * - A job is not delivered while another worker is processing it and has no reason to consider its lease lost.
+ * - A job is not delivered after its acknowledgement succeeded.
+ * - An acknowledgement does not succeed after the job was redelivered to another worker.
+ * - With key ordering (every second queue run), a job is not delivered while an earlier job of its key is unfinished.
+ * - A rejected or exhausted job is finished only after it is in the dead-letter topic, unchanged.
+ * - In the end, every job was processed or dead-lettered, and the queue reports all jobs as finished.
  */
 import { Reject } from '../../client/queue/reject.ts'
 import type { Queue } from '../../client/queue/queue.ts'
@@ -21,40 +21,40 @@ import type { SimClient, SimCluster } from './cluster.ts'
 
 const GROUP = 'crew'
 const WORKERS_MAX = 5
-/** At the usual pace. The shortest that there may be is 1 s. */
+/** At pace 1. The minimum lease is 1 s. */
 const LEASE_MS = 1500
-/** Handlers at once, and jobs taken at once. */
+/** Handler concurrency, and the number of jobs received at once. */
 const AT_ONCE = 3
 const ATTEMPTS = 4
-/** Whoever stood still learns within that what it has lost. */
+/** A resumed worker detects its lost leases within this time. */
 const AWAKE_MS = 500
 
-/** What a job that is not its worker's any more may end with, or one that no node could be told of. */
+/** Errors that are expected when the lease was lost or no node was reachable. */
 const EXPECTED: ReadonlySet<string> = new Set(['INVALID_RECORD_STATE', 'REQUEST_TIMED_OUT', 'CLOSED'])
 
 type AnyJob = Pick<Job<Buffer, Buffer>, 'topic' | 'partition' | 'offset' | 'attempt' | 'key' | 'value'>
 type Place = Pick<AnyJob, 'topic' | 'partition'> & { readonly offset: bigint | number }
 
-/** The first copy of a record that was given up. */
+/** The first dead letter of a job. */
 interface Letter {
   readonly offset: number
   readonly value: string
 }
 
-/** What workers were given, and what they were told. */
+/** Checks the deliveries and the responses that workers receive. */
 class JobChecks {
   readonly #broke: (what: string) => void
-  /** Where the dead letters of a partition end by now. Undefined: order does not matter. */
+  /** Returns the current end offset of a dead-letter partition. Undefined for an unordered queue. */
   readonly #lettersEnd: ((partition: number) => number) | undefined
   readonly #holders = new Map<string, { readonly worker: string; readonly attempt: number; readonly believes: () => boolean }[]>()
   readonly #acknowledged = new Set<string>()
-  /** Retries that the cluster has confirmed. Expired leases may be excused, so the attempt number says nothing. */
+  /** Retries that the cluster has confirmed. An expired lease may not count as an attempt, so the attempt number cannot be used. */
   readonly #failures = new Map<string, number>()
   readonly #worked = new Set<string>()
   readonly #values = new Map<string, string>()
-  /** What was handed out, by partition and key. */
+  /** Delivered offsets, by partition and key. */
   readonly #ofKey = new Map<string, Set<number>>()
-  /** Who was not worked on, but must be over, and where the dead letters ended then: its own is before that. */
+  /** Jobs that must have been dead-lettered, each with an offset that its dead letter must precede. */
   readonly #givenUp = new Map<string, number>()
 
   constructor(broke: (what: string) => void, lettersEnd: ((partition: number) => number) | undefined) {
@@ -62,7 +62,7 @@ class JobChecks {
     this.#lettersEnd = lettersEnd
   }
 
-  /** `believes`: the worker is at it, and has no reason to think that it should not be. */
+  /** `believes` returns whether the worker is still processing the job and considers its lease valid. */
   given(worker: string, job: AnyJob, believes: () => boolean): void {
     const name = nameOf(job)
     if (this.#acknowledged.has(name)) this.#broke(`${name} was acknowledged, and ${worker} gets it`)
@@ -108,12 +108,12 @@ class JobChecks {
     if (count === ATTEMPTS) this.gaveUp(job)
   }
 
-  /** The worker was told that nobody gets the job again. */
+  /** The cluster confirmed that the job will not be redelivered. */
   gaveUp(job: AnyJob): void {
     this.#givenUp.set(nameOf(job), Number.POSITIVE_INFINITY)
   }
 
-  /** Everything below `endOffset` is done. */
+  /** Checks that every job below `endOffset` was processed or dead-lettered. */
   checkWorked(topic: string, partition: number, endOffset: number, letters: ReadonlyMap<string, Letter>): void {
     for (let offset = 0; offset < endOffset; offset++) {
       const name = nameOf({ topic, partition, offset })
@@ -235,7 +235,7 @@ class SimWorker {
     return LEASE_MS * this.#cluster.pace
   }
 
-  /** Mostly quick; now and then longer than a lease. With order by key that holds up others, so it is seldom. */
+  /** Usually short, but sometimes longer than the lease. Long jobs are rarer with key ordering, where they block other jobs. */
   #workMs(): number {
     const isLong = this.#chance() < (this.#ordering === 'key' ? 0.01 : 0.05)
     return between(this.#chance, 0, isLong ? 2 * this.#leaseMs : 50)
@@ -284,13 +284,13 @@ export class QueueWorkload {
     this.#cluster.time.after(1000, again)
   }
 
-  /** Workers go on; nothing happens to them any more. One more comes: all others may be about to end. */
+  /** Stops injecting faults into the workers, and adds one because all others may be stopping. */
   stop(): void {
     this.#isStopped = true
     this.#hire()
   }
 
-  /** Why not all is done. Undefined: it is. */
+  /** Describes the unfinished jobs. If there are none, runs the final checks and returns undefined. */
   async unfinished(): Promise<string | undefined> {
     const { topic } = this
     const ends: number[] = []
@@ -308,7 +308,7 @@ export class QueueWorkload {
     return undefined
   }
 
-  /** By the name of the record. */
+  /** Dead letters by `nameOf` their job. */
   async #letters(): Promise<ReadonlyMap<string, Letter>> {
     const letters = new Map<string, Letter>()
     const dead = deadLetterTopic(this.topic, GROUP)

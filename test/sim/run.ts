@@ -1,4 +1,7 @@
-/** One run of the simulation: a cluster, clients, faults from a seed; then peace, in which everything must become well again. */
+/**
+ * One simulation run: a cluster with clients, a phase of seeded faults, and a recovery phase in which the cluster must become healthy
+ * again.
+ */
 import { SimCluster } from './cluster.ts'
 import { Faults } from './faults.ts'
 import { GroupWorkload } from './group-workload.ts'
@@ -13,11 +16,11 @@ import { SimProducer, SimReader, watchEnds } from './workload.ts'
 
 export interface RunOptions {
   readonly seed: number
-  /** How long things go wrong. */
+  /** Duration of the fault phase. */
   readonly faultMs?: number
-  /** How many times as long as usual it is from one fault to the next, and from one send to the next: with time to become well in between. Default 1. */
+  /** Multiplier for the intervals between faults and between sends, which gives the cluster time to recover. Default: 1. */
   readonly calm?: number
-  /** Nodes have the settings they are shipped with, and everything else goes at their pace: see `SimCluster.pace`. */
+  /** Uses the production defaults for nodes, and scales the other durations to match; see `SimCluster.pace`. */
   readonly isShipped?: boolean
   readonly print?: (line: string) => void
 }
@@ -30,9 +33,8 @@ export interface RunResult {
   readonly faultCount: number
   readonly acknowledgedCount: number
   readonly readCount: number
-  /** Why it failed. */
   readonly failure: Error | undefined
-  /** The newest lines of the trace. */
+  /** The last lines of the trace. */
   readonly recent: readonly string[]
 }
 

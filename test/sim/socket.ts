@@ -1,19 +1,19 @@
 /**
- * The two ends of a simulated connection that carries bytes, each as `net.Socket` is to who uses it, as far as Kafka's connections do. Bytes come in the pieces in
- * which they were written. Who does not read holds up who writes.
+ * The two ends of a simulated byte stream. Each implements the subset of `net.Socket` that Kafka connections use. Data arrives in the
+ * chunks in which it was written, and a reader that stops reading causes backpressure on the writer.
  */
 import { EventEmitter } from 'node:events'
 import type net from 'node:net'
 import { Connection, type Direction, type Listener, type SimNetwork } from './network.ts'
 import type { SimProcess } from './process.ts'
 
-/** So much may be under way before the writer is told to wait. */
+/** Number of unread bytes at which `write` starts to return false. */
 const WINDOW_BYTES = 16 * 1024
 
 /** Longer than half-open connections live elsewhere in the simulation. */
 const KEEPALIVE_MS = 5000
 
-/** `arrive` happens at the other end. */
+/** `arrive` runs at the other end on delivery. */
 type Send = (bytes: number, arrive: () => void) => void
 
 export class SimSocket extends EventEmitter {
@@ -29,7 +29,7 @@ export class SimSocket extends EventEmitter {
   #other: SimSocket | undefined
   #isPaused = false
   #unread: Buffer[] = []
-  /** Written, and not read by the other end. */
+  /** Bytes written but not yet read by the other end. */
   #underWayBytes = 0
 
   constructor(process: SimProcess, [local, remote]: readonly [string, string], send: Send, hangUp: () => void) {
@@ -73,7 +73,7 @@ export class SimSocket extends EventEmitter {
     return this
   }
 
-  /** The other end hangs up when it has read everything. */
+  /** The other end closes the connection after all data has arrived. */
   end(): this {
     if (!this.writable) return this
     this.writable = false
@@ -88,7 +88,7 @@ export class SimSocket extends EventEmitter {
     return this
   }
 
-  /** The connection is gone. */
+  /** Called when the connection is lost. */
   lost(): void {
     if (this.closed) return
     this.closed = true
@@ -97,7 +97,7 @@ export class SimSocket extends EventEmitter {
     this.emit('close')
   }
 
-  // One write is one piece, nobody is idle for long, and the network looks after connections by itself.
+  // No-ops: each write is one chunk, connections are never idle for long, and the simulated network handles keepalive.
   cork(): void {}
   uncork(): void {}
   setTimeout(): this {
@@ -107,7 +107,7 @@ export class SimSocket extends EventEmitter {
     return this
   }
 
-  /** From the other end. */
+  /** Called by the other end to deliver a chunk. */
   arrived(chunk: Buffer): void {
     if (this.closed) return
     if (this.#isPaused) this.#unread.push(chunk)
@@ -119,7 +119,7 @@ export class SimSocket extends EventEmitter {
     this.emit('data', chunk)
   }
 
-  /** The other end has read so much. */
+  /** Called when the other end has read `bytes`. */
   taken(bytes: number): void {
     const hadToWait = this.writableNeedDrain
     this.#underWayBytes -= bytes
@@ -127,7 +127,7 @@ export class SimSocket extends EventEmitter {
   }
 }
 
-/** What takes connections that carry bytes. */
+/** Accepts byte stream connections. */
 export class SocketListener implements Listener {
   readonly process: SimProcess
   readonly keepaliveMs = KEEPALIVE_MS
@@ -140,7 +140,7 @@ export class SocketListener implements Listener {
     this.process = process
     this.#address = address
     this.#take = take
-    // Clients know their connections to it for as long as they live: the node behind it must not live as long.
+    // Clients keep references to their connections. Drop the references to the dead node so that it can be garbage-collected.
     process.onDeath(() => {
       for (const socket of this.#sockets.values()) socket.removeAllListeners()
       this.#sockets.clear()
@@ -148,7 +148,7 @@ export class SocketListener implements Listener {
     })
   }
 
-  /** The number of a connection stands for the port it comes from. */
+  /** The connection number serves as the source port. */
   accept(host: string): string {
     return `${host}:${++this.#count}`
   }
@@ -158,7 +158,7 @@ export class SocketListener implements Listener {
     this.#sockets.delete(connection)
   }
 
-  /** A connection has come to this end. */
+  /** Creates the server-side socket of a new connection. */
   open(connection: Connection): SimSocket {
     const socket = new SimSocket(
       this.process,
@@ -172,7 +172,7 @@ export class SocketListener implements Listener {
   }
 }
 
-/** Dials an address. Undefined: nobody takes it, or the way is cut. */
+/** Connects to an address. Returns undefined if there is no listener or the link is cut. */
 export function dialSocket(network: SimNetwork, process: SimProcess, address: string): SimSocket | undefined {
   const listener = network.listenerAt(address)
   if (!(listener instanceof SocketListener)) return undefined
@@ -181,7 +181,7 @@ export function dialSocket(network: SimNetwork, process: SimProcess, address: st
   const connection: Connection = new Connection(network, process, listener, KEEPALIVE_MS, { lost: () => ours.lost() })
   const send = (bytes: number, arrive: () => void): void => connection.send('toServer' satisfies Direction, bytes, arrive)
   const ours = new SimSocket(process, [connection.peer, address], send, () => connection.close())
-  // Somebody is always interested in whether the other end is there.
+  // Keeps keepalive running for the lifetime of the connection.
   connection.openCalls = 1
   SimSocket.join(ours, listener.open(connection))
   return ours

@@ -1,11 +1,11 @@
-/** Everything that happened, as one number: two runs of a seed must have the same. With `lines` also as text, for a person. */
+/** Hashes all events of a run; two runs of a seed must have the same hash. Also keeps the notable events as text. */
 import type { VirtualTime } from './virtual-time.ts'
 
 export class Trace {
   readonly #time: VirtualTime
   readonly #print: ((line: string) => void) | undefined
   #hash = 0x811c9dc5
-  /** The newest of what a person may want to know. */
+  /** The most recent lines. */
   readonly #recent: string[] = []
 
   constructor(time: VirtualTime, print?: (line: string) => void) {
@@ -21,14 +21,14 @@ export class Trace {
     return this.#recent
   }
 
-  /** Goes into the hash alone: there are many of these. */
+  /** Adds a frequent event to the hash only. */
   mix(text: string): void {
     let hash = this.#hash
     for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193)
     this.#hash = Math.imul(hash ^ Math.floor(this.#time.elapsedMs * 1000), 0x01000193) >>> 0
   }
 
-  /** Something a person may want to know. */
+  /** Adds a notable event to the hash and to the readable trace. */
   say(who: string, what: string): void {
     this.mix(`${who} ${what}`)
     const line = `${this.#time.elapsedMs.toFixed(1).padStart(9)} ${who.padEnd(4)} ${what}`
@@ -40,7 +40,7 @@ export class Trace {
 
 const RECENT_MAX = 60
 
-/** In words, whatever was thrown. */
+/** Formats a thrown value. */
 export function reasonOf(failure: unknown): string {
   return failure instanceof Error ? failure.message : JSON.stringify(failure)
 }

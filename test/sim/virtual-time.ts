@@ -1,8 +1,8 @@
 /**
- * Time that passes when told to, for everything in a simulation together.
+ * The clock that all processes of a simulation share. It advances only on request.
  *
- * What is due is run in the order of its time, then in the order it was asked for; after each event all promises that it
- * settled have their say before the next one. So a run depends on nothing but what is in it.
+ * Events run in order of due time, then of scheduling. All promise callbacks that an event triggers run before the next event, so a run is
+ * deterministic.
  */
 import type { Clock, Timer, Timers } from '../../runtime/runtime.ts'
 
@@ -17,7 +17,7 @@ const BEGIN_MS = 1_800_000_000_000
 
 export class VirtualTime implements Clock, Timers {
   nowMs = BEGIN_MS
-  /** A binary heap, the next event first. Cancelled ones stay in it without their `run`. */
+  /** A binary min-heap. Cancelled entries remain in it, with `run` cleared. */
   readonly #heap: Entry[] = []
   #order = 0
   #eventCount = 0
@@ -64,7 +64,7 @@ export class VirtualTime implements Clock, Timers {
     this.after(0, run)
   }
 
-  /** Runs the next event that is due by `untilMs` and lets what follows from it settle. False when there is none. */
+  /** Runs the next event that is due by `untilMs`, and the promise callbacks that it triggers. Returns false if there is no such event. */
   async step(untilMs: number): Promise<boolean> {
     for (;;) {
       const [next] = this.#heap
@@ -80,7 +80,7 @@ export class VirtualTime implements Clock, Timers {
     }
   }
 
-  /** Lets `ms` pass. */
+  /** Advances the clock by `ms`, running the events that become due. */
   async advance(ms: number): Promise<void> {
     const untilMs = this.nowMs + ms
     await turn()
@@ -121,12 +121,12 @@ function isBefore(a: Entry, b: Entry): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.order < b.order)
 }
 
-/** Every promise that is pending has its say before the next tick: a turn of the real event loop for each event would cost more than most events do. */
+/** Waits for the microtask queue to drain. A full event loop turn per event would cost more than most events do. */
 function settle(): Promise<void> {
   return new Promise<void>((resolve) => process.nextTick(resolve))
 }
 
-/** A turn of the real event loop, which ticks alone would hold up. */
+/** Yields to the real event loop, which `nextTick` alone would starve. */
 function turn(): Promise<void> {
   return new Promise<void>((resolve) => setImmediate(resolve))
 }

@@ -1,5 +1,5 @@
-/** Producers and readers of a simulated cluster; what they do goes into a history. */
-import { askOffsets, LATEST } from '../../client/consumer/positions.ts'
+/** Producers and readers of a simulated cluster. They record their operations in a history. */
+import { listOffsets, LATEST } from '../../client/consumer/positions.ts'
 import type { Producer } from '../../client/producer/producer.ts'
 import type { ProducerOptions } from '../../client/types.ts'
 import { TidemarkError } from '../../protocol/errors.ts'
@@ -9,7 +9,7 @@ import { between, type Chance, pick } from '../support/random.ts'
 
 const KEYS = ['a', 'b', 'c', 'd', 'e']
 
-/** What a send may end with while nodes fail for longer than its deadline; anything else is a mistake of ours. */
+/** Errors that a send may fail with when an outage outlasts its deadline. Any other error is a bug. */
 const EXPECTED: ReadonlySet<string> = new Set(['DELIVERY_TIMED_OUT', 'REQUEST_TIMED_OUT', 'UNAVAILABLE'])
 
 export class SimProducer {
@@ -31,7 +31,7 @@ export class SimProducer {
     this.#producer = this.#client.tm.producer({ deliveryTimeout: '60s', ...options })
   }
 
-  /** Sends a few records after a while, again and again, until `stop`. */
+  /** Sends a few records at random intervals until `stop`. */
   start(topics: readonly string[], pauseMs: number): void {
     const { timers } = this.#client.process
     const again = (): void => {
@@ -47,7 +47,7 @@ export class SimProducer {
     this.#isStopped = true
   }
 
-  /** Never rejects: how it ended is in the history. */
+  /** Never rejects; the outcome is recorded in the history. */
   async send(topic: string, key: string = pick(this.#chance, KEYS)): Promise<Sent> {
     const sent = this.#history.sending(this.name, topic, key, `${this.name}.${this.#count++}`)
     try {
@@ -64,7 +64,7 @@ export class SimProducer {
     return sent
   }
 
-  /** The process dies with all it has in hand. */
+  /** Kills the process. The outcome of its in-flight sends becomes indeterminate. */
   kill(): void {
     this.#isStopped = true
     this.#client.process.kill()
@@ -72,13 +72,13 @@ export class SimProducer {
   }
 }
 
-/** Follows topics from the start, or from where it is told. */
+/** Reads topics from the beginning, and checks that the offsets are consecutive. */
 export class SimReader {
   readonly name: string
   readonly #cluster: SimCluster
   readonly #history: History
   readonly #client: SimClient
-  /** Of each partition, the offset that must come next. */
+  /** The next expected offset of each partition. */
   readonly #next = new Map<string, number>()
   #ended: Promise<void> | undefined
 
@@ -89,12 +89,12 @@ export class SimReader {
     this.#client = cluster.openClient(name)
   }
 
-  /** Reads on until it is killed. */
+  /** Keeps reading until the reader is killed. */
   follow(topics: readonly string[]): void {
     void this.#read(topics, 'never')
   }
 
-  /** Reads what is there now; resolves with it, by partition. */
+  /** Reads up to the current end of the topic, and returns the records by partition. */
   async readAll(topic: string): Promise<Map<number, { readonly offset: number; readonly value: string }[]>> {
     const found = new Map<number, { readonly offset: number; readonly value: string }[]>()
     this.#ended = this.#read([topic], 'now', (partition, offset, value) => {
@@ -136,15 +136,15 @@ export class SimReader {
   }
 }
 
-/** Asks again and again where partitions end: what it was told once must hold from then on. */
+/** Polls the end offsets of the partitions and checks that they never decrease. */
 export function watchEnds(cluster: SimCluster, topics: readonly string[], pauseMs: number): void {
   const { process, client } = cluster.openClient('watcher')
   const ends = new Map<string, number>()
-  const look = async (): Promise<void> => {
+  const poll = async (): Promise<void> => {
     for (const topic of topics) {
       const { length } = (await client.topic(topic)).partitions
       const partitions = Array.from({ length }, (_, partition) => ({ topic, partition }))
-      for (const [partition, end] of (await askOffsets(client, partitions, LATEST)).entries()) {
+      for (const [partition, end] of (await listOffsets(client, partitions, LATEST)).entries()) {
         const place = `${topic}-${partition}`
         const before = ends.get(place) ?? 0
         if (end === undefined || end < before) cluster.oracles.broke(`${place} ends at ${end}, and ended at ${before} before`)
@@ -153,8 +153,8 @@ export function watchEnds(cluster: SimCluster, topics: readonly string[], pauseM
     }
   }
   const again = (): void => {
-    // No leader for longer than a call waits is no mistake.
-    look().then(later, later)
+    // Ignore errors: a partition may have no leader for longer than the request timeout.
+    poll().then(later, later)
   }
   const later = (): void => void process.timers.after(pauseMs, again)
   later()

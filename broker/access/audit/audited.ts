@@ -1,6 +1,6 @@
 /** Wraps an operation so that the changes it makes are written to the audit log. */
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Audit, AuditedCaller, AuditEvent } from './audit.ts'
+import type { Audit, AuditEvent, AuditedCaller } from './audit.ts'
 
 export type Change = Pick<AuditEvent, 'action' | 'type' | 'name' | 'details'>
 

@@ -1,11 +1,11 @@
 /** The operations that list, create, delete and evaluate ACLs. */
-import { accessKey, type Acl } from '../../../controller/metadata/access.ts'
+import { type Acl, accessKey } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
 import { ACL_OPERATIONS, type AclOperation, CLUSTER_NAME, RESOURCE_TYPES, type ResourceType } from '../access.ts'
 import { AclIndex, type Verdict } from '../acl-index.ts'
 import type { RequestContext } from '../request-context.ts'
-import { checkCount } from '../../limits/request-checks.ts'
-import type { NodeServices } from '../../membership/services.ts'
 
 export type AclsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'controller' | 'view'>
 

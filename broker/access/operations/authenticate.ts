@@ -1,13 +1,13 @@
 /** The `Authenticate` operation: exchanges a password for a session token that is valid on every node. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { isScramMechanism } from '../../../protocol/scram.ts'
-import type { Login } from '../access-control.ts'
-import type { PendingExchange, PendingExchanges } from '../pending-exchanges.ts'
 import { hostOf } from '../access.ts'
+import type { Login } from '../access-control.ts'
 import type { Guard } from '../guard.ts'
 import { SESSION_MS } from '../logins.ts'
-import { wrongPassword } from '../scram-exchange.ts'
+import type { PendingExchange, PendingExchanges } from '../pending-exchanges.ts'
 import type { RequestContext } from '../request-context.ts'
+import { wrongPassword } from '../scram-exchange.ts'
 import type { AccessServices } from '../services.ts'
 
 /** Limit on each string in the request, which comes from an unauthenticated client. */

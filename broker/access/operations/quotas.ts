@@ -1,11 +1,11 @@
 /** The operations that list, set and delete quotas. `broker/access/quotas.ts` enforces them. */
 import type { AccessEntry } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import { checkCount } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
 import { CLUSTER_NAME } from '../access.ts'
 import { QUOTA_KEYS, quotaKey } from '../quotas.ts'
 import type { RequestContext } from '../request-context.ts'
-import { checkCount } from '../../limits/request-checks.ts'
-import type { NodeServices } from '../../membership/services.ts'
 
 export type QuotasDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'view'>
 

@@ -1,13 +1,13 @@
 /** The operations on users, passwords and tokens. The cluster stores only digests, which are not sufficient to authenticate. */
 import type { AccessEntry, AccessRecord, AccessToken, ScramCredential } from '../../../controller/metadata/access.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { isScramMechanism, ITERATIONS_MAX, ITERATIONS_MIN, type ScramMechanism } from '../../../protocol/scram.ts'
-import { CLUSTER_NAME } from '../access.ts'
-import { digestOfToken, TOKEN_PREFIX } from '../logins.ts'
-import { secretsOf } from '../scram-exchange.ts'
-import type { RequestContext } from '../request-context.ts'
+import { ITERATIONS_MAX, ITERATIONS_MIN, isScramMechanism, type ScramMechanism } from '../../../protocol/scram.ts'
 import { checkCount } from '../../limits/request-checks.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import { CLUSTER_NAME } from '../access.ts'
+import { digestOfToken, TOKEN_PREFIX } from '../logins.ts'
+import type { RequestContext } from '../request-context.ts'
+import { secretsOf } from '../scram-exchange.ts'
 
 export type UsersDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'controller' | 'runtime' | 'time' | 'view'>
 

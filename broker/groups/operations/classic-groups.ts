@@ -1,12 +1,12 @@
 /** The operations of Kafka's classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { PendingResponse } from '../classic-group.ts'
 import type { ClassicCaller, JoinResponse, SyncResponse } from '../classic-membership.ts'
 import type { ClassicProtocol } from '../classic-state.ts'
 import type { GroupShard } from '../coordinator.ts'
 import { checkGroupLimit } from './group-limit.ts'
-import type { RequestContext } from '../../access/request-context.ts'
 import type { HeartbeatDeps } from './heartbeat.ts'
 
 /** The maximum length of the client id prefix in generated member ids. */

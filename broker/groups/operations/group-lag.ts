@@ -1,17 +1,17 @@
 /** Computes the lag of groups on demand, by requesting log offsets from the partition leaders. */
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import { lookUpPositions, type PositionQuery } from '../../records/log-positions.ts'
+import type { GroupCoordinator } from '../coordinator.ts'
 import { groupConfigOf } from '../group-config.ts'
-import type { LiveGroup } from '../live-group.ts'
 import type { GroupState, StoredOffset } from '../group-state.ts'
 import { type GroupLag, lagOf, type PartitionLag } from '../lag.ts'
+import type { LiveGroup } from '../live-group.ts'
 import { type PartitionKey, partitionOf, topicIdOf } from '../partition-keys.ts'
 import { holdersOf } from '../readers.ts'
 import type { TopicView } from '../topic-view.ts'
-import { lookUpPositions, type PositionQuery } from '../../records/log-positions.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import type { GroupCoordinator } from '../coordinator.ts'
-import type { LogPositionsDeps } from '../../records/log-positions.ts'
-import type { NodeServices } from '../../membership/services.ts'
 
 export type GroupLagDeps = Pick<NodeServices, 'time' | 'view'> & LogPositionsDeps & { readonly groups: GroupCoordinator }
 

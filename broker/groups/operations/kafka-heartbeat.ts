@@ -4,14 +4,14 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { checkLength } from '../../limits/request-checks.ts'
+import type { AssignedPartitions } from '../assigned-partitions.ts'
 import { groupConfigOf } from '../group-config.ts'
 import { completeHeartbeat, type KafkaHeartbeat } from '../kafka-heartbeat.ts'
 import type { LiveGroup } from '../live-group.ts'
-import type { AssignedPartitions } from '../assigned-partitions.ts'
 import { applyHeartbeat, authorizeMember, type HeartbeatDeps, prepareHeartbeat } from './heartbeat.ts'
 import { assignorOf, CLIENT_ID_LENGTH_MAX, type HeartbeatRequest, ownedOf, topicsOf } from './heartbeat-request.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import { checkLength } from '../../limits/request-checks.ts'
 
 /** The maximum length of the group, member, instance and rack ids. */
 const ID_LENGTH_MAX = 255

@@ -1,10 +1,10 @@
 /** Computes the node's readiness, health problems and warnings. */
-import { isoOf, formatTimeSpan } from '../../../protocol/times.ts'
+import { formatTimeSpan, isoOf } from '../../../protocol/times.ts'
 import type { Access } from '../../access/access.ts'
-import type { Partition } from '../../partitions/partition.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { PartitionServices } from '../../partitions/services.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
 import type { Queues } from '../../queues/queues.ts'
 import type { NodeStatus, ServingState } from '../node-status.ts'
 

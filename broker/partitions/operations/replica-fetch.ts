@@ -8,10 +8,10 @@
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Timer } from '../../../runtime/runtime.ts'
-import type { Partition } from '../partition.ts'
-import { matchingProgress, divergenceOf, noteProgress } from '../replication/leader-rules.ts'
-import { ThrottledResponse } from '../replication/throttled-response.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Partition } from '../partition.ts'
+import { divergenceOf, matchingProgress, noteProgress } from '../replication/leader-rules.ts'
+import { ThrottledResponse } from '../replication/throttled-response.ts'
 import type { PartitionServices } from '../services.ts'
 
 /** Maximum bytes of records per response. */

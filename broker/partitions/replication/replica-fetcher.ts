@@ -8,10 +8,11 @@
  * A throttled replica stays in the fetch with a byte limit, which may be 0. The leader ignores that limit once the high watermark starts to
  * wait for the replica, which the follower cannot observe.
  */
+
+import { AdaptiveFetchSize } from '../../../protocol/adaptive-fetch-size.ts'
 import { splitBatches } from '../../../protocol/batch-reader.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import { AdaptiveFetchSize } from '../../../protocol/adaptive-fetch-size.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import type { ReplicaFetchResponseMessage, ReplicaFetchResultMessage } from '../../../protocol/replica-codec.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'

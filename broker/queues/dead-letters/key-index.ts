@@ -7,10 +7,10 @@
 import { KeyOffsets } from '../../../log/key-offsets.ts'
 import { readLastOffset } from '../../../protocol/batch-header.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
-import type { Partition } from '../../partitions/partition.ts'
 import type { ReadMemory } from '../../limits/read-memory.ts'
-import { decodablePortions, readLocalBatches } from '../../records/read-batches.ts'
 import { READ_STEP_BYTES } from '../../partitions/log-reads.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import { decodablePortions, readLocalBatches } from '../../records/read-batches.ts'
 
 /** Keys per window, which take 30 bytes each. */
 const WINDOW_KEYS = 500_000

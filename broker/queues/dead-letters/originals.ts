@@ -13,13 +13,13 @@ import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { sleep } from '../../../protocol/retry.ts'
 import { isCompacted } from '../../../protocol/topic-config.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { NodeServices } from '../../membership/services.ts'
 import type { Partition } from '../../partitions/partition.ts'
+import type { AppendDeps } from '../../records/append.ts'
 import { produceLocally } from '../../records/append.ts'
 import { currentTopic } from '../../records/current-topic.ts'
-import { decodablePortions, requireLeaderPartition, readLocalBatches } from '../../records/read-batches.ts'
+import { decodablePortions, readLocalBatches, requireLeaderPartition } from '../../records/read-batches.ts'
 import { type KeyIndex, KeyIndexes } from './key-index.ts'
-import type { AppendDeps } from '../../records/append.ts'
-import type { NodeServices } from '../../membership/services.ts'
 
 export type OriginalsDeps = Pick<NodeServices, 'onStop' | 'readMemory'> & AppendDeps
 

@@ -3,13 +3,13 @@ import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { queueKey } from '../queue-records.ts'
+import type { LetterQueueDeps } from './letter-queue.ts'
 import { LetterQueue, type LetterQueueName, queueIdOf, resolvedBy, type Scan, withReceipt } from './letter-queue.ts'
 import { Originals } from './originals.ts'
-import { type Cursor, type Letter, type ListedLetter, matches, type Page, PAGE_SIZE_MAX, type PageRequest, sizeOf } from './page.ts'
+import { type Cursor, type Letter, type ListedLetter, matches, PAGE_SIZE_MAX, type Page, type PageRequest, sizeOf } from './page.ts'
+import type { PlanDeps } from './plan.ts'
 import { type AcceptedLetter, type Plan, planRedrive, planSelection } from './plan.ts'
 import { Redrive } from './redrive.ts'
-import type { LetterQueueDeps } from './letter-queue.ts'
-import type { PlanDeps } from './plan.ts'
 
 export type PagesDeps = PlanDeps & LetterQueueDeps
 

@@ -5,17 +5,17 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { authorize, type Permission } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
-import type { JobResponse } from '../job-request.ts'
-import { type PeekedJob, peekJobs } from './describe-queues.ts'
-import { releaseJobs, routeWork } from './jobs.ts'
-import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from '../../records/operations/logs.ts'
-import { workPermissions, type PartitionWorkRequest } from './queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
-import type { Queues } from '../queues.ts'
+import { findOffsets, type ListOffsetsPartition, type ListOffsetsResult } from '../../records/operations/logs.ts'
 import type { Router } from '../../records/router.ts'
+import type { JobResponse } from '../job-request.ts'
+import type { Queues } from '../queues.ts'
 import type { DescribeQueuesDeps } from './describe-queues.ts'
+import { type PeekedJob, peekJobs } from './describe-queues.ts'
 import type { JobsDeps } from './jobs.ts'
+import { releaseJobs, routeWork } from './jobs.ts'
+import { type PartitionWorkRequest, workPermissions } from './queues.ts'
 
 export type AtLeaderDeps = { readonly lazyQueues: LazyCoordinator<Queues>; readonly router: Router<RemotePeek> } & DescribeQueuesDeps &
   JobsDeps

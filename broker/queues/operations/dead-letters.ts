@@ -6,13 +6,13 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId, validateTopicName } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
-import { queueIdOf } from '../dead-letters/letter-queue.ts'
-import { type Cursor, decodeCursor, EMPTY_PAGE, encodeCursor, type Page, type PageRequest } from '../dead-letters/page.ts'
-import { DeadLetterPages } from '../dead-letters/pages.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import { checkLength, invalidRequest } from '../../limits/request-checks.ts'
 import type { Router } from '../../records/router.ts'
+import { queueIdOf } from '../dead-letters/letter-queue.ts'
+import { type Cursor, decodeCursor, EMPTY_PAGE, encodeCursor, type Page, type PageRequest } from '../dead-letters/page.ts'
 import type { PagesDeps } from '../dead-letters/pages.ts'
+import { DeadLetterPages } from '../dead-letters/pages.ts'
 
 export type DeadLetterOperationDeps = { readonly router: Router<RemoteDeadLetters> } & PagesDeps
 

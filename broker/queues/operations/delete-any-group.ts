@@ -1,13 +1,13 @@
 /** Kafka's DeleteGroups, whose request does not distinguish consumer groups from share groups. */
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
-import { deleteGroups, GROUPS_PER_REQUEST_MAX, type GroupResult } from '../../groups/operations/groups.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { checkCount } from '../../limits/request-checks.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { GroupsDeps } from '../../groups/operations/groups.ts'
+import { deleteGroups, GROUPS_PER_REQUEST_MAX, type GroupResult } from '../../groups/operations/groups.ts'
+import { checkCount } from '../../limits/request-checks.ts'
 import type { Queues } from '../queues.ts'
 import type { ShareGroups } from '../shares/share-groups.ts'
 import type { ShareAdminDeps } from './share-admin.ts'
-import type { GroupsDeps } from '../../groups/operations/groups.ts'
 
 export type DeleteAnyGroupDeps = GroupsDeps &
   ShareAdminDeps & {

@@ -3,18 +3,18 @@
  */
 import type { RecordView } from '../../../protocol/batch-reader.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { AccessServices } from '../../access/services.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
-import type { TrackedJob, QueueSummary } from '../coordinator.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
+import { lookUpPositions } from '../../records/log-positions.ts'
+import type { QueueSummary, TrackedJob } from '../coordinator.ts'
+import type { ListQueuesDeps } from '../list-queues.ts'
 import { listQueues } from '../list-queues.ts'
+import type { Queues } from '../queues.ts'
 import { RecordReader } from '../record-reader.ts'
 import { type PartitionSummary, unstartedPartitions } from '../unstarted.ts'
-import { lookUpPositions } from '../../records/log-positions.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import type { Queues } from '../queues.ts'
-import type { ListQueuesDeps } from '../list-queues.ts'
-import type { LogPositionsDeps } from '../../records/log-positions.ts'
-import type { AccessServices } from '../../access/services.ts'
 
 export type DescribeQueuesDeps = { readonly queues: Queues } & Pick<AccessServices, 'quotas' | 'readMemory' | 'time' | 'view'> &
   ListQueuesDeps &

@@ -9,7 +9,7 @@ import { memoryOf } from '../../../protocol/record-scanner.ts'
 import { waitAtMost } from '../../../protocol/retry.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import type { Runtime, Timer } from '../../../runtime/runtime.ts'
-import type { JobResponse, DeliveredJob } from '../job-request.ts'
+import type { DeliveredJob, JobResponse } from '../job-request.ts'
 
 /** If a partition has not responded within this time, the search continues with the next one. */
 const SLOW_MS = 250

@@ -4,17 +4,17 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { authorize, NODE_ACCESS } from '../../access/access.ts'
-import type { JobResponse, DeliveredJob } from '../job-request.ts'
-import type { Settlement } from '../round.ts'
-import { ReadLease } from '../../limits/read-memory.ts'
-import { type Caller, LONG_POLL_GRACE_MS } from '../../records/router.ts'
-import { ResponseShare } from '../../limits/response-memory.ts'
-import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job-search.ts'
-import { work, workPermissions, type PartitionWorkRequest } from './queues.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { Router } from '../../records/router.ts'
-import type { QueueOperationDeps } from './queues.ts'
+import { ReadLease } from '../../limits/read-memory.ts'
+import { ResponseShare } from '../../limits/response-memory.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import type { Router } from '../../records/router.ts'
+import { type Caller, LONG_POLL_GRACE_MS } from '../../records/router.ts'
+import type { DeliveredJob, JobResponse } from '../job-request.ts'
+import type { Settlement } from '../round.ts'
+import { JobSearch, type JobSource, memoryOfJobs, type ReceivedJob } from './job-search.ts'
+import type { QueueOperationDeps } from './queues.ts'
+import { type PartitionWorkRequest, work, workPermissions } from './queues.ts'
 
 export type JobsDeps = { readonly router: Router<RemoteJobs> } & Pick<NodeServices, 'catchUp' | 'readMemory' | 'responseMemory' | 'view'> &
   QueueOperationDeps

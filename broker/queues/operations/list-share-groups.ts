@@ -2,9 +2,9 @@
 import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import type { NodeServices } from '../../membership/services.ts'
 import type { Queues } from '../queues.ts'
 import type { ShareGroups } from '../shares/share-groups.ts'
-import type { NodeServices } from '../../membership/services.ts'
 
 export type ListShareGroupsDeps = Pick<NodeServices, 'config' | 'view'> & {
   readonly lazyQueues: LazyCoordinator<Queues>

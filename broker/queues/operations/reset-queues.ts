@@ -1,20 +1,21 @@
 /** Resets and deletes queues. Any node handles the request, and calls the partition leaders and the coordinators. */
-import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
+
 import { checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import { authorize, type Permission } from '../../access/access.ts'
-import type { QueueSummary } from '../coordinator.ts'
-import { listQueues } from '../list-queues.ts'
-import type { QueueId } from '../queue-state.ts'
-import { THIS_NODE } from '../../records/router.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import type { LogPositionsDeps } from '../../records/log-positions.ts'
 import { lookUpPositions } from '../../records/log-positions.ts'
 import type { OffsetTarget } from '../../records/operations/logs.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import type { Queues } from '../queues.ts'
+import { THIS_NODE } from '../../records/router.ts'
+import type { QueueSummary } from '../coordinator.ts'
 import type { ListQueuesDeps } from '../list-queues.ts'
-import type { LogPositionsDeps } from '../../records/log-positions.ts'
-import type { NodeServices } from '../../membership/services.ts'
+import { listQueues } from '../list-queues.ts'
+import type { QueueId } from '../queue-state.ts'
+import type { Queues } from '../queues.ts'
 
 export type ResetQueuesDeps = { readonly queues: Queues } & Pick<NodeServices, 'view'> & ListQueuesDeps & LogPositionsDeps
 

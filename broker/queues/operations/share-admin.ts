@@ -6,12 +6,15 @@ import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
 import type { Permission } from '../../access/access.ts'
 import { audited } from '../../access/audit/audited.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import { GROUP_DELETION } from '../../groups/audit-changes.ts'
+import type { GroupCoordinator, GroupShard } from '../../groups/coordinator.ts'
+import type { GroupResult } from '../../groups/operations/groups.ts'
 import { QUEUE_DELETION, SHARE_OFFSET_RESET } from '../audit-changes.ts'
-import type { GroupShard } from '../../groups/coordinator.ts'
 import type { QueueSummary } from '../coordinator.ts'
 import { listQueues } from '../list-queues.ts'
-import type { GroupResult } from '../../groups/operations/groups.ts'
-import type { RequestContext } from '../../access/request-context.ts'
+import type { ShareGroups } from '../shares/share-groups.ts'
+import type { ResetQueuesDeps } from './reset-queues.ts'
 import {
   checkDeletable,
   deleteQueue,
@@ -25,10 +28,6 @@ import {
   resolveTargets,
   type TopicPositions,
 } from './reset-queues.ts'
-import { GROUP_DELETION } from '../../groups/audit-changes.ts'
-import type { GroupCoordinator } from '../../groups/coordinator.ts'
-import type { ShareGroups } from '../shares/share-groups.ts'
-import type { ResetQueuesDeps } from './reset-queues.ts'
 
 export type ShareAdminDeps = ResetQueuesDeps & { readonly groups: GroupCoordinator; readonly shares: ShareGroups }
 

@@ -4,17 +4,17 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import { checkIndirect } from '../../access/topic-visibility.ts'
 import { groupConfigOf } from '../../groups/group-config.ts'
+import { PARTITIONS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
+import { checkCount, checkLength } from '../../limits/request-checks.ts'
+import type { ResponseShare } from '../../limits/response-memory.ts'
+import type { PartitionServices } from '../../partitions/services.ts'
 import type { JobResponse } from '../job-request.ts'
 import type { PartitionQueue } from '../partition-queue.ts'
-import type { DecidedLease, Settlement } from '../round.ts'
-import type { ResponseShare } from '../../limits/response-memory.ts'
-import { PARTITIONS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import { checkCount, checkLength } from '../../limits/request-checks.ts'
 import type { Queues } from '../queues.ts'
-import type { PartitionServices } from '../../partitions/services.ts'
+import type { DecidedLease, Settlement } from '../round.ts'
 
 export type ShareFetchDeps = Pick<
   PartitionServices,
@@ -62,11 +62,11 @@ export interface ShareFetchResponse {
   /** The size of the batches. It stays reserved in the caller's `ResponseShare` until the caller releases it. */
   readonly bytes: number
   /** Releases the leased records. Call it if the response cannot be sent. */
-  giveBack(): void
+  release(): void
 }
 
 export interface PendingShareFetch {
-  readonly answer: Promise<ShareFetchResponse>
+  readonly response: Promise<ShareFetchResponse>
   /** Ends the long poll and responds with the records that are available. */
   hurry(): void
   /** Abandons the response. The settlements are still applied. */
@@ -97,7 +97,7 @@ export function shareFetch(
 }
 
 class ShareFetch implements PendingShareFetch {
-  readonly answer: Promise<ShareFetchResponse>
+  readonly response: Promise<ShareFetchResponse>
   readonly #context: RequestContext
   readonly #broker: ShareFetchDeps
   readonly #memory: ResponseShare
@@ -115,7 +115,7 @@ class ShareFetch implements PendingShareFetch {
     this.#request = request
     this.#results = request.partitions.map(() => EMPTY_RESULT)
     this.#deadlineMs = broker.runtime.clock.monotonic() + Math.min(request.maxWaitMs, broker.config.limits.fetchMaxWaitMs)
-    this.answer = this.#run()
+    this.response = this.#run()
   }
 
   hurry(): void {
@@ -239,13 +239,13 @@ class ShareFetch implements PendingShareFetch {
     const giveBack = (): void => queues.forEach((queue, at) => queue?.release(memberId, results[at]?.leased ?? []))
     if (this.#isCancelled) {
       giveBack()
-      return { results, bytes: 0, giveBack: () => {} }
+      return { results, bytes: 0, release: () => {} }
     }
     const bytes = results.reduce((sum, { batches }) => sum + batches.reduce((size, { length }) => size + length, 0), 0)
     this.#memory.take(bytes)
     this.#broker.counters.fetchedBytes += bytes
     this.#broker.quotas.count('consumer_byte_rate', this.#context, bytes)
-    return { results, bytes, giveBack }
+    return { results, bytes, release: giveBack }
   }
 }
 

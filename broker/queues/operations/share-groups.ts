@@ -1,18 +1,17 @@
 /** The heartbeat and describe operations of Kafka's share groups. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { validateGroupId } from '../../../protocol/names.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import { type TopicFilter, visibleTo } from '../../access/topic-visibility.ts'
-import { describeQueues } from './describe-queues.ts'
-import type { ShareGroup, ShareMember } from '../shares/share-groups.ts'
 import { type AssignedPartitions, bundlesOf } from '../../groups/assigned-partitions.ts'
+import type { GroupCoordinator } from '../../groups/coordinator.ts'
+import { GROUPS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
 import { authorizeMember } from '../../groups/operations/heartbeat.ts'
 import { CLIENT_ID_LENGTH_MAX, topicsOf } from '../../groups/operations/heartbeat-request.ts'
-import { GROUPS_PER_REQUEST_MAX } from '../../groups/operations/groups.ts'
-import type { RequestContext } from '../../access/request-context.ts'
 import { checkCount, checkLength } from '../../limits/request-checks.ts'
-import type { GroupCoordinator } from '../../groups/coordinator.ts'
-import type { ShareGroups } from '../shares/share-groups.ts'
+import type { ShareGroup, ShareGroups, ShareMember } from '../shares/share-groups.ts'
 import type { DescribeQueuesDeps } from './describe-queues.ts'
+import { describeQueues } from './describe-queues.ts'
 
 export type ShareGroupOperationDeps = DescribeQueuesDeps & { readonly groups: GroupCoordinator; readonly shares: ShareGroups }
 

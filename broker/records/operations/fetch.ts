@@ -9,11 +9,11 @@
 import { readBatchSize, readLastOffset } from '../../../protocol/batch-header.ts'
 import { totalBytes } from '../../../protocol/buffers.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Partition } from '../../partitions/partition.ts'
-import { replicaCorrupt, leadershipUnknown } from '../../partitions/partition-errors.ts'
-import type { ParkedFetch } from '../../partitions/purgatory.ts'
-import type { ResponseShare } from '../../limits/response-memory.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { ResponseShare } from '../../limits/response-memory.ts'
+import type { Partition } from '../../partitions/partition.ts'
+import { leadershipUnknown, replicaCorrupt } from '../../partitions/partition-errors.ts'
+import type { ParkedFetch } from '../../partitions/purgatory.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
 
 export type FetchDeps = Pick<

@@ -5,12 +5,12 @@ import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { createDeferred } from '../../../runtime/deferred.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
-import { visibleTo } from '../../access/topic-visibility.ts'
-import type { Partition } from '../../partitions/partition.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import { visibleTo } from '../../access/topic-visibility.ts'
 import { checkCount } from '../../limits/request-checks.ts'
-import type { OffsetLookups } from '../offset-lookups.ts'
+import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import type { OffsetLookups } from '../offset-lookups.ts'
 
 export type LogsDeps = Pick<PartitionServices, 'audit' | 'catchUp' | 'checkServing' | 'config' | 'partitions' | 'runtime'> & {
   readonly offsetLookups: OffsetLookups

@@ -10,10 +10,10 @@ import { hasNodeProducerId } from '../../../protocol/batch-header.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { AUDIT_TOPIC, isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
-import type { Partition } from '../../partitions/partition.ts'
-import type { FirstBatches } from '../first-batches.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Partition } from '../../partitions/partition.ts'
 import type { PartitionServices } from '../../partitions/services.ts'
+import type { FirstBatches } from '../first-batches.ts'
 
 export type ProduceDeps = Pick<
   PartitionServices,

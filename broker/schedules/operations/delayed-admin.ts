@@ -6,7 +6,11 @@ import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import { SCHEDULED_TOPIC } from '../../../protocol/internal-topics.ts'
 import { isoOf } from '../../../protocol/times.ts'
 import type { AclOperation, Permission } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import { visibleTo } from '../../access/topic-visibility.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
 import { checkDelayedAdminSupported } from '../delay-feature.ts'
 import { formatId, parseId } from '../delayed-id.ts'
 import { mergePages } from '../delayed-pages.ts'
@@ -21,13 +25,9 @@ import type {
   ListDelayedRecordsResponse,
 } from '../delayed-requests.ts'
 import type { ScheduleShard } from '../schedule-shard.ts'
+import type { Schedules } from '../schedules.ts'
 import { cancelInShard, listInShard, type ShardCancellation } from '../shard-queries.ts'
 import { topicOf } from './delayed-records.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
-import type { Schedules } from '../schedules.ts'
-import type { NodeServices } from '../../membership/services.ts'
-import { invalidRequest } from '../../limits/request-checks.ts'
 
 export type DelayedAdminDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'view'> & {
   readonly lazySchedules: LazyCoordinator<Schedules>

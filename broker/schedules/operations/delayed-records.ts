@@ -1,17 +1,17 @@
 /** Validates and stores delayed records. */
 import type { TopicMetadata } from '../../../controller/metadata/image.ts'
 import { BatchBuilder, type ProducerStamp } from '../../../protocol/batch-builder.ts'
-import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import { DELAY_MAX_MS, DELAYED_RECORDS_MAX, delayTooLongError } from '../../../protocol/delays.ts'
-import { headersWhenMoved, withoutReservedHeaders } from '../reserved-headers.ts'
-import type { WaitingRecord } from '../waiting-record.ts'
-import { refusalOf } from '../../records/new-records.ts'
+import { isInternalTopic } from '../../../protocol/internal-topics.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import type { NodeServices } from '../../membership/services.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
-import type { Schedules } from '../schedules.ts'
 import type { AccessServices } from '../../access/services.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import { invalidRequest } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
+import { refusalOf } from '../../records/new-records.ts'
+import { headersWhenMoved, withoutReservedHeaders } from '../reserved-headers.ts'
+import type { Schedules } from '../schedules.ts'
+import type { WaitingRecord } from '../waiting-record.ts'
 
 export type DelayedRecordsDeps = Pick<AccessServices, 'catchUp' | 'checkServing' | 'quotas' | 'view'> & {
   readonly lazySchedules: LazyCoordinator<Schedules>

@@ -4,8 +4,8 @@ import { DELAYED_RECORDS_MAX } from '../../../protocol/delays.ts'
 import { TidemarkError, withOutcome } from '../../../protocol/errors.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NewRecord, WrittenRecord } from '../../records/topic-writer.ts'
-import { delayRecords } from './delayed-records.ts'
 import type { DelayedRecordsDeps } from './delayed-records.ts'
+import { delayRecords } from './delayed-records.ts'
 
 /** Resolves with one result per record, in order. */
 export async function writeDelayed(

@@ -1,14 +1,14 @@
 /** Schedule administration: create, change, list and preview. */
 import { allNodesSupport, checkAllNodesSupport } from '../../../controller/metadata/feature-levels.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
+import { invalidRequest } from '../../limits/request-checks.ts'
+import type { NodeServices } from '../../membership/services.ts'
 import { checkUnambiguous } from '../cron-ambiguity.ts'
 import { recordOf, type ScheduleChange, type ScheduleDefinition, type ScheduleDescription } from '../recurring.ts'
 import { authorizeChange, redacted } from '../schedule-access.ts'
-import { checkRecord, topicOf } from './delayed-records.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import type { LazyCoordinator } from '../../coordinator/lazy-coordinator.ts'
 import type { Schedules } from '../schedules.ts'
-import type { NodeServices } from '../../membership/services.ts'
-import { invalidRequest } from '../../limits/request-checks.ts'
+import { checkRecord, topicOf } from './delayed-records.ts'
 
 export type ScheduleOperationDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'time' | 'view'> & {
   readonly lazySchedules: LazyCoordinator<Schedules>

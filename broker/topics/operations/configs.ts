@@ -19,11 +19,11 @@ import { validateGroupId } from '../../../protocol/names.ts'
 import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/topic-config.ts'
 import { type Access, type AclOperation, CLUSTER_NAME } from '../../access/access.ts'
 import { onlyAllowed } from '../../access/only-allowed.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { ConfigSourceEntry } from '../../config/config.ts'
 import { withCurrentImage } from '../../membership/current-image.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import { defaultReplicas } from './topics.ts'
 import type { NodeServices } from '../../membership/services.ts'
+import { defaultReplicas } from './topics.ts'
 
 export type ConfigsDeps = Pick<NodeServices, 'catchUp' | 'checkServing' | 'config' | 'configEntries' | 'controller' | 'view'>
 

@@ -1,5 +1,5 @@
 /** Authorizes admin requests for leader elections, reassignments, nodes and the quorum, and forwards them to the active controller. */
-import { TidemarkError } from '../../../protocol/errors.ts'
+
 import type {
   AlterNodesRequest,
   AlterNodesResponse,
@@ -13,6 +13,7 @@ import type {
   ReassignRequest,
   ReassignResponse,
 } from '../../../controller/requests.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { CLUSTER_NAME } from '../../access/access.ts'
 import type { RequestContext } from '../../access/request-context.ts'
 import type { NodeServices } from '../../membership/services.ts'

@@ -1,21 +1,21 @@
 /** The `Access` service: maps each RPC to its operation. */
 import type { AccessServer } from '../../../protocol/gen/tidemark/v1/access.ts'
-import { PendingExchanges } from '../../access/pending-exchanges.ts'
-import type { Broker } from '../../broker.ts'
 import { checkAccess, createAcls, describeAcls, removeAcls } from '../../access/operations/acls.ts'
 import { authenticate } from '../../access/operations/authenticate.ts'
 import { alterPasswords, createToken, describeUsers, removeToken, removeUsers } from '../../access/operations/users.ts'
+import { PendingExchanges } from '../../access/pending-exchanges.ts'
+import type { Broker } from '../../broker.ts'
 import {
-  decodeFilter,
   decodeCheckAccessRequest,
+  decodeFilter,
   decodeStep,
   decodeUsers,
   encodeAddedRules,
   encodeAuthenticateResponse,
+  encodeCheckAccessResponse,
   encodeRemovedRules,
   encodeUserResults,
   encodeUsers,
-  encodeCheckAccessResponse,
 } from './access-codec.ts'
 import { handlersFor, same } from './calls.ts'
 

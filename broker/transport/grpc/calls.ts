@@ -4,11 +4,11 @@ import { CALLER_HEADER, FORWARDED_HEADER, VERSION_TRAILER } from '../../../proto
 import { serverStreamOf } from '../../../protocol/grpc-inside.ts'
 import type { Access } from '../../access/access.ts'
 import { decodeCaller, type ForwardedCaller, unauthenticatedAccess } from '../../access/forwarded-caller.ts'
-import type { ByteBudget } from '../../limits/backpressure.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
-import { grpcJs } from './grpc-js.ts'
+import type { Broker } from '../../broker.ts'
+import type { ByteBudget } from '../../limits/backpressure.ts'
 import { accessOfCall } from './call-access.ts'
+import { grpcJs } from './grpc-js.ts'
 import { statusOf } from './status.ts'
 
 /** The index of the listener that received the call. The server adds this header if the node has several listeners. */

@@ -3,6 +3,7 @@ import { CODECS } from '../../../controller/request-codec.ts'
 import type { ControllerCall, RequestOf, ResponseOf } from '../../../controller/requests.ts'
 import type { ClusterServer } from '../../../protocol/gen/tidemark/v1/cluster.ts'
 import type { Broker } from '../../broker.ts'
+import { initProducer } from '../../records/operations/produce.ts'
 import { alterConfigs, describeConfigs } from '../../topics/operations/configs.ts'
 import {
   alterNodes,
@@ -12,7 +13,6 @@ import {
   listReassignments,
   reassign,
 } from '../../topics/operations/reassignments.ts'
-import { initProducer } from '../../records/operations/produce.ts'
 import { createTopics, deleteTopics, describeCluster, describeTopics, growTopics } from '../../topics/operations/topics.ts'
 import { handlersFor, type Operation, same } from './calls.ts'
 import { decodeDescribeConfigsRequest, encodeCluster, encodeConfigs, encodeTopics } from './cluster-codec.ts'

@@ -1,13 +1,13 @@
 /** The gRPC fetch handler, shared by the unary call and the streams. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { FetchRequestMessage, FetchResponseMessage } from '../../../protocol/log-codec.ts'
-import type { Broker } from '../../broker.ts'
-import { fetch, type PendingFetch } from '../../records/operations/fetch.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
 import type { ResponseShare } from '../../limits/response-memory.ts'
+import { fetch, type PendingFetch } from '../../records/operations/fetch.ts'
 import type { StreamCall } from '../stream-call.ts'
-import { type Responder, LongPollStream } from './long-poll-stream.ts'
 import { decodeFetchRequest, encodeFetchResults } from './log-codec.ts'
+import { LongPollStream, type Responder } from './long-poll-stream.ts'
 
 export class FetchStream extends LongPollStream<FetchRequestMessage, FetchResponseMessage> {
   constructor(broker: Broker, call: StreamCall<FetchRequestMessage, FetchResponseMessage>) {

@@ -24,6 +24,7 @@ import {
   type ResetOffsetsResponse,
 } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { OffsetPosition } from '../../../protocol/gen/tidemark/v1/log.ts'
+import type { AssignedPartitions } from '../../groups/assigned-partitions.ts'
 import type { CommitResult } from '../../groups/offsets.ts'
 import type { GroupDescription, GroupPartition, MemberDescription } from '../../groups/operations/describe-groups.ts'
 import type {
@@ -36,7 +37,6 @@ import type {
   GroupResult,
   GroupStateName,
 } from '../../groups/operations/groups.ts'
-import type { AssignedPartitions } from '../../groups/assigned-partitions.ts'
 import type { HeartbeatRequest } from '../../groups/operations/heartbeat-request.ts'
 import type { HeartbeatResult } from '../../groups/operations/heartbeat-response.ts'
 import type { ResetOffsetsRequest, ResetOffsetsResult, ResetTarget } from '../../groups/operations/reset-offsets.ts'

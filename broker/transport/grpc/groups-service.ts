@@ -2,6 +2,7 @@
 import type { GroupsServer } from '../../../protocol/gen/tidemark/v1/groups.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { Broker } from '../../broker.ts'
+import { OFFSET_RESET } from '../../groups/audit-changes.ts'
 import { describeGroups } from '../../groups/operations/describe-groups.ts'
 import { commitOffsets, deleteGroups, deleteOffsets, fetchOffsets, findCoordinators, listGroups } from '../../groups/operations/groups.ts'
 import { heartbeat } from '../../groups/operations/heartbeat.ts'
@@ -24,7 +25,6 @@ import {
   encodeHeartbeatResult,
   encodeResetResults,
 } from './groups-codec.ts'
-import { OFFSET_RESET } from '../../groups/audit-changes.ts'
 
 export function createGroupsService(broker: Broker): GroupsServer {
   const handle = handlersFor(broker)

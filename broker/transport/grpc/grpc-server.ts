@@ -7,10 +7,10 @@ import { http2OptionsOf, http2ServersOf } from '../../../protocol/grpc-inside.ts
 import type { Limits } from '../../config/node-config.ts'
 import type { BudgetRuntime } from '../receive-budget.ts'
 import { ARRIVED_AT_HEADER } from './calls.ts'
+import { grpcJs } from './grpc-js.ts'
 import { boundRequestMemory } from './request-memory.ts'
 import { refuseUndecodable } from './requests.ts'
 import { sendWithoutCopy } from './zero-copy-responses.ts'
-import { grpcJs } from './grpc-js.ts'
 
 export interface GrpcServer {
   readonly server: grpc.Server

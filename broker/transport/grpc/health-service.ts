@@ -1,7 +1,7 @@
 /** The standard gRPC health service, for load balancers and tools. */
 import type * as grpc from '@grpc/grpc-js'
-import { HealthCheckResponse_ServingStatus as ServingStatus } from '../../../protocol/gen/grpc/health/v1/health.ts'
 import type { HealthCheckRequest, HealthCheckResponse, HealthServer } from '../../../protocol/gen/grpc/health/v1/health.ts'
+import { HealthCheckResponse_ServingStatus as ServingStatus } from '../../../protocol/gen/grpc/health/v1/health.ts'
 import type { Broker } from '../../broker.ts'
 import { isNodeReady } from '../../monitoring/operations/health.ts'
 import { grpcJs } from './grpc-js.ts'

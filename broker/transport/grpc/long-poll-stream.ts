@@ -5,8 +5,8 @@
  * stream's memory budget for unsent responses is not exhausted. When the stream ends or fails, all its memory is released.
  */
 import type { TidemarkError } from '../../../protocol/errors.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
 import { ReadLease } from '../../limits/read-memory.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'

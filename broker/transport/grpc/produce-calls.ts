@@ -6,9 +6,9 @@
  */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ProduceRequestMessage, ProduceResponseMessage } from '../../../protocol/log-codec.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { Broker } from '../../broker.ts'
 import { produce } from '../../records/operations/produce.ts'
-import type { RequestContext } from '../../access/request-context.ts'
 import type { StreamCall } from '../stream-call.ts'
 import { watchEnds } from '../stream-ends.ts'
 import { decodeProduceRequest, encodeProduceResults } from './log-codec.ts'

@@ -13,12 +13,12 @@ import {
   type WorkResponse,
 } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { fromRecordMessage, toRecordMessage } from '../../../protocol/record-message.ts'
+import type { JobResponse } from '../../queues/job-request.ts'
 import type { PeekedJob, PurgeResult, QueueDescription } from '../../queues/operations/describe-queues.ts'
-import type { OffsetTarget } from '../../records/operations/logs.ts'
 import type { PartitionWorkRequest } from '../../queues/operations/queues.ts'
 import type { ResetQueueRequest } from '../../queues/operations/reset-queues.ts'
-import type { JobResponse } from '../../queues/job-request.ts'
-import type { SettlementOutcome, Settlement } from '../../queues/round.ts'
+import type { Settlement, SettlementOutcome } from '../../queues/round.ts'
+import type { OffsetTarget } from '../../records/operations/logs.ts'
 
 /** Throws `INVALID_REQUEST` for an unknown order or job outcome. */
 export function decodeWorkRequest(message: WorkRequestMessage): PartitionWorkRequest {

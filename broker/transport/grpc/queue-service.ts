@@ -1,19 +1,19 @@
 /** The `Queues` service. The unary `Work` call and the worker streams share one handler. */
 import type * as grpc from '@grpc/grpc-js'
-import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
+import type { QueuesServer, WorkRequest, WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { audited } from '../../access/audit/audited.ts'
-import { QUEUE_DELETION, QUEUE_PURGE, QUEUE_RESET } from '../../queues/audit-changes.ts'
 import type { Broker } from '../../broker.ts'
+import { ReadLease } from '../../limits/read-memory.ts'
+import { ResponseShare } from '../../limits/response-memory.ts'
+import { QUEUE_DELETION, QUEUE_PURGE, QUEUE_RESET } from '../../queues/audit-changes.ts'
 import { describeQueues, peekJobs, purgeQueues } from '../../queues/operations/describe-queues.ts'
 import { memoryOfJobs } from '../../queues/operations/job-search.ts'
 import { work } from '../../queues/operations/queues.ts'
 import { deleteQueue, resetQueue } from '../../queues/operations/reset-queues.ts'
-import { ReadLease } from '../../limits/read-memory.ts'
-import { ResponseShare } from '../../limits/response-memory.ts'
 import type { StreamCall } from '../stream-call.ts'
-import { LongPollStream, type RequestHandler } from './long-poll-stream.ts'
 import { abortCall, GrpcContext, handlersFor, same, unary } from './calls.ts'
+import { LongPollStream, type RequestHandler } from './long-poll-stream.ts'
 import {
   decodeResetRequest,
   decodeWorkRequest,

@@ -1,8 +1,8 @@
 /** The `Quotas` service: maps each RPC to its operation. */
 import { toErrorDetail } from '../../../protocol/error-wire.ts'
 import type { QuotasServer } from '../../../protocol/gen/tidemark/v1/quotas.ts'
-import type { Broker } from '../../broker.ts'
 import { alterQuotas, describeQuotas } from '../../access/operations/quotas.ts'
+import type { Broker } from '../../broker.ts'
 import { handlersFor } from './calls.ts'
 
 export function createQuotasService(broker: Broker): QuotasServer {

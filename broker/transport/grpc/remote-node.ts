@@ -1,8 +1,8 @@
 /** Forwards routed calls to another node over gRPC. */
 import type { MethodDefinition } from '@grpc/grpc-js'
 import type { PeerAddress, PeerChannels } from '../../../controller/peer-channels.ts'
-import { TidemarkError } from '../../../protocol/errors.ts'
 import { fromErrorDetail } from '../../../protocol/error-wire.ts'
+import { TidemarkError } from '../../../protocol/errors.ts'
 import { LogService } from '../../../protocol/gen/tidemark/v1/log.ts'
 import type {
   CancelDelayedRecordsRequest,
@@ -13,26 +13,26 @@ import type {
   ListDelayedRecordsResponse,
 } from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import { logService } from '../../../protocol/log-codec.ts'
+import type { RemoteBroker } from '../../broker.ts'
+import type { CommittedOffsets, FetchOffsetsRequest } from '../../groups/operations/groups.ts'
+import type { PeekResult, QueueListing, RetentionReport, TrackedJob } from '../../queues/coordinator.ts'
 import type { AppendRequest, Inspection, InspectRequest } from '../../queues/dead-letters/originals.ts'
 import type { Page, PageRequest } from '../../queues/dead-letters/page.ts'
-import type { CommittedOffsets, FetchOffsetsRequest } from '../../groups/operations/groups.ts'
+import type { JobResponse } from '../../queues/job-request.ts'
+import type { PeekRequest } from '../../queues/operations/at-leader.ts'
 import type { PeekedJob } from '../../queues/operations/describe-queues.ts'
+import type { PartitionWorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
+import type { QueueId } from '../../queues/queue-state.ts'
+import type { PurgedRange } from '../../queues/remote-queues.ts'
+import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
 import type { FetchRequest, FetchResult } from '../../records/operations/fetch.ts'
 import type { ListOffsetsPartition, ListOffsetsResult } from '../../records/operations/logs.ts'
-import type { Hop } from '../../records/remote-node.ts'
 import type { ProduceRequest } from '../../records/operations/produce.ts'
-import type { PartitionWorkRequest as JobsRequest } from '../../queues/operations/queues.ts'
-import type { TrackedJob, PeekResult, QueueListing, RetentionReport } from '../../queues/coordinator.ts'
-import type { JobResponse } from '../../queues/job-request.ts'
-import type { QueueId } from '../../queues/queue-state.ts'
-import type { RoundRequest, RoundResponse } from '../../queues/round.ts'
-import type { WebhookDescription } from '../../webhooks/operations/webhooks.ts'
+import type { Hop } from '../../records/remote-node.ts'
 import type { ScheduleChange, ScheduleDescription } from '../../schedules/recurring.ts'
 import type { DelayRequest } from '../../schedules/schedules.ts'
+import type { WebhookDescription } from '../../webhooks/operations/webhooks.ts'
 import { decodeListOffsetsResults, encodeFetchRequest, encodeListOffsetsRequest, encodeProduceRequest } from './log-codec.ts'
-import type { RemoteBroker } from '../../broker.ts'
-import type { PeekRequest } from '../../queues/operations/at-leader.ts'
-import type { PurgedRange } from '../../queues/remote-queues.ts'
 
 export class GrpcRemoteNode implements RemoteBroker {
   readonly #hop: Hop

@@ -1,7 +1,8 @@
 /** The `Replica` service, which serves follower fetches. A stream may have several in flight. */
+
+import { TidemarkError } from '../../../protocol/errors.ts'
 import type { ReplicaFetchRequest } from '../../../protocol/gen/tidemark/v1/replica.ts'
 import type { ReplicaHandlers } from '../../../protocol/replica-codec.ts'
-import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Broker } from '../../broker.ts'
 import { replicaFetch } from '../../partitions/operations/replica-fetch.ts'
 import { GrpcContext } from './calls.ts'

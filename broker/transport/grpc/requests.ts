@@ -6,8 +6,8 @@
 import type * as grpc from '@grpc/grpc-js'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { checkRequestBounds, PLAIN_REQUEST_BYTES_MAX, UNAUTHENTICATED_REQUEST_BYTES_MAX } from '../../../protocol/request-bounds.ts'
-import { statusOf } from './status.ts'
 import { grpcJs } from './grpc-js.ts'
+import { statusOf } from './status.ts'
 
 /**
  * Requests that carry batches, log entries or snapshots are limited only by `limits.request_bytes`. The batch decoder checks its own

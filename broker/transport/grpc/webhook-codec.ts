@@ -6,7 +6,7 @@ import type {
   ListSubscriptionsResponse,
   PushSubscription as PushSubscriptionMessage,
 } from '../../../protocol/gen/tidemark/v1/push.ts'
-import type { CreateWebhookRequest, WebhookDescription, WebhookSettings, CreatedWebhook } from '../../webhooks/operations/webhooks.ts'
+import type { CreatedWebhook, CreateWebhookRequest, WebhookDescription, WebhookSettings } from '../../webhooks/operations/webhooks.ts'
 
 /** Throws `INVALID_REQUEST` if the `subscription` field is missing. */
 export function decodeCreateWebhook({ subscription, ...options }: CreateSubscriptionRequest): CreateWebhookRequest {

@@ -2,6 +2,7 @@
 import type { PushServer } from '../../../protocol/gen/tidemark/v1/push.ts'
 import { audited } from '../../access/audit/audited.ts'
 import type { Broker } from '../../broker.ts'
+import { webhookAction } from '../../webhooks/audit-changes.ts'
 import {
   createWebhook,
   deleteWebhook,
@@ -13,7 +14,6 @@ import {
 } from '../../webhooks/operations/webhooks.ts'
 import { handlersFor } from './calls.ts'
 import { decodeCreateWebhook, encodeCreated, encodeWebhook, encodeWebhooks } from './webhook-codec.ts'
-import { webhookAction } from '../../webhooks/audit-changes.ts'
 
 export function createWebhookService(broker: Broker): PushServer {
   const handle = handlersFor(broker)

@@ -6,8 +6,8 @@
  */
 import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
 import { stillStarting } from '../grpc/status.ts'
 import { ConnectCalls } from './connect-calls.ts'
 import { Console } from './console.ts'

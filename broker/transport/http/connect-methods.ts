@@ -1,22 +1,22 @@
 /** The gRPC methods that have a different handler over HTTP. */
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { WorkRequest } from '../../../protocol/gen/tidemark/v1/queues.ts'
-import type { Broker } from '../../broker.ts'
-import { listOffsetsAtLeaders, type PeekRequest, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
-import type { RequestContext } from '../../access/request-context.ts'
-import type { JobResponse } from '../../queues/job-request.ts'
-import { handlersFor, same } from '../grpc/calls.ts'
-import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-codec.ts'
-import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/queue-codec.ts'
 import type {
   FetchRequestMessage,
   FetchResponseMessage,
   ProduceRequestMessage,
   ProduceResponseMessage,
 } from '../../../protocol/log-codec.ts'
+import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
 import { ResponseShare } from '../../limits/response-memory.ts'
+import type { JobResponse } from '../../queues/job-request.ts'
+import { listOffsetsAtLeaders, type PeekRequest, peekJobsAtLeader, workAtLeader } from '../../queues/operations/at-leader.ts'
+import { handlersFor, same } from '../grpc/calls.ts'
 import { handleFetch } from '../grpc/fetch-calls.ts'
+import { decodeListOffsetsRequest, encodeListOffsetsResults } from '../grpc/log-codec.ts'
 import { handleProduce } from '../grpc/produce-calls.ts'
+import { decodeWorkRequest, encodePeekedJobs, encodeWorkResponse } from '../grpc/queue-codec.ts'
 
 /** Keyed by the method path without `/tidemark.v1.`. */
 export function httpMethods(broker: Broker): Readonly<Record<string, unknown>> {

@@ -5,8 +5,8 @@ import { CALLER_HEADER, FORWARDED_FOR_HEADER, NODE_PROOF_HEADER } from '../../..
 import type { Timers } from '../../../runtime/runtime.ts'
 import { type Access, FULL_ACCESS } from '../../access/access.ts'
 import type { Guard } from '../../access/guard.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
 import { peerOf } from '../port.ts'
 import { errorBody, httpStatusOf } from './status.ts'
 

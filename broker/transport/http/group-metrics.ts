@@ -1,8 +1,9 @@
 /** The consumer group metrics. Clients choose the label values, so `limits.group_metrics` bounds their cardinality. */
+
+import type { RequestContext } from '../../access/request-context.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { type GroupMetric, groupMetrics } from '../../groups/operations/group-lag.ts'
-import type { RequestContext } from '../../access/request-context.ts'
 import { type Family, familyLines, gauge, groupLabels } from './metric-lines.ts'
 
 const FAMILIES: readonly Family<GroupMetric>[] = [

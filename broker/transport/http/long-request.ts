@@ -2,8 +2,8 @@
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { linkAbort } from '../../../runtime/abort.ts'
 import { authorize, type Permission } from '../../access/access.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
 
 /**
  * Authorizes a request and runs it. Its signal aborts as soon as the node shuts down, the caller's credential is revoked or expires, or the

@@ -6,10 +6,10 @@
  * other per-partition numbers, use `tidemark offsets`.
  */
 import { hostOf } from '../../access/access.ts'
+import type { RequestContext } from '../../access/request-context.ts'
 import type { TopicFilter } from '../../access/topic-visibility.ts'
 import type { Broker } from '../../broker.ts'
 import { nodeHealth, underReplicated } from '../../monitoring/operations/health.ts'
-import type { RequestContext } from '../../access/request-context.ts'
 import { histogramLines } from './histogram.ts'
 import { renderProtocolMetrics } from './protocol-metrics.ts'
 

@@ -43,6 +43,8 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
       ...CONTENT,
       partition: described(nonNegativeInteger, 'Default: chosen from the key, or any partition if there is no key.'),
       timestamp: described({ type: ['integer', 'string'] }, 'Milliseconds since 1970, or a date. Default: now.'),
+      delay: described({ type: ['number', 'string'] }, 'Writes the record after this delay: milliseconds, or a duration such as "15m".'),
+      deliverAt: described({ type: ['number', 'string'] }, 'Writes the record at this time: milliseconds since 1970, or a date.'),
     },
     [],
   ),
@@ -56,7 +58,12 @@ const OWN_SCHEMAS: Readonly<Record<string, JsonSchema>> = {
     },
     ['partition', 'offset', 'timestamp', 'headers'],
   ),
-  WrittenRecord: object({ partition: nonNegativeInteger, offset: nonNegativeInteger }),
+  WrittenRecord: {
+    oneOf: [
+      object({ partition: nonNegativeInteger, offset: nonNegativeInteger }),
+      object({ deliverAt: described(nonNegativeInteger, 'The due time of a delayed record, in milliseconds since 1970.') }),
+    ],
+  },
   ReceivedJob: object(
     {
       receipt: described(text, 'Identifies this attempt of the job. Use it to settle the job.'),

@@ -3,11 +3,11 @@
  */
 import type { HeaderEntry } from '../../../protocol/batch-builder.ts'
 import { type DueTime, dueTimeOf } from '../../../protocol/delays.ts'
+import { nearestName } from '../../../protocol/nearest-name.ts'
 import { parseTime } from '../../../protocol/times.ts'
 import { compactJson, elementSources, memberSources } from '../../records/json-source.ts'
 import type { NewRecord } from '../../records/topic-writer.ts'
 import { badRequest, isObject, type JsonObject, type ParsedJson, withoutNulls } from './json.ts'
-import { nearestName } from '../../../protocol/nearest-name.ts'
 
 /** `topic` and `offset` appear in records that were read, and are ignored in a write. */
 export const RECORD_FIELDS: readonly string[] = [

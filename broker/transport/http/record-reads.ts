@@ -1,8 +1,8 @@
 /** `GET /topics/NAME/records`: a page of records with the URL of the next one, a stream of events, or the value of one record. */
 import { once } from 'node:events'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
 import type { ReadRecord } from '../../records/record-merge.ts'
 import { TopicReader } from '../../records/topic-reader.ts'
 import { streamEvents, wantsEvents } from './event-stream.ts'

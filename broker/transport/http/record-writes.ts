@@ -1,13 +1,13 @@
 /** `POST /topics/NAME/records`: writes the records of a JSON body or an NDJSON upload. */
 import { type Outcome, TidemarkError, withOutcome } from '../../../protocol/errors.ts'
-import type { Broker } from '../../broker.ts'
 import type { RequestContext } from '../../access/request-context.ts'
+import type { Broker } from '../../broker.ts'
 import { type NewRecord, TopicWriter, type WrittenRecord } from '../../records/topic-writer.ts'
 import { replyError, replyJson } from './exchange.ts'
 import { badRequest, type ParsedJson, parseJsonWithSource } from './json.ts'
 import { interruptionOf, runLongRequest } from './long-request.ts'
 import { checkNotInQuery } from './query.ts'
-import { RECORD_FIELDS, parseRecord, recordListOf } from './record-json.ts'
+import { parseRecord, RECORD_FIELDS, recordListOf } from './record-json.ts'
 import { type BodyExchange, contentType, type LineLimits, unsupportedContentType } from './request-body.ts'
 import { errorBody } from './status.ts'
 

@@ -1,5 +1,5 @@
 /** Maps errors to HTTP status codes and JSON bodies. */
-import { type ErrorCode, ERRORS, type TidemarkError } from '../../../protocol/errors.ts'
+import { ERRORS, type ErrorCode, type TidemarkError } from '../../../protocol/errors.ts'
 
 /** Maps a gRPC status number to its Connect code and its HTTP status. */
 const STATUS: Readonly<Record<number, readonly [connect: string, http: number]>> = {

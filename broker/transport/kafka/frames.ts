@@ -1,6 +1,6 @@
 /** Kafka framing: a 4-byte length followed by a request or a response. */
 import { FrameReader as Reader } from '../../../protocol/frame-reader.ts'
-import { type Draft, codecOf, type Fields } from './schema.ts'
+import { codecOf, type Draft, type Fields } from './schema.ts'
 import { malformed, WireReader, WireWriter } from './wire.ts'
 
 export { SMALL_FRAME_BYTES } from '../../../protocol/frame-reader.ts'

@@ -4,7 +4,7 @@ import { type Api, supportsVersion, UNSUPPORTED_VERSION_RESPONSE } from './apis.
 import type { KafkaCall, PendingResponse } from './call.ts'
 import type { ConnectionLogin } from './connection-login.ts'
 import { KAFKA_CODE } from './errors.ts'
-import { readRequestHeader, type RequestHeader, responseFrame, withLengthPrefix } from './frames.ts'
+import { type RequestHeader, readRequestHeader, responseFrame, withLengthPrefix } from './frames.ts'
 import { codecOf, type Fields, type Message } from './schema.ts'
 import { API_VERSIONS, SASL_AUTHENTICATE, SASL_HANDSHAKE } from './schemas/metadata.ts'
 import { malformed, WireReader } from './wire.ts'

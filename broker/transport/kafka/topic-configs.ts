@@ -11,12 +11,12 @@ import { brokerNameOf, CLUSTER_SETTINGS, clusterSetting, keptClusterSetting } fr
 import { GROUP_SETTINGS } from '../../../protocol/group-config.ts'
 import { LONG_MAX, parseJavaLong, splitList } from '../../../protocol/java-values.ts'
 import { KEPT_SETTINGS, keptSetting, NO_EFFECT } from '../../../protocol/kept-settings.ts'
+import { UNLIMITED } from '../../../protocol/setting-types.ts'
 import { TOPIC_SETTINGS, type TopicSetting } from '../../../protocol/topic-config.ts'
 import { formatDuration, formatSize, parseDuration, parseSize } from '../../../protocol/units.ts'
 import type { ConfigSourceEntry } from '../../config/config.ts'
 import type { NodeConfig } from '../../config/node-config.ts'
 import { NODE_SETTINGS } from '../../config/node-settings.ts'
-import { UNLIMITED } from '../../../protocol/setting-types.ts'
 
 /**
  * Settings of a topic created by a Kafka client. Most Kafka clients partition keys with murmur2, and this makes tidemark clients do the

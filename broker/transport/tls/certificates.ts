@@ -10,10 +10,10 @@ import type { Files, Runtime, Timer } from '../../../runtime/runtime.ts'
 import { readSmallFile } from '../../../runtime/small-file.ts'
 import { TlsClient } from '../../../runtime/tls-client.ts'
 import type { TlsSettings } from '../../config/node-config.ts'
+import type { CertificateStatus } from '../../monitoring/node-status.ts'
 import { certificateWarnings, DAY_MS, type Inspected } from './certificate-warnings.ts'
 import { expiriesOf, parseCertificates } from './expiry.ts'
 import { selfCheck } from './self-check.ts'
-import type { CertificateStatus } from '../../monitoring/node-status.ts'
 
 /** A change is applied only when two consecutive polls read the same contents, because the files may be replaced one at a time. */
 const POLL_INTERVAL_MS = 2000

@@ -6,9 +6,9 @@ import type { Log, Runtime } from '../../../runtime/runtime.ts'
 import { speaksNoTls } from '../../../runtime/tls-client.ts'
 import type { TlsSettings } from '../../config/node-config.ts'
 import { quietLog } from '../../limits/quiet-log.ts'
+import type { CertificateStatus } from '../../monitoring/node-status.ts'
 import { Certificates, type InterNodeHosts } from './certificates.ts'
 import { TlsAcceptor } from './tls-acceptor.ts'
-import type { CertificateStatus } from '../../monitoring/node-status.ts'
 
 /** How long to use plaintext for a node that had no TLS. The period is short, because that node may be restarted with TLS at any time. */
 const PLAINTEXT_FALLBACK_MS = 10_000

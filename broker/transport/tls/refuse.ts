@@ -5,7 +5,7 @@
 import http2 from 'node:http2'
 import type net from 'node:net'
 import { errorFrame } from '../../../protocol/direct-stream.ts'
-import { encodeErrorDetail, ERROR_TRAILER } from '../../../protocol/error-wire.ts'
+import { ERROR_TRAILER, encodeErrorDetail } from '../../../protocol/error-wire.ts'
 import { ERRORS, type TidemarkError } from '../../../protocol/errors.ts'
 import { writeFrame } from '../../../protocol/grpc-frame.ts'
 import type { Timers } from '../../../runtime/runtime.ts'

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Acl } from '../../../controller/metadata/access.ts'
 import type { AclOperation } from '../../../broker/access/access.ts'
-import { AclIndex, type Question } from '../../../broker/access/acl-index.ts'
+import { AclIndex, type AuthorizationRequest } from '../../../broker/access/acl-index.ts'
 import { EMPTY_IMAGE, type MetadataImage } from '../../../controller/metadata/image.ts'
 import { applyBatch } from '../../../controller/metadata/apply.ts'
 import { alterAccess } from '../../../controller/metadata/access.ts'
@@ -24,10 +24,10 @@ function indexOf(...rules: Partial<Acl>[]): AclIndex {
   return index
 }
 
-const QUESTION: Question = { principal: 'User:a', host: '10.0.0.1', operation: 'read', type: 'topic', name: 'orders' }
+const QUESTION: AuthorizationRequest = { principal: 'User:a', host: '10.0.0.1', operation: 'read', type: 'topic', name: 'orders' }
 
 describe('the rules', () => {
-  it.each<[string, Partial<Acl>[], Partial<Question>, boolean]>([
+  it.each<[string, Partial<Acl>[], Partial<AuthorizationRequest>, boolean]>([
     ['allow nothing that no rule allows', [], {}, false],
     ['allow what one allows', [{}], {}, true],
     ['allow nothing to others', [{}], { principal: 'User:b' }, false],
@@ -55,7 +55,7 @@ describe('the rules', () => {
 })
 
 /** The same without an index. */
-function naive(rules: readonly Acl[], { principal, host, operation, type, name }: Question): boolean {
+function naive(rules: readonly Acl[], { principal, host, operation, type, name }: AuthorizationRequest): boolean {
   const implied: Record<string, string[]> = { describe: ['read', 'write', 'delete', 'alter'], 'describe-configs': ['alter-configs'] }
   const fitting = rules.filter(
     (rule) =>
@@ -80,7 +80,7 @@ const acl: fc.Arbitrary<Acl> = fc.record({
   prefixed: fc.boolean(),
   denied: fc.nat(3).map((n) => n === 0),
 })
-const question: fc.Arbitrary<Question> = fc.record({
+const question: fc.Arbitrary<AuthorizationRequest> = fc.record({
   principal: fc.constantFrom('User:a', 'User:b'),
   host: fc.constantFrom('1', '2', '3'),
   operation,

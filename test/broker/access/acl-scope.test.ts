@@ -1,7 +1,7 @@
 /** Where ACLs differ from Kafka's: anonymous clients, internal topics and dead-letter topics. */
 import { describe, expect, it } from 'vitest'
 import { ANONYMOUS } from '../../../broker/access/access.ts'
-import { AclIndex, type Question } from '../../../broker/access/acl-index.ts'
+import { AclIndex, type AuthorizationRequest } from '../../../broker/access/acl-index.ts'
 import type { Acl } from '../../../controller/metadata/access.ts'
 import { deadLetterTopic } from '../../../protocol/dead-letters.ts'
 import { INTERNAL_TOPICS } from '../../../protocol/internal-topics.ts'
@@ -16,7 +16,7 @@ const READ_ALL: Acl = {
   prefixed: false,
   denied: false,
 }
-const QUESTION: Question = { principal: 'User:a', host: '10.0.0.1', operation: 'read', type: 'topic', name: 'orders' }
+const QUESTION: AuthorizationRequest = { principal: 'User:a', host: '10.0.0.1', operation: 'read', type: 'topic', name: 'orders' }
 
 function indexOf(...rules: Partial<Acl>[]): AclIndex {
   const index = new AclIndex()
@@ -24,7 +24,7 @@ function indexOf(...rules: Partial<Acl>[]): AclIndex {
   return index
 }
 
-const allows = (index: AclIndex, question: Partial<Question>): boolean => index.decide({ ...QUESTION, ...question }).isAllowed
+const allows = (index: AclIndex, question: Partial<AuthorizationRequest>): boolean => index.decide({ ...QUESTION, ...question }).isAllowed
 
 describe('a client without credentials', () => {
   it.each<[string, Partial<Acl>[], boolean]>([

@@ -76,7 +76,7 @@ describe('how long one has to wait', () => {
     expect(quotas.refusal(app)).toBeUndefined()
     quotas.count('producer_byte_rate', app, 500)
     expect(quotas.refusal(app)).toMatchObject({ code: 'BUSY', retryAfterMs: 500, outcome: 'failed' })
-    expect(quotas.heldUpCount).toBe(1)
+    expect(quotas.throttledCount).toBe(1)
     time.advance(499)
     expect(quotas.waitMs('producer_byte_rate', app)).toBe(1)
     time.advance(1)

@@ -4,7 +4,8 @@ import { Guard } from '../../../broker/access/guard.ts'
 import type { NodeSecret } from '../../../broker/access/node-secret.ts'
 import { secretsOf } from '../../../broker/access/scram-exchange.ts'
 import { ClusterTime } from '../../../broker/membership/cluster-time.ts'
-import { type AuthSettings, defaultNodeConfig } from '../../../broker/config/config.ts'
+import { defaultNodeConfig } from '../../../broker/config/config.ts'
+import type { AuthSettings } from '../../../broker/config/node-config.ts'
 import type { AccessEntry } from '../../../controller/metadata/access.ts'
 import { MetadataView } from '../../../controller/metadata-view.ts'
 import { RegisterNodeRecord } from '../../../protocol/gen/tidemark/v1/metadata.ts'
@@ -31,7 +32,7 @@ export class GuardedMetadata {
       time,
       nodes,
       audit,
-      asksForCertificates: false,
+      requestsClientCertificates: false,
     })
   }
 

@@ -32,21 +32,21 @@ export class Counter implements Entity<CounterRecord> {
     this.changedAtMs = nowMs
   }
 
-  dismiss(): void {
+  abortRequests(): void {
     this.isDismissed = true
   }
 
   /** Answers the new value. */
   add(count: number): Decision<CounterRecord, number> {
-    return { records: [{ key: this.key, value: this.value + count }], answer: () => this.value }
+    return { records: [{ key: this.key, value: this.value + count }], respond: () => this.value }
   }
 
   remove(): Decision<CounterRecord, number> {
-    return { records: [{ key: this.key, value: null }], answer: () => this.value }
+    return { records: [{ key: this.key, value: null }], respond: () => this.value }
   }
 
   read(): Decision<CounterRecord, number> {
-    return { records: [], answer: () => this.value }
+    return { records: [], respond: () => this.value }
   }
 }
 

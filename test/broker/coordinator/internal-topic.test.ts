@@ -11,7 +11,7 @@ import { clusterOf, commit, createContext } from '../../controller/fixtures.ts'
 /** Replicas of each partition once the topic was needed, in a cluster that began with three voters; `voters` are those of now. */
 async function replicasIn(before: MetadataImage, voters: readonly number[]): Promise<number | undefined> {
   let image = before
-  const ask = async (name: string, request: unknown): Promise<unknown> => {
+  const send = async (name: string, request: unknown): Promise<unknown> => {
     if (name === 'describeQuorum') return { members: voters.map((nodeId) => ({ nodeId, voter: true })) }
     const decision = createTopics(image, request as CreateTopicsRequest, createContext())
     image = commit(image, decision)
@@ -23,7 +23,7 @@ async function replicasIn(before: MetadataImage, voters: readonly number[]): Pro
       return image
     },
   } as unknown as InternalTopicParts['view']
-  const controller = { ask } as unknown as InternalTopicParts['controller']
+  const controller = { send } as unknown as InternalTopicParts['controller']
   const topic = new InternalTopic({ name: CONSUMER_OFFSETS_TOPIC, view, controller, partitions: 1, replicas: 0, votersCount: 3 })
   await topic.ensure()
   return topic.metadata?.partitions[0]?.replicas.length

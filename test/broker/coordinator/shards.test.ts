@@ -105,7 +105,7 @@ const add = (shard: CounterShard, key: string): Promise<number> => shard.change(
 describe('the shards of a node', () => {
   it('are opened for what it leads, and can be worked on when their log is read', async () => {
     const { shards, logs, time, activated, ticked } = setUp()
-    const shard = shards.presentShardOf('c')
+    const shard = shards.existingShardOf('c')
     expect(() => shard.checkActive()).toThrow(expect.objectContaining({ code: 'COORDINATOR_LOAD_IN_PROGRESS', retriable: true }))
     expect(shards.loading()).toEqual([0])
     await time.advance(100)
@@ -137,25 +137,25 @@ describe('the shards of a node', () => {
   it('tell whoever comes to the wrong node which one is right', () => {
     const { shards, partition, metadata } = setUp()
     partition.isLeader = false
-    expect(() => shards.presentShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_LOAD_IN_PROGRESS' }))
+    expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_LOAD_IN_PROGRESS' }))
     metadata.leader = 2
     const hint = { nodeId: 2, leaderEpoch: 1, host: 'two', port: 9000 }
-    expect(() => shards.presentShardOf('c')).toThrow(expect.objectContaining({ code: 'NOT_COORDINATOR', leader: hint }))
+    expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'NOT_COORDINATOR', leader: hint }))
     metadata.leader = -1
-    expect(() => shards.presentShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_NOT_AVAILABLE' }))
+    expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_NOT_AVAILABLE' }))
   })
 
   it('are not given out by a node that may have been deposed without knowing it', () => {
     const { shards, isOutOfDate } = setUp()
-    shards.presentShardOf('c')
+    shards.existingShardOf('c')
     isOutOfDate()
-    expect(() => shards.presentShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_NOT_AVAILABLE' }))
+    expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_NOT_AVAILABLE' }))
   })
 
   it('know what the newest leadership read, though an older one is read later (K42)', async () => {
     const { shards, logs, partition, activated, time } = setUp()
     shards.review()
-    const first = shards.presentShardOf('c')
+    const first = shards.existingShardOf('c')
     // Two notifications in a row: each is a leadership of its own.
     partition.leaderEpoch = 2
     shards.review()
@@ -165,13 +165,13 @@ describe('the shards of a node', () => {
     expect(logs.map(({ isOver }) => isOver())).toEqual([true, true, false])
     logs[2]?.read.resolve()
     await time.advance(0)
-    const present = shards.presentShardOf('c')
+    const present = shards.existingShardOf('c')
     expect(keysOf(present)).toEqual(['c3'])
     // What the earlier ones still read goes nowhere.
     logs[0]?.read.resolve()
     logs[1]?.read.resolve()
     await time.advance(0)
-    expect(shards.presentShardOf('c')).toBe(present)
+    expect(shards.existingShardOf('c')).toBe(present)
     expect(keysOf(present)).toEqual(['c3'])
     expect(activated).toEqual([present])
     expect(() => first.checkActive()).toThrow(expect.objectContaining({ code: 'NOT_COORDINATOR' }))
@@ -179,13 +179,13 @@ describe('the shards of a node', () => {
 
   it('are dropped when leadership goes, with whoever waits', async () => {
     const { shards, logs, partition, metadata, time } = setUp()
-    const shard = shards.presentShardOf('c')
+    const shard = shards.existingShardOf('c')
     logs[0]?.read.resolve()
     await time.advance(0)
     const change = add(shard, 'c1')
     partition.isLeader = false
     metadata.leader = 2
-    expect(() => shards.presentShardOf('c')).toThrow(expect.objectContaining({ code: 'NOT_COORDINATOR' }))
+    expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'NOT_COORDINATOR' }))
     logs[0]?.onCommitted?.(new TidemarkError('NOT_LEADER'))
     await expect(change).rejects.toMatchObject({ code: 'NOT_COORDINATOR' })
     await expect(add(shard, 'c1')).rejects.toMatchObject({ code: 'NOT_COORDINATOR' })
@@ -194,7 +194,7 @@ describe('the shards of a node', () => {
 
   it('are read again when a write was taken back, and not when nobody knows yet whether it is committed', async () => {
     const { shards, logs, time } = setUp()
-    const shard = shards.presentShardOf('c')
+    const shard = shards.existingShardOf('c')
     logs[0]?.read.resolve()
     await time.advance(0)
     const slow = add(shard, 'c1')
@@ -207,7 +207,7 @@ describe('the shards of a node', () => {
     await expect(undone).rejects.toMatchObject({ code: 'COORDINATOR_LOAD_IN_PROGRESS' })
     expect(shard.isActive).toBe(false)
     shards.review()
-    const next = shards.presentShardOf('c')
+    const next = shards.existingShardOf('c')
     expect(next).not.toBe(shard)
     logs[1]?.read.resolve()
     await time.advance(0)
@@ -217,7 +217,7 @@ describe('the shards of a node', () => {
 
   it('are read again when a write was taken back that nobody waits for any more', async () => {
     const { shards, logs, time } = setUp()
-    const shard = shards.presentShardOf('c')
+    const shard = shards.existingShardOf('c')
     logs[0]?.read.resolve()
     await time.advance(0)
     const slow = add(shard, 'c1')
@@ -231,7 +231,7 @@ describe('the shards of a node', () => {
 
   it('are read again after a while when the log could not be read', async () => {
     const { shards, logs, time } = setUp()
-    const shard = shards.presentShardOf('c')
+    const shard = shards.existingShardOf('c')
     logs[0]?.read.reject(new TidemarkError('CORRUPT_LOG'))
     await time.advance(0)
     expect(() => shard.checkActive()).toThrow(expect.objectContaining({ code: 'COORDINATOR_LOAD_IN_PROGRESS' }))
@@ -241,17 +241,17 @@ describe('the shards of a node', () => {
     expect(logs).toHaveLength(2)
     logs[1]?.read.resolve()
     await time.advance(0)
-    expect(keysOf(shards.presentShardOf('c'))).toEqual(['c1'])
+    expect(keysOf(shards.existingShardOf('c'))).toEqual(['c1'])
   })
 
   it('are all closed in the end, and none is opened after that', async () => {
     const { shards, logs, time } = setUp()
-    const shard = shards.presentShardOf('c')
+    const shard = shards.existingShardOf('c')
     logs[0]?.read.resolve()
     await time.advance(0)
     shards.close(new TidemarkError('SHUTTING_DOWN'))
     expect(() => shard.checkActive()).toThrow(expect.objectContaining({ code: 'SHUTTING_DOWN' }))
-    expect(() => shards.presentShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_LOAD_IN_PROGRESS' }))
+    expect(() => shards.existingShardOf('c')).toThrow(expect.objectContaining({ code: 'COORDINATOR_LOAD_IN_PROGRESS' }))
     expect(logs).toHaveLength(1)
   })
 })

@@ -64,7 +64,7 @@ it('members that went silent while nothing could be written are removed, and rep
     runtime: { clock: time, timers: time, log: { ...silentLog, info } },
     time: ownTime(time),
     view: { image, subscribe: () => () => {} } as unknown as MetadataView,
-    partitions: { peekById: () => partition as unknown as Partition } as unknown as PartitionRegistry,
+    partitions: { peekById: () => partition as unknown as Partition, opened: async () => {} } as unknown as PartitionRegistry,
     topic: {
       metadata,
       ensure: async () => false,
@@ -79,7 +79,7 @@ it('members that went silent while nothing could be written are removed, and rep
   await time.advance(200)
   const shard = await coordinator.shardOf('billing')
   const context = { nowMs: time.now(), monotonicMs: time.monotonic(), topics: coordinator.topics, membersMax: 10, peer: '' }
-  for (const memberId of ['a', 'b']) await shard.change('billing', (group) => group.beat(beatOf({ memberId }), context))
+  for (const memberId of ['a', 'b']) await shard.change('billing', (group) => group.heartbeat(beatOf({ memberId }), context))
 
   partition.hasEnoughReplicas = false
   await time.advance(40_000)

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { Member } from '../../../broker/groups/group-state.ts'
-import { completed, type KafkaHeartbeat } from '../../../broker/groups/kafka-heartbeat.ts'
+import { completeHeartbeat, type KafkaHeartbeat } from '../../../broker/groups/kafka-heartbeat.ts'
 import { TestGroup, TestTopics } from './support.ts'
 
 const SESSION_MS = 45_000
@@ -26,7 +26,7 @@ class KafkaGroup extends TestGroup {
 
   say(said: Partial<KafkaHeartbeat> & { readonly memberId: string }): Member | undefined {
     const memberEpoch = this.state.members.get(said.memberId)?.epoch ?? 0
-    return this.beat(completed(this.state, { ...UNSAID, memberEpoch, ...said }, SESSION_MS))
+    return this.beat(completeHeartbeat(this.state, { ...UNSAID, memberEpoch, ...said }, SESSION_MS))
   }
 }
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { followTopics, removeMembers } from '../../../broker/groups/member-changes.ts'
+import { rebalanceForTopics, removeMembers } from '../../../broker/groups/member-changes.ts'
 import { pendingOf } from '../../../broker/groups/group-state.ts'
 import { LiveGroup } from '../../../broker/groups/live-group.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
@@ -302,7 +302,7 @@ describe('a static member', () => {
 
 describe('topics that change', () => {
   function follow(made: TestGroup): void {
-    made.write(followTopics(made.state, made.context()))
+    made.write(rebalanceForTopics(made.state, made.context()))
   }
 
   it('bring new partitions to the group when they grow', () => {
@@ -369,20 +369,20 @@ describe('sessions', () => {
     made.beat({ memberId: 'a' })
     made.settle('a')
     made.nowMs += 29_999
-    expect(made.sessions.overdue(made.state.members, made.nowMs)).toEqual([])
+    expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([])
     made.nowMs += 1
-    expect(made.sessions.overdue(made.state.members, made.nowMs)).toEqual([{ memberId: 'a', why: 'silent' }])
+    expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([{ memberId: 'a', why: 'silent' }])
     made.settle('a')
     made.beat({ memberId: 'b' })
     // Its time begins when it says that it knows; that it has let go may come a session later.
     for (let at = 0; at < 10; at++) {
-      expect(made.sessions.overdue(made.state.members, made.nowMs)).toEqual([])
+      expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([])
       made.nowMs += 10_000
       made.settle('b')
       const { epoch, held } = made.member('a')
       made.beat({ memberId: 'a', memberEpoch: epoch, owned: held.keys() })
     }
-    expect(made.sessions.overdue(made.state.members, made.nowMs)).toEqual([{ memberId: 'a', why: 'slow' }])
+    expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([{ memberId: 'a', why: 'slow' }])
     made.write(removeMembers(made.state, ['a'], made.context()))
     expect(made.has('b')).toHaveLength(4)
   })
@@ -398,16 +398,16 @@ describe('sessions', () => {
       made.settle('b')
       made.beat({ memberId: 'a', memberEpoch: epoch, owned: held.keys() })
     }
-    expect(made.sessions.overdue(made.state.members, made.nowMs)).toEqual([])
+    expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([])
   })
 
   it('keep the place of a static member that died for the process that asks for it', () => {
     const made = group()
     made.beat({ memberId: 'a1', instanceId: 'a' })
     made.nowMs += 28_000
-    made.sessions.knocked('a1', made.nowMs)
+    made.sessions.recordTakeoverAttempt('a1', made.nowMs)
     made.nowMs += 2000
-    expect(made.sessions.overdue(made.state.members, made.nowMs)).toEqual([{ memberId: 'a1', why: 'succeeded' }])
+    expect(made.sessions.expired(made.state.members, made.nowMs)).toEqual([{ memberId: 'a1', why: 'succeeded' }])
   })
 
   it('begin anew with another coordinator', () => {
@@ -421,7 +421,7 @@ describe('sessions', () => {
     next.rebuild()
     next.write([])
     next.nowMs += 29_000
-    expect(next.sessions.overdue(next.state.members, next.nowMs)).toEqual([])
+    expect(next.sessions.expired(next.state.members, next.nowMs)).toEqual([])
   })
 })
 

@@ -10,14 +10,14 @@ import {
   METADATA_BYTES_MAX,
   type OffsetsContext,
   resetOffsets,
-  type WantedCommit,
+  type PartitionCommit,
 } from '../../../broker/groups/offsets.ts'
 import { NEVER } from '../../../broker/groups/group-state.ts'
 import { TestGroup, TestTopics } from './support.ts'
 
 const DAY_MS = 86_400_000
 
-type Wanted = Partial<WantedCommit> & { readonly offset: number }
+type Wanted = Partial<PartitionCommit> & { readonly offset: number }
 
 class CommittingGroup extends TestGroup {
   offsetsMax = 1000
@@ -28,7 +28,7 @@ class CommittingGroup extends TestGroup {
 
   /** To orders-0 unless it says otherwise, in the epoch in which the member was given it. */
   commit(memberId: string, wanted: Wanted | readonly Wanted[], more: Partial<Commit> = {}): CommitResult[] {
-    const partitions = [wanted].flat().map((one): WantedCommit => {
+    const partitions = [wanted].flat().map((one): PartitionCommit => {
       const whole = {
         topic: 'orders',
         topicId: undefined,

@@ -3,7 +3,7 @@ import { Shard } from '../../../broker/coordinator/shard.ts'
 import type { GroupShard } from '../../../broker/groups/coordinator.ts'
 import type { GroupRecord, GroupState, Member } from '../../../broker/groups/group-state.ts'
 import { GROUPS, type LiveGroup } from '../../../broker/groups/live-group.ts'
-import { followTopics, type Heartbeat } from '../../../broker/groups/member-changes.ts'
+import { rebalanceForTopics, type Heartbeat } from '../../../broker/groups/member-changes.ts'
 import {
   type Commit,
   type CommitResult,
@@ -14,7 +14,7 @@ import {
 } from '../../../broker/groups/offsets.ts'
 import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../../../broker/groups/partition-keys.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
-import type { MemberTarget, Told } from '../../sim/group-member.ts'
+import type { MemberTarget, HeartbeatResult } from '../../sim/group-member.ts'
 import type { VirtualTime } from '../../sim/virtual-time.ts'
 import type { SimLog } from '../coordinator/sim-log.ts'
 import type { TestTopics } from './support.ts'
@@ -84,16 +84,16 @@ export class SimCoordinator implements MemberTarget {
     return this.shard.entities.get(GROUP)?.state
   }
 
-  beat(beat: Heartbeat): Promise<Told> {
+  beat(beat: Heartbeat): Promise<HeartbeatResult> {
     return this.shard.change(GROUP, (group) => {
       const meant = this.#parts.mistakes.beat?.(beat, group.state) ?? beat
-      const { records, answer } = group.beat(meant, {
+      const { records, respond: answer } = group.heartbeat(meant, {
         ...this.#context(),
         monotonicMs: this.#parts.time.monotonic(),
         membersMax: 100,
         peer: '',
       })
-      return { records, answer: () => toldOf(answer()) }
+      return { records, respond: () => toldOf(answer()) }
     })
   }
 
@@ -102,7 +102,7 @@ export class SimCoordinator implements MemberTarget {
       const meant = this.#parts.mistakes.commit?.(commit, state) ?? commit
       const { records, results } = commitOffsets(state, meant, this.#context())
       if (results.every(({ error }) => error === undefined)) this.#parts.accepted(this, commit)
-      return { records, answer: () => results }
+      return { records, respond: () => results }
     })
   }
 
@@ -111,19 +111,19 @@ export class SimCoordinator implements MemberTarget {
       const member = state.members.get(memberId)
       if (member === undefined) throw new TidemarkError('UNKNOWN_MEMBER_ID')
       const wanted = { topic: '', topicId: topicIdOf(key), partition: partitionOf(key), assignedEpoch }
-      return { records: [], answer: () => fetchOffset(state, wanted, member, this.#parts.topics).stored?.offset }
+      return { records: [], respond: () => fetchOffset(state, wanted, member, this.#parts.topics).stored?.offset }
     })
   }
 
   reset(key: PartitionKey, topic: string, offset: number): Promise<void> {
     return this.shard.change(GROUP, ({ state }) => ({
       records: resetOffsets(state, new Map([[key, { topic, offset }]]), this.#context()),
-      answer: () => undefined,
+      respond: () => undefined,
     }))
   }
 
   followTopics(): void {
-    this.#write(({ state }) => (state.members.size === 0 ? [] : followTopics(state, this.#context())))
+    this.#write(({ state }) => (state.members.size === 0 ? [] : rebalanceForTopics(state, this.#context())))
   }
 
   /** It learns that it is none any more, or has to begin anew. */
@@ -135,12 +135,12 @@ export class SimCoordinator implements MemberTarget {
 
   #endSessions(): void {
     const group = this.shard.isActive ? this.shard.entities.get(GROUP) : undefined
-    const ended = group?.endSessions({ ...this.#context(), monotonicMs: this.#parts.time.monotonic() })
-    if (ended !== undefined && ended.overdue.length > 0) this.#write(() => ended.records)
+    const ended = group?.expireSessions({ ...this.#context(), monotonicMs: this.#parts.time.monotonic() })
+    if (ended !== undefined && ended.expired.length > 0) this.#write(() => ended.records)
   }
 
   #write(decide: (group: LiveGroup) => readonly GroupRecord[]): void {
-    this.shard.change(GROUP, (group) => ({ records: decide(group), answer: () => undefined })).catch(() => {})
+    this.shard.change(GROUP, (group) => ({ records: decide(group), respond: () => undefined })).catch(() => {})
   }
 
   #context(): OffsetsContext {
@@ -153,7 +153,7 @@ export function keyOf({ partitions: [first] }: Commit): PartitionKey {
   return partitionKey(first?.topicId ?? '', first?.partition ?? 0)
 }
 
-function toldOf(member: Member | undefined): Told {
+function toldOf(member: Member | undefined): HeartbeatResult {
   const held = [...(member?.held ?? [])]
   return {
     epoch: member?.epoch ?? 0,

@@ -94,7 +94,7 @@ export class TestGroup {
   beat(beat: Beat): Member | undefined {
     const whole = beatOf(beat)
     this.write(heartbeat(this.state, whole, this.context(beat.memberId)))
-    this.sessions.heard(whole, whole.memberEpoch, '', this.nowMs)
+    this.sessions.recordHeartbeat(whole, whole.memberEpoch, '', this.nowMs)
     return this.state.members.get(beat.memberId)
   }
 
@@ -129,7 +129,7 @@ export class TestGroup {
       this.written.push({ key, value })
       this.state.apply(decodeRecord(key, value))
     }
-    this.sessions.follow(this.state.members, this.nowMs)
+    this.sessions.syncMembers(this.state.members, this.nowMs)
     checkState(this.state)
   }
 

@@ -5,11 +5,11 @@ import type { ActiveController } from '../../../controller/active-controller.ts'
 /** A node whose controller gives out these blocks, one after the other. */
 function idsFrom(...blocks: readonly (readonly [number, number])[]): ProducerIds {
   const left = [...blocks]
-  const ask = (): Promise<unknown> => {
+  const send = (): Promise<unknown> => {
     const [firstProducerId, nextProducerId] = left.shift() ?? [0, 0]
     return Promise.resolve({ error: undefined, firstProducerId, nextProducerId })
   }
-  return new ProducerIds({ ask } as unknown as ActiveController, () => ({ clusterId: 'c', nodeId: 1, nodeEpoch: 1 }))
+  return new ProducerIds({ send } as unknown as ActiveController, () => ({ clusterId: 'c', nodeId: 1, nodeEpoch: 1 }))
 }
 
 it('hands out each id of a block once, then those of the next', async () => {

@@ -6,7 +6,7 @@ const FIRST = 60_000_000
 
 function look(curves: LagCurves, point: number, lags: Readonly<Record<string, number>>): void {
   curves.begin(point)
-  for (const [name, records] of Object.entries(lags)) curves.note(point, name, { records, ms: records * 1000 })
+  for (const [name, records] of Object.entries(lags)) curves.record(point, name, { records, ms: records * 1000 })
   curves.end(point)
 }
 

@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { Counters } from '../../../broker/limits/counters.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import { ScrubLoop, type ScrubSettings } from '../../../broker/partitions/scrub-loop.ts'
-import type { ScrubPlace, ScrubStep } from '../../../log/scrub.ts'
+import type { ScrubCursor, ScrubStep } from '../../../log/scrub.ts'
 import { silentLog } from '../../../runtime/node.ts'
 import { chanceOf } from '../../support/random.ts'
 import { VirtualTime } from '../../sim/virtual-time.ts'
@@ -36,7 +36,7 @@ class Rig {
   }
 
   #partition(name: string, sizeBytes: number): Partition & { isChanging: boolean; isRetired: boolean } {
-    const scrub = async (place: ScrubPlace, maxBytes: number): Promise<ScrubStep> => {
+    const scrub = async (place: ScrubCursor, maxBytes: number): Promise<ScrubStep> => {
       const bytes = Math.min(maxBytes, sizeBytes - place.position)
       const position = place.position + bytes
       this.reads.push({ name, atMs: this.time.elapsedMs, bytes })

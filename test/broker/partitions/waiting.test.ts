@@ -301,7 +301,7 @@ describe('memory of answers', () => {
     idle.take(100)
     const allowed: number[] = []
     const read = (): void => {
-      allowed.push(reader.answerBytesMax)
+      allowed.push(reader.responseBytesMax)
       reader.take(10)
     }
     for (let i = 0; i < 3; i++) reader.whenRoom(read)

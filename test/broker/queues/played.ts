@@ -57,7 +57,7 @@ export class Played {
     const rescan = rescanOffset(this.state, this.limits.unfinishedMax)
     const request = {
       calls: [{ worker, settlements, wanted: { ...this.wanted, max } }],
-      seen: this.#scan(this.state.progress?.nextOffset ?? 0, count),
+      scanned: this.#scan(this.state.progress?.nextOffset ?? 0, count),
       rescanned: rescan === undefined ? undefined : this.#scan(rescan, count),
       logStartOffset: this.logStartOffset,
       ...changes,

@@ -30,7 +30,7 @@ function setUp(leader = 2) {
     sessionTimeoutMs: 6000,
     runtime: { clock: time, timers: time, random: nodeRandom },
     view,
-    catchUp: { knowingPartitions: async () => {} },
+    catchUp: { ensurePartitions: async () => {} },
     connect,
   })
   const call = async (

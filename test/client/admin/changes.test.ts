@@ -1,4 +1,4 @@
-/** Many changes that one client asks for at once. */
+/** Many concurrent admin changes from one client. */
 import { expect, it } from 'vitest'
 import { ChangeQueue, CONCURRENT_CHANGES_MAX } from '../../../client/admin/change-queue.ts'
 import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
@@ -19,7 +19,7 @@ function setUp() {
   return { clock, begun, change }
 }
 
-it('go a few at a time, all of them, however long that takes together', async () => {
+it('runs all changes with limited concurrency, however long they take in total', async () => {
   const { clock, begun, change } = setUp()
   const changes = Array.from({ length: 500 }, () => change())
   await settle()
@@ -32,7 +32,7 @@ it('go a few at a time, all of them, however long that takes together', async ()
   await Promise.all(changes)
 })
 
-it('fail together when none is answered any more, those that were not sent as such', async () => {
+it('fails all changes when responses stop, and reports the queued ones as not sent', async () => {
   const { clock, begun, change } = setUp()
   const outcomes = Promise.allSettled(Array.from({ length: 500 }, () => change()))
   await settle()
@@ -47,7 +47,7 @@ it('fail together when none is answered any more, those that were not sent as su
     })
 })
 
-it('leave the line when they are cancelled, and let the next one go', async () => {
+it('removes a cancelled change from the queue and runs the next one', async () => {
   const { begun, change } = setUp()
   const first = Array.from({ length: CONCURRENT_CHANGES_MAX }, () => change())
   const cancelled = new AbortController()

@@ -1,4 +1,4 @@
-/** How a client shows who it is, and what it does when that ends. */
+/** Client authentication with a password, and session renewal. */
 import { describe, expect, it } from 'vitest'
 import { ScramExchange, type Secrets, secretsOf } from '../../../broker/access/scram-exchange.ts'
 import { withAuthentication } from '../../../client/auth/authenticated-transport.ts'
@@ -13,7 +13,7 @@ const NOTHING = Buffer.alloc(0)
 const HOUR_MS = 3_600_000
 const AUTH = { user: 'app', password: 'secret' }
 
-/** One node that knows the user `app`, and gives out the tokens 1, 2, 3 … */
+/** A fake node that has the user `app` and issues the tokens 1, 2, 3 … */
 class LoginNode implements Transport {
   readonly time = new VirtualTime()
   readonly shown: (string | undefined)[] = []
@@ -22,7 +22,7 @@ class LoginNode implements Transport {
   mechanism: ScramMechanism = 'SCRAM-SHA-256'
   isOpen = false
   tokenCount = 0
-  /** Changes the answers of a log-in. */
+  /** Modifies authentication responses. */
   falsify = (answer: AuthenticateResponse): AuthenticateResponse => answer
   #exchange: ScramExchange | undefined
   readonly #connection: Connection = {
@@ -78,8 +78,8 @@ async function secretsFor(mechanism: ScramMechanism, password: string): Promise<
 
 const ask = (connection: Connection) => connection.call('describeCluster', {}, { timeoutMs: 1000 })
 
-describe('a log-in with a password', () => {
-  it('happens once for all that wait for it, and again when half of its life is over', async () => {
+describe('password authentication', () => {
+  it('runs once for concurrent requests, and again halfway through the token lifetime', async () => {
     const node = new LoginNode()
     const client = node.client()
     await Promise.all([ask(client), ask(client), ask(client)])
@@ -94,7 +94,7 @@ describe('a log-in with a password', () => {
     expect(node.shown.at(-1)).toBe('Bearer 2')
   })
 
-  it('happens once more when a node says that it is over, and then not again', async () => {
+  it('runs again when a node rejects the token, and is not retried if that fails', async () => {
     const node = new LoginNode()
     const client = node.client()
     await ask(client)
@@ -114,7 +114,7 @@ describe('a log-in with a password', () => {
     expect(node.shown).toEqual(['Bearer 1'])
   })
 
-  it('is not needed where a node does not ask, until it does', async () => {
+  it('sends no token until the node requires authentication', async () => {
     const node = new LoginNode()
     node.isOpen = true
     const client = node.client()
@@ -124,7 +124,7 @@ describe('a log-in with a password', () => {
     expect(node.shown).toEqual([undefined, undefined, 'Bearer 1'])
   })
 
-  it('S09 S23: is given up at a node that does not know the password, or wants too much or too little work', async () => {
+  it('S09 S23: fails if the node cannot prove that it has the password, or requests too many or too few iterations', async () => {
     const falsified: ((answer: AuthenticateResponse) => AuthenticateResponse)[] = [
       (answer) => ({ ...answer, message: answer.message.replace(/^v=./, 'v=') }),
       (answer) => ({ ...answer, message: answer.message.replace('i=4096', 'i=999999999') }),
@@ -147,7 +147,7 @@ describe('a stream', () => {
     return { ends, send: () => stream.send({} as never) }
   }
 
-  it('is replaced after a renewal, once no answer is awaited', async () => {
+  it('is replaced after a token renewal, once no response is outstanding', async () => {
     const node = new LoginNode()
     const client = node.client()
     await ask(client)
@@ -167,7 +167,7 @@ describe('a stream', () => {
     ])
   })
 
-  it('that was refused ends as one to open again, or for good when the password is wrong', async () => {
+  it('that is rejected ends with a retriable error, or with a permanent one if the password is wrong', async () => {
     const node = new LoginNode()
     const client = node.client()
     await ask(client)

@@ -1,6 +1,6 @@
 /** When the client calls `auth.token`, and what it does with streams whose token expires. */
 import { expect, it } from 'vitest'
-import { logIn } from '../../../client/auth/authenticated-transport.ts'
+import { withAuthentication } from '../../../client/auth/authenticated-transport.ts'
 import type { Connection, StreamEvents } from '../../../client/transport/transport.ts'
 import type { TokenCallback } from '../../../client/types.ts'
 import type { TidemarkError } from '../../../protocol/errors.ts'
@@ -19,7 +19,7 @@ function setUp(token: TokenCallback, time = new VirtualTime()) {
     openFetch: open,
     openWork: open,
   } satisfies Connection
-  const connection = logIn(
+  const connection = withAuthentication(
     { connection: () => node, close: () => {} },
     { token },
     { clock: time, timers: time, random: nodeRandom },

@@ -40,19 +40,19 @@ beforeEach(() => {
     bootstrap: ['node:1'],
     requestTimeoutMs: 1000,
   })
-  requests = new RequestStream(client, 'node:1', open, { answered, lost, nextLookMs: () => 100, look })
+  requests = new RequestStream(client, 'node:1', open, { onResponse: answered, onLost: lost, nextCheckMs: () => 100, checkTimeouts: look })
 })
 
 describe('a request stream', () => {
-  it('matches answers to their requests, whatever their order, and ignores others', () => {
+  it('matches responses to requests in any order, and ignores unknown correlation ids', () => {
     const [first, second] = [send(), send()]
     expect(opened.map(({ sent }) => sent)).toEqual([[1, 2]])
     for (const correlationId of [2, 7, 1, 1]) opened[0]?.events.message({ correlationId })
     expect(answered.mock.calls.map(([request]) => request)).toEqual([second, first])
-    expect(requests.unanswered.size).toBe(0)
+    expect(requests.pendingRequests.size).toBe(0)
   })
 
-  it('that breaks loses all unanswered requests, to be tried again, and opens anew with the next one', () => {
+  it('that breaks fails all pending requests as retriable, and reopens for the next request', () => {
     const [first, second] = [send(), send()]
     opened[0]?.events.message({ correlationId: 1 })
     opened[0]?.events.closed(new TidemarkError('INTERNAL', 'broken'))
@@ -62,7 +62,7 @@ describe('a request stream', () => {
     expect(opened.map(({ sent }) => sent)).toEqual([[1, 2], [3]])
   })
 
-  it('lets its owner look at it while requests are unanswered, and times out when told to', async () => {
+  it('calls checkTimeouts while requests are pending, and fails them on timeOut', async () => {
     const request = send()
     await time.advance(100)
     expect(look).toHaveBeenCalledOnce()
@@ -74,7 +74,7 @@ describe('a request stream', () => {
     expect(look).toHaveBeenCalledTimes(2)
   })
 
-  it('is idle when nothing is unanswered and nothing was sent for minutes', () => {
+  it('is idle when no request is pending and none was sent for minutes', () => {
     const { sentMs } = send()
     const laterMs = sentMs + 10 * 60_000
     expect(requests.isIdle(laterMs)).toBe(false)

@@ -1,4 +1,4 @@
-/** What a user reads when a node cannot be reached. */
+/** Error messages for an unreachable node. */
 import { expect, it } from 'vitest'
 import { unreachableReason } from '../../../client/transport/unreachable.ts'
 
@@ -13,7 +13,7 @@ it.each([
     'its certificate is for another name',
   ],
   ['self-signed certificate in certificate chain', expect.stringContaining('with `--tls-ca`')],
-])('names the reason of the system, and keeps it when it is said again: %s', (text, reason) => {
+])('extracts the reason from the system error, and again from the resulting message: %s', (text, reason) => {
   const said = unreachableReason(text)
   expect(said).toEqual(reason)
   expect(unreachableReason(`db1:9092 cannot be reached (${said})`)).toBe(said)

@@ -33,7 +33,7 @@ describe('R-core the progress of a follower', () => {
     expect(accepted.isPaused).toBe(false)
     const refused = progressOf(0, 2)
     refused.sent(1, 10)
-    refused.refuse(1, 0)
+    refused.handleRejection(1, 0)
     expect(refused.isPaused).toBe(false)
   })
 
@@ -94,7 +94,7 @@ describe('R-core the progress of a follower', () => {
       const progress = progressOf(match, next)
       progress.state = state
       const what = `${state} ${match} ${next}: ${refused} refused, ${hint} proposed`
-      expect(progress.refuse(refused, hint), what).toBe(isTaken)
+      expect(progress.handleRejection(refused, hint), what).toBe(isTaken)
       expect([progress.match, progress.next], what).toEqual([match, nextAfter])
     }
   })

@@ -5,10 +5,10 @@ import {
   BATCH_HEADER_BYTES,
   BATCH_LENGTH_OVERHEAD_BYTES,
   codecOf,
-  isChecksumRight,
+  isChecksumValid,
   readAttributes,
   readRecordCount,
-  renewChecksum,
+  updateChecksum,
   validateProducedBatch,
 } from '../../../protocol/batch-header.ts'
 import { readRecords, splitBatches } from '../../../protocol/batch-reader.ts'
@@ -54,7 +54,7 @@ function mendBatch(input: Buffer): Buffer {
   const batch = Buffer.from(input)
   batch.writeInt32BE(batch.length - BATCH_LENGTH_OVERHEAD_BYTES, 8)
   batch[16] = 2
-  renewChecksum(batch, 0)
+  updateChecksum(batch, 0)
   return batch
 }
 
@@ -99,7 +99,7 @@ export const batchTargets: readonly Target[] = [
       while (cursor.next()) if (walked++ % 2 === 0) kept.push(batch.subarray(cursor.start, cursor.end))
       const remainder = { records: Buffer.concat(kept), recordCount: kept.length, maxTimestamp: 1, deleteHorizonMs: undefined }
       const rewritten = kept.length === 0 ? withoutRecords(batch) : withRecords(batch, remainder)
-      must(isChecksumRight(rewritten), 'a rewritten batch has the right checksum')
+      must(isChecksumValid(rewritten), 'a rewritten batch has the right checksum')
     },
   },
   {

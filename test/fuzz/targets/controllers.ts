@@ -83,7 +83,7 @@ const USES: Readonly<Record<Call, Use>> = {
       isrRefused: () => resolve(),
     }
     const changer = new IsrChanger({ controller, runtime, node: () => NODE })
-    changer.want(partition, { leaderEpoch: 0, partitionEpoch: 0, isr: [{ nodeId: 1, nodeEpoch: 0 }] })
+    changer.propose(partition, { leaderEpoch: 0, partitionEpoch: 0, isr: [{ nodeId: 1, nodeEpoch: 0 }] })
     // Told that something newer is decided, it waits for the metadata.
     const isSuperseded = (): boolean => lines.some(({ event }) => event === 'isr.refused')
     runtime.timers.after(5000, () => isSuperseded() && resolve())
@@ -103,7 +103,7 @@ const USES: Readonly<Record<Call, Use>> = {
     must(Number.isSafeInteger(id) && id >= 0, 'a producer id is a whole number')
     if (first?.status === 'rejected') throw first.reason
   }),
-  readMetadataVersion: knowing(({ controller, view }, { runtime }) => new MetadataCatchUp(controller, view, runtime.timers).present()),
+  readMetadataVersion: knowing(({ controller, view }, { runtime }) => new MetadataCatchUp(controller, view, runtime.timers).sync()),
 }
 
 class NodeAmongLiars {

@@ -1,6 +1,6 @@
 /** Requests of Kafka's protocol, in every version that is served. */
 import { isDeepStrictEqual } from 'node:util'
-import { APIS, APIS_BY_KEY, type Api, isServed } from '../../../broker/transport/kafka/apis.ts'
+import { APIS, APIS_BY_KEY, type Api, supportsVersion } from '../../../broker/transport/kafka/apis.ts'
 import { readRequestHeader } from '../../../broker/transport/kafka/frames.ts'
 import { codecOf, type Draft, type Fields, type Message } from '../../../broker/transport/kafka/schema.ts'
 import { malformed, WireReader, WireWriter } from '../../../broker/transport/kafka/wire.ts'
@@ -30,7 +30,7 @@ function run(input: Buffer): void {
   const reader = new WireReader(input)
   const { apiKey, version } = readRequestHeader(reader)
   const api = APIS_BY_KEY.get(apiKey)
-  if (api === undefined || !isServed(api, version)) throw malformed(`version ${version} of API ${apiKey} is not served`)
+  if (api === undefined || !supportsVersion(api, version)) throw malformed(`version ${version} of API ${apiKey} is not served`)
   if (version >= api.schema.flexible) reader.tags(() => {})
   const message = decode(api, version, reader)
   const writer = new WireWriter()

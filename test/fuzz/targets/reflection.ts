@@ -32,6 +32,6 @@ export const reflectionTargets: readonly Target[] = [
     outputBytesMax: DESCRIPTORS.length,
     weight: 0.3,
     isTyped: (error) => isTypedError(error) || isProtobufError(error),
-    run: (input) => void reflection.answer(input),
+    run: (input) => void reflection.respond(input),
   },
 ]

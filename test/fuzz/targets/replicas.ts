@@ -103,15 +103,15 @@ class Follower {
         hasRoom: () => true,
         addressOf: () => undefined,
         waiting() {},
-        isrWanted() {},
+        proposeIsr() {},
         flushed: (partition) => this.#fetcher.progressed(partition),
-        reviewed: (partition) => {
+        partitionUpdated: (partition) => {
           this.#partition = partition
           this.#fetcher.follow(partition)
         },
         closed() {},
         unreadable() {},
-        isGivenUp: () => false,
+        isRelinquished: () => false,
         metadataOf: () => undefined,
       },
     })
@@ -143,7 +143,7 @@ class Follower {
 
   /** `isMeant`: of what was asked. An answer to anything else is passed over, and the silence ends with the stream. */
   answer(response: ReplicaFetchResponseMessage, isMeant: boolean): void {
-    this.#events?.answered(isMeant ? { ...response, correlationId: this.requests[0]?.correlationId ?? 0 } : response)
+    this.#events?.received(isMeant ? { ...response, correlationId: this.requests[0]?.correlationId ?? 0 } : response)
     if (!isMeant) this.break(new TidemarkError('UNAVAILABLE', 'the leader is silent'))
   }
 

@@ -1,9 +1,9 @@
-/** Managing ACLs from the library, and what a restricted user is told. */
+/** ACL management from the client library, and the errors that a restricted user receives. */
 import { expect, it } from 'vitest'
 import type { Rule } from '../../../client/index.ts'
 import { SECURED_CLUSTER } from '../topologies.ts'
 
-it('a rule that is used as a filter selects no other rule, and a misspelt field is refused instead of ignored', async () => {
+it('an ACL that is used as a filter selects no other ACL, and a misspelt field is rejected instead of ignored', async () => {
   const { rules } = (await SECURED_CLUSTER.deploy()).admin.admin
   const payroll = { user: 'ann', operation: 'read', topic: 'payroll', denied: true } as const
   const drafts = { ...payroll, topic: 'drafts.*' }
@@ -16,7 +16,7 @@ it('a rule that is used as a filter selects no other rule, and a misspelt field 
   expect(await rules.list({ user: 'ann' })).toMatchObject([payroll])
 })
 
-it('a user lists its groups without any permission on internal topics, and is not advised a grant that a deny would override', async () => {
+it('a user lists its groups without any permission on internal topics, and errors do not suggest a grant that a deny would override', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   await cluster.createTopic('orders')
   for (const group of ['billing', 'other']) await cluster.tm.admin.groups.resetOffsets(group, 'earliest', { topics: [{ topic: 'orders' }] })

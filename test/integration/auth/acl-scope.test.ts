@@ -5,7 +5,7 @@ import type { TestNode } from '../cluster-support.ts'
 import { SECURED_CLUSTER } from '../topologies.ts'
 import { guardedNodes, PlainClient, rule, tokenOf } from './auth-support.ts'
 
-it('a grant for * admits authenticated users only, until a rule names ANONYMOUS', async () => {
+it('a grant for * admits authenticated users only, until an ACL names ANONYMOUS', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   const { rules } = cluster.admin.admin
   await cluster.createTopic('news')
@@ -17,7 +17,7 @@ it('a grant for * admits authenticated users only, until a rule names ANONYMOUS'
   await expect.poll(() => status()).toBe(200)
 })
 
-it('tidemark acl check explains why a wildcard rule does not apply', async () => {
+it('tidemark acl check explains why a wildcard ACL does not apply', async () => {
   const [node] = (await guardedNodes(1)) as [TestNode]
   await node.start()
   const client = new PlainClient(node.address)

@@ -1,8 +1,10 @@
-/** Every call has an audit decision, and every administrative call is recorded exactly once, with its caller and without secrets. */
+/**
+ * Every call is classified as audited or not, and every administrative call is recorded exactly once, with its caller and without secrets.
+ */
 import { once } from 'node:events'
 import tls from 'node:tls'
 import { describe, expect, it } from 'vitest'
-import { GRPC_RIGHTS } from '../../../broker/access/call-rights.ts'
+import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
 import { ROUTES } from '../../../broker/transport/http/api.ts'
 import { APIS } from '../../../broker/transport/kafka/apis.ts'
 import { AUDIT_TOPIC } from '../../../protocol/internal-topics.ts'
@@ -144,7 +146,11 @@ const UNDRAIN: Step = ['Cluster/AlterNodes', { nodes: [{ nodeId: 1, action: 'NOD
 
 it('every gRPC call, HTTP route and Kafka request is read-only, part of the data plane, or tested for its audit record', () => {
   const tested = new Set([...grpcSteps(''), ...kafkaSteps([]), UNDRAIN].map(([call]) => call))
-  const calls = [...Object.keys(GRPC_RIGHTS), ...ROUTES.map(({ method, path }) => `${method} ${path}`), ...APIS.map(({ name }) => name)]
+  const calls = [
+    ...Object.keys(GRPC_PERMISSIONS),
+    ...ROUTES.map(({ method, path }) => `${method} ${path}`),
+    ...APIS.map(({ name }) => name),
+  ]
   expect([...READ_ONLY, ...DATA_PLANE, ...CLUSTER_CALLS, ...tested].sort()).toEqual(calls.sort())
 })
 

@@ -1,4 +1,4 @@
-/** The audit of real nodes, read from its topic. */
+/** The audit log of real nodes, read from the audit topic. */
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { text } from 'node:stream/consumers'
@@ -31,7 +31,7 @@ function plainClient({ address }: TestNode): PlainClient {
   return client
 }
 
-/** What the audit says, without times; whoever leads it answers. */
+/** Returns the audit records as text, without timestamps. Tries each client until one reaches the leader of the audit topic. */
 async function auditOf(clients: readonly PlainClient[], withHost = false): Promise<string[]> {
   const request = FetchRequest.fromPartial({ maxBytes: 1 << 20, partitions: [{ topic: AUDIT_TOPIC }] })
   for (const client of clients) {
@@ -52,7 +52,7 @@ async function auditOf(clients: readonly PlainClient[], withHost = false): Promi
 
 const creating = (name: string) => CreateTopicsRequest.fromPartial({ topics: [{ name, partitions: 1 }] })
 
-it('tells who logged in, who was refused, and who changed what; no secret is in it', async () => {
+it('records authentications, denials and changes with their principals', async () => {
   const [node] = (await guardedNodes(1)) as [TestNode]
   await node.start()
   const client = plainClient(node)
@@ -78,7 +78,7 @@ it('tells who logged in, who was refused, and who changed what; no secret is in 
     ])
 })
 
-it('says why somebody did not get in, which the caller is not told', async () => {
+it('records why authentication failed, in more detail than the client receives', async () => {
   const [node] = (await guardedNodes(1)) as [TestNode]
   await node.start()
   const client = plainClient(node)
@@ -98,7 +98,7 @@ it('says why somebody did not get in, which the caller is not told', async () =>
     ])
 })
 
-it('is written from every node, wherever its leader is, and survives a restart', async () => {
+it('receives records from every node, whichever leads the audit topic, and survives a restart', async () => {
   const nodes = await guardedNodes(3)
   await startAll(nodes)
   const clients = nodes.map(plainClient)
@@ -111,7 +111,7 @@ it('is written from every node, wherever its leader is, and survives a restart',
   await expect.poll(created).toEqual(expected)
 })
 
-it('names the address of who asked, also when another node has passed the request on', async () => {
+it("records the client's address even if another node forwarded the request", async () => {
   const nodes = await guardedNodes(2)
   await startAll(nodes)
   const topics = JSON.stringify({ topics: [{ name: 'orders', partitions: 1 }] })
@@ -124,7 +124,7 @@ it('names the address of who asked, also when another node has passed the reques
   await expect.poll(() => auditOf(clients, true)).toContain('User:admin from 127.0.0.7 create topic orders allowed')
 })
 
-it('is there without log-ins where the settings ask for it, down to what is done last before the node stops; only nodes write to it', async () => {
+it('can be enabled without authentication, includes the last action before shutdown, and rejects client writes', async () => {
   const [node] = (await clusterOf(1, { audit: 'on' })) as [TestNode]
   await node.start()
   const tm = await clientOf(node)
@@ -139,7 +139,7 @@ it('is there without log-ins where the settings ask for it, down to what is done
   ])
 })
 
-it('costs nothing where nobody asks for it: there is no such topic', async () => {
+it('creates no audit topic when auditing is off', async () => {
   const [node] = (await clusterOf(1)) as [TestNode]
   await node.start()
   const tm = await clientOf(node)

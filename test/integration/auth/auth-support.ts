@@ -1,8 +1,9 @@
-/** Nodes where rights are enforced, users with tokens, and calls that show one. */
+/** Helpers for nodes that enforce authentication and ACLs, users with tokens, and calls that present a token. */
 import * as grpc from '@grpc/grpc-js'
 import { digestOfToken } from '../../../broker/access/logins.ts'
 import { NodeSecret } from '../../../broker/access/node-secret.ts'
-import { type AuthSettings, defaultNodeConfig, type NodeConfig } from '../../../broker/config/config.ts'
+import { defaultNodeConfig } from '../../../broker/config/config.ts'
+import type { AuthSettings, NodeConfig } from '../../../broker/config/node-config.ts'
 import type { AccessRecord, Acl } from '../../../controller/metadata/access.ts'
 import { decodeErrorDetail, ERROR_TRAILER, errorOfStatus } from '../../../protocol/error-wire.ts'
 import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
@@ -21,7 +22,7 @@ export const GUARDED_AUTH: AuthSettings = {
   clusterSecretFile: '/secrets/cluster',
 }
 
-/** Nodes of one cluster, not started. Who has no right may do nothing. */
+/** Creates the nodes of one cluster without starting them. Authentication is required, and access is denied unless an ACL allows it. */
 export async function guardedNodes(
   count: number,
   auth: Partial<AuthSettings> = {},
@@ -41,14 +42,14 @@ export type Method<Request, Response> = Pick<
   'path' | 'requestSerialize' | 'responseDeserialize' | 'requestStream'
 >
 
-/** Headers of a call by the first administrator. */
+/** Headers that authenticate a call as the initial superuser. */
 export const AS_ADMIN = { authorization: `Basic ${Buffer.from(`${ADMIN.user}:${ADMIN.password}`).toString('base64')}` }
 
 export function showing(token: string): Record<string, string> {
   return { authorization: `Bearer ${token}` }
 }
 
-/** A client that only knows gRPC. Resolves with the first answer; rejects with a `TidemarkError`. */
+/** A gRPC client without the tidemark library. Calls resolve with the first response or reject with a `TidemarkError`. */
 export class PlainClient {
   readonly #client: grpc.Client
 
@@ -83,7 +84,7 @@ export class PlainClient {
     })
   }
 
-  /** Changes who may do what, as another node would. */
+  /** Changes credentials and ACLs through the inter-node API, authenticated with the cluster secret. */
   async alterAccess(records: readonly AccessRecord[], removedUsers: readonly string[] = []): Promise<void> {
     const proof = new NodeSecret(SECRET).proof
     const request = AlterAccessRequest.fromPartial({ records: [...records], removedUsers: [...removedUsers] })

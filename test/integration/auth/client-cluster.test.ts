@@ -1,10 +1,10 @@
-/** Three nodes with a secret, and a client that has logged in to one of them. */
+/** Three nodes with a cluster secret, and a client that has authenticated at one of them. */
 import { expect, it } from 'vitest'
 import { numbers, send, valuesIn } from '../cluster-support.ts'
 import { ADMIN } from './auth-support.ts'
 import { clientAs, startGuarded } from './client-support.ts'
 
-it('every node knows who has logged in to one, also after that one is gone', async () => {
+it('every node accepts a session that one node issued, even after that node stops', async () => {
   const nodes = await startGuarded(3)
   const { admin } = await clientAs(ADMIN, nodes)
   await admin.createTopic('t', { partitions: 6, replicas: 3 })

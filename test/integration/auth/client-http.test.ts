@@ -1,4 +1,4 @@
-/** The pages of a node on which rights count. */
+/** The health and metrics endpoints of a node that enforces ACLs. */
 import { expect, it } from 'vitest'
 import type { TestNode } from '../cluster-support.ts'
 import { ADMIN } from './auth-support.ts'
@@ -11,7 +11,7 @@ async function page(node: TestNode | undefined, path: string, authorization?: st
 
 const basic = (user: string, password: string): string => `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`
 
-it('tell a stranger whether the node is well, and the rest to those who may describe the cluster', async () => {
+it('the health status is public, while health details and metrics require describe permission on the cluster', async () => {
   const nodes = await startGuarded(1)
   const [node] = nodes
   const { admin } = await clientAs(ADMIN, nodes)
@@ -34,7 +34,7 @@ it('tell a stranger whether the node is well, and the rest to those who may desc
     expect(await page(node, '/metrics', shown)).toMatchObject({ status: 200, text: expect.stringContaining('tidemark_') })
 })
 
-it('stay open where rights do not count yet', async () => {
+it('health details and metrics stay public while authentication is optional', async () => {
   const [node] = await startGuarded(1, { mode: 'optional' })
   expect((await page(node, '/healthz')).text).toContain('"reasons"')
   expect((await page(node, '/metrics')).status).toBe(200)

@@ -1,4 +1,4 @@
-/** Clients that log in, and those that cannot. */
+/** Successful and failed authentication with the client library. */
 import { expect, it } from 'vitest'
 import { connect } from '../../../client/index.ts'
 import { clusterOf, startAll } from '../cluster-support.ts'
@@ -7,7 +7,7 @@ import { clientAs, startGuarded } from './client-support.ts'
 
 const REFUSED = { code: 'UNAUTHENTICATED', retriable: false }
 
-it('a user logs in with a password or a token, writes and reads', async () => {
+it('a user authenticates with a password or a token, then produces and consumes', async () => {
   const nodes = await startGuarded(1)
   const admin = await clientAs(ADMIN, nodes)
   await admin.admin.createTopic('t', { partitions: 1 })
@@ -25,7 +25,7 @@ it('a user logs in with a password or a token, writes and reads', async () => {
   }
 })
 
-it('says in the same words that a password is wrong and that a user does not exist, and tries only once', async () => {
+it('returns the same non-retriable error for a wrong password and an unknown user', async () => {
   const [node] = await startGuarded(1)
   const messages: string[] = []
   for (const auth of [
@@ -41,7 +41,7 @@ it('says in the same words that a password is wrong and that a user does not exi
   await expect(connect(node?.address ?? '')).rejects.toMatchObject(REFUSED)
 })
 
-it('a token that ended, or is of another cluster, is refused with its reason', async () => {
+it('a token that has expired or is from another cluster is rejected with the reason', async () => {
   const [here] = await startGuarded(1)
   const [there] = await startGuarded(1)
   const admin = await clientAs(ADMIN, here === undefined ? [] : [here])
@@ -52,7 +52,7 @@ it('a token that ended, or is of another cluster, is refused with its reason', a
     .toMatch(/has expired/)
 })
 
-it('nodes on which rights do not count take whoever logs in, and need not know him', async () => {
+it('nodes without authentication accept any credentials, even of an unknown user', async () => {
   const made = await clusterOf(1)
   await startAll(made)
   for (const auth of [{ user: 'somebody', password: 'x' }, { token: 'tmk_x' }]) {

@@ -1,4 +1,4 @@
-/** What a client has to know that was made from the contract alone. */
+/** Authentication for clients that are generated from the gRPC API alone. */
 import * as grpc from '@grpc/grpc-js'
 import { afterEach, expect, it } from 'vitest'
 import { AccessService, AuthenticateRequest } from '../../../protocol/gen/tidemark/v1/access.ts'
@@ -33,7 +33,7 @@ function ask<Request, Response>(
   })
 }
 
-it('a token among the headers of a call is enough, and without one the call is refused', async () => {
+it('a bearer token in the call metadata authenticates the call, and a call without one is rejected', async () => {
   const nodes = await startGuarded(1)
   const [node] = nodes
   const token = await (await clientAs(ADMIN, nodes)).admin.users.createToken('admin', 'plain')
@@ -42,7 +42,7 @@ it('a token among the headers of a call is enough, and without one the call is r
   await expect(ask(node, ClusterService.describeCluster, {})).rejects.toMatchObject({ code: grpc.status.UNAUTHENTICATED })
 })
 
-it('S09: a password gets a token, the second step of a log-in counts once, and what is no log-in is refused', async () => {
+it('S09: a password is exchanged for a token, a SCRAM proof cannot be replayed, and malformed requests are rejected', async () => {
   const [node] = await startGuarded(1)
   const authenticate = (step: AuthenticateRequest['step']) => ask(node, AccessService.authenticate, { step })
   const { token, lastsMs } = await authenticate({ $case: 'password', value: ADMIN })

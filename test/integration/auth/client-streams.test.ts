@@ -1,4 +1,4 @@
-/** Streams of records are let in by what they show, and end with it. */
+/** Record streams authenticate when they open, and close when their credential becomes invalid. */
 import { describe, expect, it } from 'vitest'
 import { createGrpcTransport } from '../../../client/transport/grpc-transport.ts'
 import type { MessageStream, StreamEvents } from '../../../client/transport/transport.ts'
@@ -39,7 +39,7 @@ describe.each([
   ['direct', true],
   ['gRPC', false],
 ])('a %s stream', (_, direct) => {
-  it('S06: ends when its token is taken away or expires, although a request is parked', async () => {
+  it('S06: closes when its token is revoked or expires, even while a request is parked', async () => {
     const [node] = await startGuarded(1)
     const { admin } = await clientAs(ADMIN, node === undefined ? [] : [node])
     await admin.createTopic('t', { partitions: 1 })
@@ -53,14 +53,14 @@ describe.each([
     expect(await short.closed).toMatchObject({ code: 'UNAUTHENTICATED', message: 'the session of admin has expired' })
   })
 
-  it('is refused when it shows nothing, or something wrong', async () => {
+  it('is rejected with missing or invalid credentials', async () => {
     const [node] = await startGuarded(1)
     for (const shown of [undefined, 'Bearer tmk_x', `Basic ${Buffer.from('admin:x').toString('base64')}`])
       expect(await open(node, direct, shown).closed, shown).toMatchObject({ code: 'UNAUTHENTICATED' })
   })
 })
 
-it('a consumer and a producer of our own end at once with the reason when their token is gone', async () => {
+it('library consumers and producers fail immediately with UNAUTHENTICATED when their token is revoked', async () => {
   const nodes = await startGuarded(1)
   const { admin } = await clientAs(ADMIN, nodes)
   await admin.createTopic('t', { partitions: 1 })
@@ -72,7 +72,7 @@ it('a consumer and a producer of our own end at once with the reason when their 
   await expect(app.producer({}).send('t', { value: '2' })).rejects.toMatchObject({ code: 'UNAUTHENTICATED' })
 })
 
-it('a new password puts out who had logged in with the old one, and the new one lets in', async () => {
+it('a password change ends the sessions of the old password, and the new password authenticates', async () => {
   const nodes = await startGuarded(1)
   const { admin } = await clientAs(ADMIN, nodes)
   await admin.users.setPassword('app', 'old')

@@ -1,5 +1,5 @@
-/** Clients of our own library that log in to guarded nodes. */
-import type { AuthSettings } from '../../../broker/config/config.ts'
+/** Helpers for library clients that authenticate to secured nodes. */
+import type { AuthSettings } from '../../../broker/config/node-config.ts'
 import { connect, type ConnectOptions, type Tidemark } from '../../../client/index.ts'
 import { clients, startAll, type TestNode } from '../cluster-support.ts'
 import { guardedNodes } from './auth-support.ts'

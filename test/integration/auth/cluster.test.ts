@@ -31,8 +31,8 @@ function createTopic(client: PlainClient, name: string, replicas: number): Promi
   return client.call(ClusterService.createTopics, request, AS_ADMIN)
 }
 
-describe('three nodes that know each other by a secret', () => {
-  it('are a cluster, and take rights that were given at any of them', async () => {
+describe('three nodes that authenticate each other with a cluster secret', () => {
+  it('form a cluster, and all of them apply new tokens and ACLs', async () => {
     const nodes = (await guardedNodes(3)) as [TestNode, TestNode, TestNode]
     await startAll(nodes)
     const [first, second, third] = nodes.map(clientOf) as [PlainClient, PlainClient, PlainClient]
@@ -52,7 +52,7 @@ describe('three nodes that know each other by a secret', () => {
         .toBe(3)
   })
 
-  it('S07 let no client act as one of them, whatever its rights', async () => {
+  it('S07 let no client impersonate a node, whatever its permissions', async () => {
     const [node] = (await guardedNodes(1)) as [TestNode]
     await node.start()
     const client = clientOf(node)
@@ -66,7 +66,7 @@ describe('three nodes that know each other by a secret', () => {
     await expect(client.call(QuorumService.send, QuorumMessage.fromPartial({}), asNode)).rejects.toMatchObject(refused)
   })
 
-  it('do not let in one that comes back with another secret, which says why', async () => {
+  it('reject a node that restarts with a different secret, and that node logs the reason', async () => {
     const said: string[] = []
     const nodes = (await guardedNodes(3)) as [TestNode, TestNode, TestNode]
     await startAll(nodes)
@@ -90,7 +90,7 @@ describe('three nodes that know each other by a secret', () => {
 })
 
 describe('a client', () => {
-  it('S15 that calls itself a node is answered as a client', async () => {
+  it('S15 that sets the forwarding header is still authorized as a client', async () => {
     const [node] = (await guardedNodes(1)) as [TestNode]
     await node.start()
     const client = clientOf(node)
@@ -101,7 +101,7 @@ describe('a client', () => {
     expect(topics[0]?.error).toMatchObject({ code: 'TOPIC_AUTHORIZATION_FAILED' })
   })
 
-  it('S06 that waits for records is told when it loses the right to them', async () => {
+  it('S06 with a parked fetch gets an error when its read permission is revoked', async () => {
     const [node] = (await guardedNodes(1)) as [TestNode]
     await node.start()
     const client = clientOf(node)

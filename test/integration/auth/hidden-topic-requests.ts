@@ -12,13 +12,13 @@ import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
 import type { Method } from './auth-support.ts'
 
 export interface Target {
-  /** Undefined: the request names no topic, which usually selects all of them. */
+  /** If undefined, the request names no topic, which usually selects all topics. */
   readonly topic?: string
   /** URL-safe base64. */
   readonly topicId?: string
-  /** Also the name of a push subscription and of a schedule. */
+  /** Also used as the name of a webhook and of a schedule. */
   readonly group: string
-  /** The URL for a new push subscription. */
+  /** The URL for a new webhook. */
   readonly url: string
 }
 
@@ -34,7 +34,7 @@ const CONTRACT: Readonly<Record<string, unknown>> = {
   ...schedules,
 }
 
-/** `call` as in `Log/Fetch`. */
+/** `call` has the form `Log/Fetch`. */
 export function grpcRequest(call: string, target: Target): [Method<object, unknown>, object] {
   const [service, name] = call.split('/') as [string, string]
   const method = Object.values(CONTRACT[`${service}Service`] as Record<string, Method<object, unknown>>).find(({ path }) =>
@@ -114,7 +114,7 @@ export function kafkaRequest(api: string, { topic, topicId = NO_ID, group }: Tar
   return { ...common, ...special[api] }
 }
 
-/** `path` with `{topic}` as in the route table. */
+/** `path` contains `{topic}`, as in the route table. */
 export function httpRequest(method: string, path: string, { topic = 'orders', group }: Target): [string, RequestInit] {
   const url = path.replace('{topic}', topic)
   if (method === 'GET') return [url.startsWith('/console/') ? `${url}?${new URLSearchParams({ topic, group }).toString()}` : url, {}]

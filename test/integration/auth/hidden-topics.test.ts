@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, it, onTestFinished } from 'vitest'
-import { GRPC_RIGHTS, KAFKA_RIGHTS, type Right } from '../../../broker/access/call-rights.ts'
+import { GRPC_PERMISSIONS, KAFKA_PERMISSIONS, type RequiredPermission } from '../../../broker/access/required-permissions.ts'
 import { writeAssignment, writeSubscription } from '../../../broker/groups/consumer-protocol.ts'
 import { ROUTES } from '../../../broker/transport/http/api.ts'
 import { APIS } from '../../../broker/transport/kafka/apis.ts'
@@ -19,7 +19,7 @@ import { grpcRequest, httpRequest, kafkaRequest, type Target } from './hidden-to
 import { grpcClient, kafkaClient } from './raw-clients.ts'
 
 const HIDDEN = 'merger.plans'
-/** Does not exist. As long as `HIDDEN`, so that the responses for both can be compared byte by byte. */
+/** A topic that does not exist. Its name has the same length as `HIDDEN`, so that the responses for both can be compared byte by byte. */
 const ABSENT = 'absent.plans'
 const VALUE = 'confidential'
 const GROUPS = ['named', 'pattern', 'classic', 'shared', 'workers', 'hook']
@@ -32,12 +32,12 @@ const SHOW_ACLS = /^(Access\/ListRules|DescribeAcls) /
 /** Responses by operation and node. */
 type Responses = ReadonlyMap<string, string>
 
-function isRead(name: string, rights: readonly Right[] = []): boolean {
+function isRead(name: string, rights: readonly RequiredPermission[] = []): boolean {
   return rights.some(({ operation, type }) => operation === 'read' && type === 'topic') || name.includes('{topic}')
 }
 
 /** Operations that depend on the group: those that need a permission on one, and those on schedules, which share their names. */
-function isGroupOperation(name: string, rights: readonly Right[] = []): boolean {
+function isGroupOperation(name: string, rights: readonly RequiredPermission[] = []): boolean {
   return rights.some(({ type }) => type === 'group') || name.startsWith('Schedules/')
 }
 
@@ -52,10 +52,11 @@ async function sweeper(cluster: Deployment, user: User): Promise<(target: Target
     const responses = new Map<string, string>()
     const sent = clients.map(async ({ node, grpc, kafka }) => {
       const note = (operation: string, response: string): void => void responses.set(`${operation} at node ${node.nodeId}`, response)
-      for (const [call, rights] of Object.entries(GRPC_RIGHTS))
+      for (const [call, rights] of Object.entries(GRPC_PERMISSIONS))
         if (isSent(call, rights)) note(call, await grpc(...grpcRequest(call, target)))
       for (const { name, schema, versions } of apis)
-        if (isSent(name, KAFKA_RIGHTS[name])) note(name, textOf(await kafka.ask(schema, versions[1], kafkaRequest(name, target) as never)))
+        if (isSent(name, KAFKA_PERMISSIONS[name]))
+          note(name, textOf(await kafka.ask(schema, versions[1], kafkaRequest(name, target) as never)))
       for (const { method, path } of [...ROUTES, ...PAGES].filter((route) => isSent(route.path))) {
         const [url, init] = httpRequest(method, path, target)
         note(`${method} ${path}`, await (await fetch(cluster.url(url, node), { ...init, headers })).text())
@@ -148,7 +149,7 @@ it('no gRPC call, Kafka API or HTTP route reveals a topic that the user may not 
     ...[HIDDEN, ABSENT].map((topic) => ({ operation: 'all', topic, denied: true }) as const),
   ])
 
-  // The requests do find the topic for a user who may see it.
+  // Control case: the same requests reveal the topic to a user who may describe it.
   const observer = await cluster.createUser('observer', [
     { operation: 'describe', group: '*' },
     { operation: 'describe', topic: '*' },
@@ -195,7 +196,7 @@ it('health reasons and reassignments name only topics that the user may describe
   await admin.createTopic(HIDDEN, { partitions: 1, replicas: 2 })
   await admin.cluster.reassign(HIDDEN, 0, [first.nodeId, second.nodeId])
   await expect.poll(() => admin.cluster.reassignments()).toEqual([])
-  // The move cannot finish while its target is down, which also leaves the partition under-replicated.
+  // The reassignment cannot finish while its target is down, which also leaves the partition under-replicated.
   await third.stop()
   await admin.cluster.reassign(HIDDEN, 0, [first.nodeId, third.nodeId])
   const leader = await cluster.leaderOf(HIDDEN)

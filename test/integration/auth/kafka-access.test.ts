@@ -1,7 +1,7 @@
-/** S06: Kafka's clients do what they have rights to, hear so in Kafka's codes, and its tools change who may do what. */
+/** S06: authorization of Kafka requests with Kafka's error codes, and management of ACLs and passwords through Kafka's admin APIs. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { CLUSTER_NAME } from '../../../broker/access/access.ts'
-import { KAFKA_RIGHTS, type Right } from '../../../broker/access/call-rights.ts'
+import { KAFKA_PERMISSIONS, type RequiredPermission } from '../../../broker/access/required-permissions.ts'
 import { APIS } from '../../../broker/transport/kafka/apis.ts'
 import {
   ALTER_USER_SCRAM_CREDENTIALS,
@@ -47,7 +47,7 @@ async function connected(): Promise<RawClient> {
   return client
 }
 
-/** A user with a token. */
+/** Creates a user with a token and returns a client authenticated as that user. */
 async function userClient(user: string): Promise<RawClient> {
   await access.alterAccess([tokenOf(user, `tmk_${user}`)])
   const client = await connected()
@@ -75,7 +75,7 @@ const POSITION = {
 
 const NAMES_IDS = ['Fetch', 'ShareFetch', 'ShareAcknowledge']
 
-/** What names a topic and a group, under whatever name a request has for it. */
+/** Builds a request for any API by setting the topic and the group under every field name that the APIs use. */
 function requestOf(api: string, topic: string, topicId: string, group: string): object {
   const partitions = api === 'DescribeLogDirs' || api === 'ElectLeaders' ? [0] : [api === 'OffsetCommit' ? COMMITTED : POSITION]
   const names = { name: topic, topic, topicId: NAMES_IDS.includes(api) ? topicId : NO_ID }
@@ -130,7 +130,7 @@ function requestOf(api: string, topic: string, topicId: string, group: string): 
   }
 }
 
-const REFUSED: Readonly<Record<Right['type'], number>> = { topic: 29, group: 30, cluster: 31, 'transactional-id': 53 }
+const REFUSED: Readonly<Record<RequiredPermission['type'], number>> = { topic: 29, group: 30, cluster: 31, 'transactional-id': 53 }
 
 function codesIn(value: unknown): number[] {
   if (typeof value !== 'object' || value === null || Buffer.isBuffer(value)) return []
@@ -139,10 +139,10 @@ function codesIn(value: unknown): number[] {
 }
 
 describe('S06 a Kafka client', () => {
-  const guarded = APIS.filter(({ name }) => (KAFKA_RIGHTS[name] ?? []).length > 0)
+  const guarded = APIS.filter(({ name }) => (KAFKA_PERMISSIONS[name] ?? []).length > 0)
 
   it.each(guarded)(
-    'that has no right to $name hears so, or sees nothing, and goes on with it once it has',
+    'without permission for $name gets an authorization error or an empty result, and is authorized after a grant',
     async ({ name, schema, versions }) => {
       const [topic, group, user] = [`topic-${name}`, `group-${name}`, `user-${name}`]
       const topicId = name === 'CreateTopics' ? NO_ID : await makeTopic(topic)
@@ -150,7 +150,7 @@ describe('S06 a Kafka client', () => {
       if (name.includes('Group')) await admin.ask(OFFSET_COMMIT, 9, commit)
       const client = await userClient(user)
       const ask = async (): Promise<unknown> => client.ask(schema, versions[1], requestOf(name, topic, topicId, group) as never)
-      const rights = KAFKA_RIGHTS[name] ?? []
+      const rights = KAFKA_PERMISSIONS[name] ?? []
       const possible = [...new Set(rights.map(({ type }) => REFUSED[type]))]
       const before = await ask()
       const refusals = codesIn(before)
@@ -169,7 +169,7 @@ describe('S06 a Kafka client', () => {
     },
   )
 
-  it('hears what it may do where it asks for that', async () => {
+  it('receives its authorized operations if it requests them', async () => {
     await makeTopic('known')
     const client = await userClient('curious')
     const rights = [{ resourceName: 'known' }, { resourceType: 'group', resourceName: 'readers' }]
@@ -189,7 +189,7 @@ describe('S06 a Kafka client', () => {
   })
 })
 
-describe('rules by Kafka’s requests', () => {
+describe('ACLs managed through Kafka requests', () => {
   const ACL = {
     resourceType: 2,
     resourceName: 'orders.',
@@ -209,7 +209,7 @@ describe('rules by Kafka’s requests', () => {
     permissionType: 1,
   }
 
-  it('are made, listed by what they are about, and deleted', async () => {
+  it('are created, listed by resource, and deleted', async () => {
     const group = { ...ACL, resourceType: 3, resourceName: 'billing', patternType: 3, permissionType: 2 }
     const creations = [ACL, { ...ACL, operation: 4 }, group]
     expect((await admin.ask(CREATE_ACLS, 3, { creations })).results.map(({ errorCode }) => errorCode)).toEqual([0, 0, 0])
@@ -236,7 +236,7 @@ describe('rules by Kafka’s requests', () => {
     expect((await admin.ask(DESCRIBE_ACLS, 3, ANY)).resources).toHaveLength(1)
   })
 
-  it('are refused one by one when they make no sense', async () => {
+  it('are rejected individually if they are invalid', async () => {
     const wrong = [
       { resourceType: 7 },
       { resourceType: 1 },
@@ -255,8 +255,8 @@ describe('rules by Kafka’s requests', () => {
   })
 })
 
-describe('passwords by Kafka’s requests', () => {
-  it('are set, listed and removed, and let their user in meanwhile', async () => {
+describe('passwords managed through Kafka requests', () => {
+  it('are set, listed and removed, and authenticate their user until removal', async () => {
     const salt = Buffer.from('some salt')
     const saltedPassword = await saltPassword('SCRAM-SHA-512', 'secret', salt, 8192)
     const set = { name: 'kafka', mechanism: 2, iterations: 8192, salt, saltedPassword }
@@ -275,7 +275,7 @@ describe('passwords by Kafka’s requests', () => {
   })
 
   it.each([
-    ['a mechanism that there is not', { mechanism: 3 }, 33],
+    ['an unknown mechanism', { mechanism: 3 }, 33],
     ['too few iterations', { iterations: 100 }, 93],
     ['a password that is not salted', { saltedPassword: Buffer.from('secret') }, 93],
     ['a user without a name', { name: '' }, 93],

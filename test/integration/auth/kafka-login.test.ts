@@ -1,4 +1,4 @@
-/** S01, S04, S06, S09: how Kafka's clients log in, and how long that counts. */
+/** S01, S04, S06, S09: SASL authentication of Kafka clients, and session lifetimes. */
 import tls from 'node:tls'
 import kafkajs from 'kafkajs'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
@@ -43,8 +43,7 @@ async function connected(): Promise<RawClient> {
 
 const ALL_TOPICS = { topics: null }
 
-/** The names that it sees, as a sign that it may ask. */
-/** Without those that the node keeps for itself. */
+/** Lists the non-internal topics that the client can see. Success shows that the connection is authenticated. */
 async function topicsOf(client: RawClient): Promise<(string | null)[]> {
   const { topics } = await client.ask(METADATA, 12, ALL_TOPICS)
   return topics.filter(({ isInternal }) => !isInternal).map(({ name }) => name)
@@ -59,10 +58,10 @@ async function makeTopic(name: string): Promise<void> {
 
 const PLAIN_ADMIN = `\0${ADMIN.user}\0${ADMIN.password}`
 
-describe('a Kafka client comes in', () => {
+describe('a Kafka client authenticates', () => {
   beforeEach(start)
 
-  it.each(SCRAM_MECHANISMS)('with a password by %s, and has the rights of its user', async (mechanism) => {
+  it.each(SCRAM_MECHANISMS)('with a password by %s, and has the permissions of its user', async (mechanism) => {
     await makeTopic('seen')
     await makeTopic('hidden')
     await access.alterAccess([await passwordOf('app', 'secret', mechanism), rule('app', { resourceName: 'seen' })])
@@ -71,7 +70,7 @@ describe('a Kafka client comes in', () => {
     expect(await topicsOf(client)).toEqual(['seen'])
   })
 
-  it('with a password by PLAIN, with a token in its place, and with a token by OAUTHBEARER', async () => {
+  it('with a password or a token by PLAIN, and with a token by OAUTHBEARER', async () => {
     await access.alterAccess([tokenOf('app', 'tmk_app')])
     const ways = [
       ['PLAIN', PLAIN_ADMIN],
@@ -91,7 +90,7 @@ describe('a Kafka client comes in', () => {
     ['a password by SCRAM', { mechanism: 'scram-sha-256', username: 'app', password: 'secret' }],
     ['a token by PLAIN', { mechanism: 'plain', username: 'token', password: 'tmk_app' }],
     ['a token by OAUTHBEARER', { mechanism: 'oauthbearer', oauthBearerProvider: async () => ({ value: 'tmk_app' }) }],
-  ])('as kafkajs does, with %s, and hears what it may not do', async (_, sasl) => {
+  ])('through kafkajs with %s, and receives authorization errors', async (_, sasl) => {
     await makeTopic('mine')
     await makeTopic('other')
     const mayWrite = rule('app', { operation: 'write', resourceName: 'mine' })
@@ -104,7 +103,7 @@ describe('a Kafka client comes in', () => {
     await producer.disconnect()
   })
 
-  it('without requests around what it says, as old clients do', async () => {
+  it('with raw SASL frames after SaslHandshake v0, as old clients do', async () => {
     const client = await connected()
     const answers: Buffer[] = []
     await client.ask(SASL_HANDSHAKE, 0, { mechanism: 'SCRAM-SHA-256' })
@@ -138,8 +137,8 @@ function bare(text: string): Buffer {
   return Buffer.concat([size, Buffer.from(text)])
 }
 
-describe('S01, S04 a Kafka client that has not logged in', () => {
-  it('may ask for versions and log in, and is cut off with anything else', async () => {
+describe('S01, S04 an unauthenticated Kafka client', () => {
+  it('may send ApiVersions and SASL requests, and is disconnected for any other request', async () => {
     await start()
     const client = await connected()
     const versions = await client.ask(API_VERSIONS, 3, { clientSoftwareName: 'test', clientSoftwareVersion: '1' })
@@ -147,17 +146,17 @@ describe('S01, S04 a Kafka client that has not logged in', () => {
     await expect(client.ask(METADATA, 12, ALL_TOPICS)).rejects.toThrow('the connection was ended')
   })
 
-  it('is cut off with a request that is large, before the rest of it comes', async () => {
+  it('is disconnected as soon as it announces a large request', async () => {
     await start()
     const client = await connected()
     client.socket.write(Buffer.from('00100000001100010000', 'hex'))
     await client.closed
   })
 
-  it('is cut off when it does not log in within the handshake time-out, whatever else it says', async () => {
+  it('is disconnected if it does not authenticate within the handshake timeout, even during a SASL exchange', async () => {
     node.limits = { handshakeTimeoutMs: 500 }
     await start()
-    // Is older than the other, and stays.
+    // This authenticated connection is older than the other, and must stay open.
     const admin = await adminClient(node.port)
     clients.push(admin)
     const client = await connected()
@@ -170,24 +169,29 @@ describe('S01, S04 a Kafka client that has not logged in', () => {
   it.each([
     ['a wrong password', 'PLAIN', '\0admin\0wrong', /^invalid user name or password$/],
     ['a user that does not exist', 'PLAIN', '\0nobody\0wrong', /^invalid user name or password$/],
-    ['a user and nothing else', 'PLAIN', 'admin', /RFC 4616/],
+    ['only a user name', 'PLAIN', 'admin', /RFC 4616/],
     ['one part too many', 'PLAIN', `${PLAIN_ADMIN}\0`, /RFC 4616/],
-    ['the name of another', 'PLAIN', `other${PLAIN_ADMIN}`, /the authorization identity must match the authenticated user/],
-    ['a token that there is not', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x\x01\x01', /unknown token/],
-    ['a token of somebody else', 'OAUTHBEARER', 'n,,\x01auth=Bearer eyJhbGciOiJub25lIn0.e30.\x01\x01', /not issued by this cluster/],
-    ['half of a message', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x', /RFC 7628/],
+    [
+      "another user's authorization identity",
+      'PLAIN',
+      `other${PLAIN_ADMIN}`,
+      /the authorization identity must match the authenticated user/,
+    ],
+    ['an unknown token', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x\x01\x01', /unknown token/],
+    ['a token from another issuer', 'OAUTHBEARER', 'n,,\x01auth=Bearer eyJhbGciOiJub25lIn0.e30.\x01\x01', /not issued by this cluster/],
+    ['a truncated message', 'OAUTHBEARER', 'n,,\x01auth=Bearer tmk_x', /RFC 7628/],
     ['nothing', 'OAUTHBEARER', '', /RFC 7628/],
     ['nothing', 'SCRAM-SHA-512', '', /RFC 5802/],
-    ['what is too long for a token', 'OAUTHBEARER', `n,,\x01auth=Bearer tmk_${'x'.repeat(60_000)}\x01\x01`, /not issued by this cluster/],
+    ['an oversized token', 'OAUTHBEARER', `n,,\x01auth=Bearer tmk_${'x'.repeat(60_000)}\x01\x01`, /not issued by this cluster/],
     ['0 bytes', 'SCRAM-SHA-256', '\0'.repeat(60_000), /RFC 5802/],
-  ])('hears why it stays outside with %s by %s, and is cut off', async (_, mechanism, text, message) => {
+  ])('receives the reason for its rejection with %s by %s, and is disconnected', async (_, mechanism, text, message) => {
     await start()
     const client = await connected()
     expect(await sayAll(client, mechanism, text)).toMatchObject({ errorCode: 58, errorMessage: expect.stringMatching(message) })
     await client.closed
   })
 
-  it('hears the same whether the user exists or not', async () => {
+  it('receives the same response whether or not the user exists', async () => {
     await start()
     const answers = [ADMIN.user, 'nobody'].map(async (user) => scramLogin(await connected(), user, 'wrong'))
     const [one, other] = await Promise.all(answers)
@@ -195,7 +199,7 @@ describe('S01, S04 a Kafka client that has not logged in', () => {
     expect(one).toMatchObject({ errorCode: 58, errorMessage: 'invalid user name or password' })
   })
 
-  it('hears which mechanisms there are when it wants another, and that one has to be chosen first', async () => {
+  it('receives the supported mechanisms if it requests another, and must send SaslHandshake first', async () => {
     await start()
     const client = await connected()
     const { errorCode, mechanisms } = await client.ask(SASL_HANDSHAKE, 1, { mechanism: 'GSSAPI' })
@@ -206,7 +210,7 @@ describe('S01, S04 a Kafka client that has not logged in', () => {
     await hasty.closed
   })
 
-  it('is cut off for a while after many wrong passwords from its address', async () => {
+  it('is blocked after many failed attempts from its address', async () => {
     await start()
     for (let count = 0; count < 25; count++) {
       const client = await connected()
@@ -218,7 +222,7 @@ describe('S01, S04 a Kafka client that has not logged in', () => {
   })
 })
 
-describe('S06 the connection of a Kafka client ends with its log-in', () => {
+describe('S06 the connection of a Kafka client closes when its session ends', () => {
   beforeEach(start)
 
   it('when the password is changed, while a fetch is parked', async () => {
@@ -245,7 +249,7 @@ describe('S06 the connection of a Kafka client ends with its log-in', () => {
     expect(await scramLogin(again, 'app', 'secret')).toMatchObject({ errorCode: 58 })
   })
 
-  it('when a user changes its own password, and not before it hears that this is done', async () => {
+  it('when a user changes its own password, but only after the response is sent', async () => {
     const mayChange = rule('boss', { operation: 'alter', resourceType: 'cluster', resourceName: CLUSTER_NAME })
     await access.alterAccess([await passwordOf('boss', 'secret'), mayChange])
     const client = await connected()
@@ -256,7 +260,7 @@ describe('S06 the connection of a Kafka client ends with its log-in', () => {
     await client.closed
   })
 
-  it('when the token is taken away, and when it expires', async () => {
+  it('when the token is revoked or expires', async () => {
     const record = tokenOf('app', 'tmk_app')
     await access.alterAccess([record])
     const client = await connected()
@@ -281,7 +285,7 @@ describe('with TLS', () => {
     return client
   }
 
-  it('a certificate is a log-in, and who has none logs in by SASL', async () => {
+  it('a client certificate authenticates, and a client without one uses SASL', async () => {
     await giveCertificate(node, { clientAuth: 'want' })
     await node.start()
     access = new PlainClient(node.address)
@@ -293,7 +297,7 @@ describe('with TLS', () => {
   })
 })
 
-it('a node that keeps no rights says at once that there is no log-in', async () => {
+it('a node without authentication rejects SaslHandshake and lists no mechanisms', async () => {
   node.settings = { ...node.settings, auth: defaultNodeConfig().auth }
   await start()
   const client = await connected()

@@ -1,4 +1,4 @@
-/** Kafka clients that log in message by message. */
+/** Helpers that run SASL exchanges with raw Kafka requests. */
 import { RawClient } from '../../support/raw-kafka-client.ts'
 import { SASL_AUTHENTICATE, SASL_HANDSHAKE } from '../../../broker/transport/kafka/schemas/metadata.ts'
 import type { Message } from '../../../broker/transport/kafka/schema.ts'
@@ -20,7 +20,7 @@ export function say(client: RawClient, text: string, version = 2): Promise<Authe
   return client.ask(SASL_AUTHENTICATE, version, { authBytes: Buffer.from(text) })
 }
 
-/** Logs in with one message. */
+/** Authenticates with a single-message mechanism, such as PLAIN or OAUTHBEARER. */
 export async function sayAll(client: RawClient, mechanism: string, text: string): Promise<Authenticated> {
   await client.ask(SASL_HANDSHAKE, 1, { mechanism })
   return say(client, text)
@@ -36,7 +36,7 @@ export async function scramLogin(client: RawClient, user: string, password: stri
   return last
 }
 
-/** A client of the first administrator. */
+/** Returns a client authenticated as the initial superuser. */
 export async function adminClient(port: number): Promise<RawClient> {
   const client = await RawClient.connect(port)
   const { errorMessage } = await scramLogin(client, ADMIN.user, ADMIN.password)

@@ -4,7 +4,7 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { exportJWK, generateKeyPair, type JWK, SignJWT } from 'jose'
 import { onTestFinished } from 'vitest'
-import type { OidcSettings } from '../../../broker/config/config.ts'
+import type { OidcSettings } from '../../../broker/config/node-config.ts'
 
 export interface SigningKey {
   readonly jwk: JWK

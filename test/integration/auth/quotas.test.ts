@@ -1,4 +1,4 @@
-/** Quotas on real nodes: what users are told, who waits, and who does not. */
+/** Quotas on real nodes: which clients are throttled, and what their responses contain. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { FETCH, PRODUCE } from '../../../broker/transport/kafka/schemas/data.ts'
 import { API_VERSIONS } from '../../../broker/transport/kafka/schemas/metadata.ts'
@@ -31,8 +31,8 @@ async function createTopic(of: Tidemark = tm): Promise<string> {
 
 const waits = (): Promise<number> => metricOf(node.address, 'tidemark_quota_waits_total')
 
-describe('a client of our own', () => {
-  it('that writes more than its quota waits, and loses and doubles nothing', async () => {
+describe('a library client', () => {
+  it('that exceeds its produce quota is throttled, without loss or duplicates', async () => {
     const name = await createTopic()
     await tm.admin.quotas.set({ clientId: 'eager' }, { produce: 100_000 })
     const before = await waits()
@@ -44,7 +44,7 @@ describe('a client of our own', () => {
     expect(read.map((message) => Number.parseInt(String(message.value), 10))).toEqual(Array.from({ length: 12 }, (_, n) => n))
   })
 
-  it('that reads more than its quota gets the rest later, without an error', async () => {
+  it('that exceeds its consume quota receives the remaining records later, without an error', async () => {
     const name = await createTopic()
     const value = 'x'.repeat(110_000)
     for (let n = 0; n < 12; n++) await tm.producer().send(name, { value })
@@ -56,7 +56,7 @@ describe('a client of our own', () => {
     expect(await waits()).toBeGreaterThan(before)
   })
 
-  it('whose quota is taken away writes on', async () => {
+  it('can produce again after its quota is deleted', async () => {
     const name = await createTopic()
     await tm.admin.quotas.set({ clientId: 'freed' }, { produce: 1 })
     const producer = (await node.connect({ clientId: 'freed' })).producer()
@@ -65,7 +65,7 @@ describe('a client of our own', () => {
     const held = producer.send(name, { value: 'later' })
     await expect.poll(waits).toBeGreaterThan(before)
     await tm.admin.quotas.delete({ clientId: 'freed' })
-    // It was told to wait for minutes: a producer that begins now need not.
+    // The first producer was throttled for minutes, but a new producer is not throttled.
     await (await node.connect({ clientId: 'freed' })).producer().send(name, { value: 'now' })
     held.catch(() => {})
   })
@@ -78,7 +78,7 @@ describe('a Kafka client', () => {
     return client.ask(PRODUCE, 11, { acks: -1, timeoutMs: 10_000, topicData })
   }
 
-  it('is told how long to wait, and its connection is not read meanwhile, while others are', async () => {
+  it('receives a throttle time, and its connection is muted meanwhile, while others are served', async () => {
     const name = await createTopic()
     using admin = await RawClient.connect(node.port)
     const entity = [{ entityType: 'client-id', entityName: 'raw' }]
@@ -95,7 +95,7 @@ describe('a Kafka client', () => {
     await admin.ask(ALTER_CLIENT_QUOTAS, 1, { entries: [{ entity, ops: remove }], validateOnly: false })
   })
 
-  it('that reads too much gets what it asked for, and the time to wait with it; the next one gets nothing yet', async () => {
+  it('that exceeds its consume quota receives its records and a throttle time, and the next fetch is empty', async () => {
     const name = await createTopic()
     await tm.producer().send(name, { value: 'x'.repeat(5000) })
     await tm.admin.quotas.set({ clientId: 'raw' }, { consume: 10 })
@@ -111,7 +111,7 @@ describe('a Kafka client', () => {
     await tm.admin.quotas.delete({ clientId: 'raw' })
   })
 
-  it('lists and changes quotas as Kafka has them, with defaults, filters and errors', async () => {
+  it('describes and alters quotas with Kafka semantics, including defaults, filters and errors', async () => {
     using client = await RawClient.connect(node.port)
     const alter = async (entity: object[], ops: object[], validateOnly = false) => {
       const { entries } = await client.ask(ALTER_CLIENT_QUOTAS, 0, { entries: [{ entity, ops }], validateOnly } as never)
@@ -149,13 +149,13 @@ describe('a Kafka client', () => {
   })
 })
 
-it('a quota that nobody could mean is refused', async () => {
+it('an invalid quota is rejected', async () => {
   expect(await codeOf(tm.admin.quotas.set({}, { produce: 1 }))).toBe('INVALID_REQUEST')
   expect(await codeOf(tm.admin.quotas.set({ user: 'a\nb' }, { produce: 1 }))).toBe('INVALID_REQUEST')
   expect(await codeOf(tm.admin.quotas.set({ user: 'ann' }, { produce: 0 }))).toBe('INVALID_REQUEST')
 })
 
-it('nodes are not held up by quotas: what is written is committed on three while every client may read one byte a second', async () => {
+it('quotas do not throttle replication: writes commit on three replicas while clients are limited to reading one byte per second', async () => {
   const cluster = await clusterOf(3)
   await startAll(cluster)
   const writer = await clientOf(...cluster)

@@ -1,4 +1,4 @@
-/** Kafka and gRPC clients without a library in between, for one node of a secured deployment. They are closed after the test. */
+/** Raw Kafka and gRPC clients for one node of a secured deployment. They are closed after the test. */
 import { once } from 'node:events'
 import tls from 'node:tls'
 import * as grpc from '@grpc/grpc-js'

@@ -1,4 +1,4 @@
-/** A request to `/nodes/N/…` is served as the client, however it authenticated. */
+/** A request relayed through `/nodes/N/…` runs as the client's principal, whichever way the client authenticated. */
 import { once } from 'node:events'
 import type { IncomingMessage } from 'node:http'
 import https from 'node:https'
@@ -11,7 +11,7 @@ import type { TestNode } from '../cluster-support.ts'
 import { authority, certificate, giveCertificate } from '../tls-support.ts'
 import { AS_ADMIN, guardedNodes, SECRET } from './auth-support.ts'
 
-/** The user as whom the request is served, or the error code. */
+/** Returns the user that the request runs as, or the error code. */
 async function userAt({ port }: TestNode, prefix: string, options: https.RequestOptions = {}): Promise<unknown> {
   const request = https.get({ host: '127.0.0.1', port, path: `${prefix}/console/session`, ca: authority.cert, agent: false, ...options })
   const [response] = (await once(request, 'response')) as [IncomingMessage]
@@ -22,7 +22,7 @@ async function userAt({ port }: TestNode, prefix: string, options: https.Request
 it.each([
   ['three nodes', () => guardedNodes(3)],
   ['one node without a cluster secret', () => guardedNodes(1, { clusterSecretFile: '' }, { voters: [] })],
-])("%s: the relay keeps the client's identity and never lends its own", async (_, create) => {
+])("%s: the relaying node passes on the client's identity, never its own", async (_, create) => {
   const nodes = await create()
   const [entry] = nodes as [TestNode]
   for (const node of nodes) await giveCertificate(node, { clientAuth: 'want' })

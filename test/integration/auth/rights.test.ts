@@ -1,8 +1,14 @@
-/** S06: no call gets around the rights, whichever it is. */
+/** S06: no call bypasses authorization. */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { ROUTES } from '../../../broker/transport/http/api.ts'
 import { APIS } from '../../../broker/transport/kafka/apis.ts'
 import { CLUSTER_NAME } from '../../../broker/access/access.ts'
-import { GRPC_RIGHTS, KAFKA_RIGHTS, type Right } from '../../../broker/access/call-rights.ts'
+import {
+  GRPC_PERMISSIONS,
+  HTTP_PERMISSIONS,
+  KAFKA_PERMISSIONS,
+  type RequiredPermission,
+} from '../../../broker/access/required-permissions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import * as access from '../../../protocol/gen/tidemark/v1/access.ts'
 import * as cluster from '../../../protocol/gen/tidemark/v1/cluster.ts'
@@ -13,20 +19,21 @@ import * as push from '../../../protocol/gen/tidemark/v1/push.ts'
 import * as quotas from '../../../protocol/gen/tidemark/v1/quotas.ts'
 import * as queues from '../../../protocol/gen/tidemark/v1/queues.ts'
 import * as schedules from '../../../protocol/gen/tidemark/v1/schedules.ts'
-import { Contract } from '../../../protocol/contract.ts'
+import { ApiDescriptors } from '../../../protocol/api-descriptors.ts'
 import { nodes, type TestNode } from '../cluster-support.ts'
 import { AS_ADMIN, guardedNodes, type Method, PlainClient, rule, showing, tokenOf } from './auth-support.ts'
 
 const PREFIX = 'tidemark.v1.'
 const FOR_NODES = ['Controller', 'Quorum', 'QueueCoordinator', 'Redrive', 'Replica']
 
-it('S06 every call of the contract and every request of Kafka says which rights it needs', () => {
-  const calls = new Contract().services
+it('S06 every gRPC call, Kafka API and HTTP route declares its required permissions', () => {
+  const calls = new ApiDescriptors().services
     .filter((name) => name.startsWith(PREFIX) && !FOR_NODES.includes(name.slice(PREFIX.length)))
     .flatMap((name) => callsOf(name))
     .filter((call) => call !== 'Access/Authenticate')
-  expect(Object.keys(GRPC_RIGHTS).sort()).toEqual(calls.sort())
-  expect(Object.keys(KAFKA_RIGHTS).sort()).toEqual(APIS.map(({ name }) => name).sort())
+  expect(Object.keys(GRPC_PERMISSIONS).sort()).toEqual(calls.sort())
+  expect(Object.keys(KAFKA_PERMISSIONS).sort()).toEqual(APIS.map(({ name }) => name).sort())
+  expect(Object.keys(HTTP_PERMISSIONS).sort()).toEqual(ROUTES.map(({ method, path }) => `${method} ${path}`).sort())
 })
 
 const SERVICES: Readonly<Record<string, object>> = {
@@ -46,17 +53,20 @@ function callsOf(service: string): string[] {
   return Object.values(SERVICES[short] ?? {}).map(({ path }: { path: string }) => path.slice(`/${PREFIX}`.length))
 }
 
-/** What is asked of a topic and a group. An answer that leaves out what the caller may not see shows it by `sees`. */
-interface Play {
+/**
+ * A request for a topic and a group. For calls that filter their response instead of failing, `sees` checks whether the resource is
+ * included.
+ */
+interface CallCase {
   readonly request: (topic: string, group: string) => object
   readonly sees?: (response: never, topic: string, group: string) => boolean
 }
 
 const partition = (topic: string) => ({ topic, partition: 0 })
 const yearly = (topic: string) => ({ name: topic, topic, cron: '@yearly', record: {} })
-/** Nothing is written to its topic. */
+/** No records are written to this webhook's topic, so its URL is never called. */
 const subscription = (topic: string, name: string) => ({ name, topic, url: 'https://localhost/' })
-const PLAYS: Readonly<Record<string, Play>> = {
+const CALL_CASES: Readonly<Record<string, CallCase>> = {
   'Cluster/DescribeCluster': { request: () => ({}) },
   'Cluster/DescribeTopics': { request: (topic) => ({ topics: [topic] }) },
   'Cluster/CreateTopics': { request: (topic) => ({ topics: [{ name: topic }] }) },
@@ -159,9 +169,9 @@ describe('S06 a call', () => {
 
   const asAdmin = (call: string, request: object): Promise<never> => ask(call, request, AS_ADMIN)
 
-  /** Whether the call does what it is for, or at least tries. */
-  async function answersTo(call: string, user: string, topic: string, group: string): Promise<boolean> {
-    const play = PLAYS[call] as Play
+  /** Whether the call passes authorization. It may still fail for another reason. */
+  async function isAuthorized(call: string, user: string, topic: string, group: string): Promise<boolean> {
+    const play = CALL_CASES[call] as CallCase
     try {
       const response = await ask(call, play.request(topic, group), showing(`tmk_${user}`))
       return !isRefused(response) && (play.sees?.(response, topic, group) ?? true)
@@ -171,8 +181,8 @@ describe('S06 a call', () => {
     }
   }
 
-  it.each(Object.entries(GRPC_RIGHTS).filter(([, rights]) => rights.length > 0))(
-    '%s is refused without a right, with a wrong one, and not with the right one',
+  it.each(Object.entries(GRPC_PERMISSIONS).filter(([, rights]) => rights.length > 0))(
+    '%s is denied without a permission or with a wrong one, and allowed with the required ones',
     async (call, rights) => {
       const id = call.replace('/', '-')
       const [topic, group] = [`topic-${id}`, `group-${id}`]
@@ -182,7 +192,7 @@ describe('S06 a call', () => {
       if (call.startsWith('Groups/')) await asAdmin('Groups/CommitOffsets', { group, partitions: [partition(topic)] })
       const topicFor = (operation: string): string =>
         call.startsWith('DeadLetters/') && operation === 'read' ? `${topic}.${group}.dead` : topic
-      const named = ({ operation, type }: Right, name?: string) => ({
+      const named = ({ operation, type }: RequiredPermission, name?: string) => ({
         operation,
         resourceType: type,
         resourceName: type === 'cluster' ? CLUSTER_NAME : (name ?? (type === 'topic' ? topicFor(operation) : group)),
@@ -190,23 +200,52 @@ describe('S06 a call', () => {
       const ofOthers = rights.map((right) => (right.type === 'cluster' ? { ...right, operation: 'cluster-action' as const } : right))
       await client.alterAccess(ofOthers.map((right) => rule('wrong', named(right, 'another'))))
       const needed = rights.filter(({ or }, at) => or === undefined || rights.findIndex((other) => other.or === or) === at)
-      expect(await answersTo(call, 'none', topic, group)).toBe(false)
-      // A right to write to any topic is enough for an id to write with.
-      if (call !== 'Cluster/InitProducer') expect(await answersTo(call, 'wrong', topic, group)).toBe(false)
+      expect(await isAuthorized(call, 'none', topic, group)).toBe(false)
+      // Write permission on any topic is enough to obtain a producer id.
+      if (call !== 'Cluster/InitProducer') expect(await isAuthorized(call, 'wrong', topic, group)).toBe(false)
       if (needed.length > 1)
         for (const [at, right] of needed.entries()) {
           const added = rule('part', named(right))
           await client.alterAccess([added])
-          expect(await answersTo(call, 'part', topic, group), `with right ${at} alone`).toBe(false)
+          expect(await isAuthorized(call, 'part', topic, group), `with right ${at} alone`).toBe(false)
           await client.alterAccess([{ ...added, removed: true }])
         }
       await client.alterAccess(needed.map((right) => rule('right', named(right))))
-      expect(await answersTo(call, 'right', topic, group)).toBe(true)
+      expect(await isAuthorized(call, 'right', topic, group)).toBe(true)
     },
   )
+
+  it.each(Object.entries(HTTP_PERMISSIONS))('%s requires each of its permissions, and no others', async (route, permissions) => {
+    const [method = '', path = ''] = route.split(' ')
+    const topic = `http-${method}-${path.split('/').at(-1)}`
+    const group = `group-${topic}`
+    await asAdmin('Cluster/CreateTopics', { topics: [{ name: topic, partitions: 1 }] })
+    const post = (target: string, body: object | undefined, headers: Readonly<Record<string, string>>): Promise<Response> =>
+      fetch(`http://${node.address}${target.replace('{topic}', topic)}`, {
+        method: body === undefined ? 'GET' : 'POST',
+        headers: { ...headers, 'content-type': 'application/json' },
+        body: body === undefined ? null : JSON.stringify(body),
+      })
+    await post('/topics/{topic}/records', { value: 'a job' }, AS_ADMIN)
+    const received = await post('/queues/{topic}/receive', { group, wait: '50s', lease: '10m' }, AS_ADMIN)
+    const { jobs } = (await received.json()) as { jobs: { receipt: string }[] }
+    const settlement = { receipt: jobs[0]?.receipt, ...(path.endsWith('extend') && { lease: '1m' }) }
+    const body = path.endsWith('records') ? { value: 1 } : path.endsWith('receive') ? { group } : settlement
+    const statusWith = async (granted: readonly RequiredPermission[]): Promise<number> => {
+      const acls = granted.map(({ operation, type }) =>
+        rule('part', { operation, resourceType: type, resourceName: type === 'topic' ? topic : group }),
+      )
+      await client.alterAccess(acls)
+      const { status } = await post(path, method === 'GET' ? undefined : body, showing('tmk_part'))
+      await client.alterAccess(acls.map((acl) => ({ ...acl, removed: true })))
+      return status
+    }
+    for (const missing of permissions) expect(await statusWith(permissions.filter((one) => one !== missing))).toBe(403)
+    expect(await statusWith(permissions)).toBe(200)
+  })
 })
 
-/** Fills in what a message leaves out. */
+/** Fills in the default values of a partial request. */
 function completed(call: string, partial: object): object {
   const name = `${call.split('/')[1]?.replace('Stream', '')}Request`
   const type = { ...access, ...cluster, ...groups, ...letters, ...log, ...push, ...queues, ...quotas, ...schedules }[name as 'FetchRequest']

@@ -1,6 +1,7 @@
-/** Turning log-ins and rights on in a running cluster, as docs/security.md describes it. */
+/** Enables authentication and ACLs in a running cluster, as described in docs/security.md. */
 import { expect, it } from 'vitest'
-import { type AuthSettings, defaultNodeConfig } from '../../../broker/config/config.ts'
+import { defaultNodeConfig } from '../../../broker/config/config.ts'
+import type { AuthSettings } from '../../../broker/config/node-config.ts'
 import type { Tidemark } from '../../../client/index.ts'
 import { client, clusterOf, isrOf, numbers, send, startAll, valuesIn } from '../cluster-support.ts'
 import { writeFile } from '../tls-support.ts'
@@ -9,7 +10,7 @@ import { clientAs } from './client-support.ts'
 
 const FILES = { adminPasswordFile: '/secrets/admin', clusterSecretFile: '/secrets/cluster' }
 
-it('a cluster that ran open gets log-ins and rights, node by node, while it is written to', async () => {
+it('an open cluster enables authentication and ACLs with rolling restarts while it accepts writes', async () => {
   const nodes = await clusterOf(3)
   await startAll(nodes)
   const open = await client(...nodes)

@@ -1,7 +1,8 @@
 /** The rotation of the cluster secret as docs/security.md describes it. */
 import { expect, it } from 'vitest'
 import { NodeSecret } from '../../../broker/access/node-secret.ts'
-import { type AuthSettings, loadNodeConfig } from '../../../broker/config/config.ts'
+import { loadNodeConfig } from '../../../broker/config/config.ts'
+import type { AuthSettings } from '../../../broker/config/node-config.ts'
 import { NODE_PROOF_HEADER } from '../../../protocol/forwarding.ts'
 import { isrOf, numbers, send, type TestNode, valuesIn } from '../cluster-support.ts'
 import { writeFile } from '../tls-support.ts'

@@ -19,7 +19,7 @@ async function startWithUser(node: TestNode): Promise<void> {
   await admin.createTopic('t', { partitions: 1 })
 }
 
-it('a session survives a restart with the same cluster secret, and not one on the same data with another secret', async () => {
+it('a session survives a restart with the same cluster secret, but not a restart with a different secret', async () => {
   const [node] = (await guardedNodes(1)) as [TestNode]
   await startWithUser(node)
   const token = await sessionAt(node, APP)
@@ -43,7 +43,7 @@ it('without a cluster secret a restart ends all sessions, and library clients au
   expect(await statusAt(node, token)).toBe(200)
   await node.stop()
   await node.start()
-  // Many clients behind one address are not throttled as if they were guessing.
+  // Stale sessions do not count as password guessing, so many clients behind one address are not throttled.
   for (let count = 0; count < 50; count++) expect(await statusAt(node, token)).toBe(401)
   await send(app, 't', 1, 2)
   expect(String((await reader.next()).value?.value)).toBe('1')

@@ -1,4 +1,4 @@
-/** What a guarded node does with those who have no business with it, and what it says of those who have. */
+/** How a secured node handles unauthenticated clients, and that it does not leak user names or secrets. */
 import { once } from 'node:events'
 import http2 from 'node:http2'
 import { afterEach, expect, it } from 'vitest'
@@ -29,7 +29,7 @@ function errorsToo(_: string, value: unknown): unknown {
     : value
 }
 
-it('S02 a stranger is answered before it has sent its request, and the node keeps nothing of it', async () => {
+it('S02 an unauthenticated request is rejected before its body has arrived', async () => {
   const { node } = await guardedNode()
   const session = http2.connect(`http://${node.address}`)
   const stream = session.request({
@@ -39,14 +39,14 @@ it('S02 a stranger is answered before it has sent its request, and the node keep
     te: 'trailers',
   })
   stream.on('error', () => {})
-  // The beginning of a message of 4 MiB, whose rest never comes.
+  // The start of a 4 MiB message whose remainder is never sent.
   stream.write(Buffer.concat([Buffer.from([0, 0, 0x40, 0, 0]), Buffer.alloc(64 * 1024)]))
   const [headers] = (await once(stream, 'response')) as [http2.IncomingHttpHeaders]
   expect(headers['grpc-status']).toBe('16')
   session.destroy()
 })
 
-it('S10 who does not exist and who is wrong hear the same', async () => {
+it('S10 an unknown user and a wrong password get the same error', async () => {
   const { client } = await guardedNode()
   const answerTo = async (user: string, password: string): Promise<string> => {
     const authorization = `Basic ${Buffer.from(`${user}:${password}`).toString('base64')}`
@@ -60,7 +60,7 @@ it('S10 who does not exist and who is wrong hear the same', async () => {
   expect(await answerTo(ADMIN.user, 'wrong')).toMatch(/^UNAUTHENTICATED/)
 })
 
-it('S17 no secret is in the log, on a page, in a setting or on the disk', async () => {
+it('S17 no secret appears in the log, /metrics, /healthz, the described settings or the data directory', async () => {
   const { node, client, lines } = await guardedNode()
   const token = 'tmk_the-secret-of-a-program'
   await client.alterAccess([tokenOf('app', token)])

@@ -1,4 +1,4 @@
-/** Who sees what, and from which node. */
+/** Authentication and authorization in the console, including requests relayed to other nodes. */
 import https from 'node:https'
 import { describe, expect, it } from 'vitest'
 import { ADMIN, AS_ADMIN } from '../auth/auth-support.ts'
@@ -11,7 +11,7 @@ import { visit } from './visit.ts'
 describe('three secured nodes', () => {
   const deployment = shareConsole(SECURED_CLUSTER)
 
-  it('asks who looks, and offers nobody what they may not do', async (context) => {
+  it('requires authentication, and offers only the actions that the user is permitted', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect({ auth: ADMIN })
     await cluster.createTopic('orders', { partitions: 1 })
@@ -33,7 +33,7 @@ describe('three secured nodes', () => {
     expect(await page.context().cookies()).toEqual([])
   })
 
-  it('shows from any node what only others know, by the rights of who looks', async (context) => {
+  it("shows data from other nodes through any node, with the viewer's permissions", async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect({ auth: ADMIN })
     const [first, second] = cluster.nodes as [TestNode, TestNode, TestNode]
@@ -49,10 +49,10 @@ describe('three secured nodes', () => {
     await page.goto(cluster.url('/#/topics'))
     await page.getByRole('row', { name: /^orders 6 2 6 / }).waitFor()
 
-    const passedOn = `/nodes/${second.nodeId}/tidemark.v1.Cluster/DescribeQuorum`
-    expect(await statusOf(first, passedOn, {})).toBe(401)
-    expect(await statusOf(first, passedOn, AS_ADMIN)).toBe(200)
-    // What counts is the address of who asks, and not that of the node which passes it on. Only a node may say whose it is.
+    const relayedPath = `/nodes/${second.nodeId}/tidemark.v1.Cluster/DescribeQuorum`
+    expect(await statusOf(first, relayedPath, {})).toBe(401)
+    expect(await statusOf(first, relayedPath, AS_ADMIN)).toBe(200)
+    // ACLs apply to the client's address, not to that of the relaying node. Only a node may set the forwarded address.
     const elsewhere = '127.0.0.2'
     await tm.admin.users.setPassword('guest', 'a password')
     await tm.admin.rules.add([
@@ -60,9 +60,9 @@ describe('three secured nodes', () => {
       { user: 'guest', operation: 'describe', cluster: true, host: elsewhere, denied: true },
     ])
     const asGuest = { authorization: `Basic ${Buffer.from('guest:a password').toString('base64')}` }
-    await expect.poll(() => statusOf(first, passedOn, asGuest)).toBe(200)
-    expect(await statusOf(first, passedOn, asGuest, elsewhere)).toBe(403)
-    const direct = passedOn.slice(`/nodes/${second.nodeId}`.length)
+    await expect.poll(() => statusOf(first, relayedPath, asGuest)).toBe(200)
+    expect(await statusOf(first, relayedPath, asGuest, elsewhere)).toBe(403)
+    const direct = relayedPath.slice(`/nodes/${second.nodeId}`.length)
     expect(await statusOf(second, direct, { ...asGuest, 'tidemark-forwarded-for': '127.0.0.1:1' }, elsewhere)).toBe(403)
   })
 })
@@ -76,7 +76,7 @@ it('cancels the drain of a node', async (context) => {
 })
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
-  it('offers no change where it is read-only, and is not there where it is off', async (context) => {
+  it('offers no changes with console=read-only, and is not served with console=off', async (context) => {
     const readOnly = await deployConsole(topology, { settings: { console: 'read-only' } })
     const page = await open(context, readOnly, '#/topics')
     await page.getByText('No topics yet.').waitFor()
@@ -87,7 +87,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   })
 })
 
-/** The status of an answer to a call without a request. */
+/** Posts an empty request and returns the HTTP status. */
 function statusOf(
   { port }: TestNode,
   path: string,

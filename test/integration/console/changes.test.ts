@@ -1,4 +1,4 @@
-/** What is changed from the console: each change says first what it will do. */
+/** Changes made from the console. Each one shows its effect before it is confirmed. */
 import { describe, expect, it } from 'vitest'
 import { Receiver } from '../webhooks/push-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
@@ -49,7 +49,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect((await tm.admin.listTopics()).map(({ name }) => name)).not.toContain('orders')
   })
 
-  it('resets a group by keyboard alone: shows what will change, changes it, and takes it back', async (context) => {
+  it('previews, applies and undoes a group reset with the keyboard alone', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('orders', { partitions: 1 })
@@ -74,7 +74,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await keyboard.press('Enter')
     await page.getByRole('cell', { name: '4 replayed' }).waitFor()
     expect(await committed()).toBe(4n)
-    // From the choice of the target on: what is chosen with the arrows is shown at once.
+    // Selecting a reset target with the arrow keys updates the preview immediately.
     await page.getByLabel('Reset to').focus()
     await keyboard.press('ArrowDown')
     await page.getByRole('cell', { name: '6 skipped' }).waitFor()
@@ -139,7 +139,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await tm.admin.queues.describe({ topic: 'emails', group: 'mailers' })).toMatchObject([{ ready: 0 }])
   })
 
-  it('writes the record of a schedule now, pauses the schedule and deletes it', async (context) => {
+  it('runs a schedule now, pauses it and deletes it', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('days', { partitions: 1 })
@@ -165,7 +165,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await tm.admin.schedules.list()).toEqual([])
   })
 
-  it('makes a schedule, and shows before when it will come', async (context) => {
+  it('creates a schedule and previews its next run times', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('days', { partitions: 1 })
@@ -180,7 +180,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await dialog.getByRole('alert').getByText('invalid cron expression').waitFor()
     await dialog.getByLabel('Cron').fill('30 2 1 1 *')
     await dialog.getByLabel('Time zone').fill('Europe/Berlin')
-    // An hour earlier in UTC, which is where the browser is.
+    // The browser's time zone is UTC, one hour behind Berlin.
     const year = new Date().getUTCFullYear() + 1
     await dialog.getByText(`${year + 1}-01-01 01:30:00`).waitFor()
     expect(await tm.admin.schedules.list()).toEqual([])
@@ -193,7 +193,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect([made?.topic, String(made?.rawKey), String(made?.raw)]).toEqual(['days', 'close', '“the day”'])
   })
 
-  it('makes a webhook and shows its secret once, changes it, pauses it and deletes it', async (context) => {
+  it('creates a webhook and shows its secret once, then edits, pauses and deletes it', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('orders', { partitions: 1 })

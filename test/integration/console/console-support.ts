@@ -45,7 +45,7 @@ export function valuesOn(page: Page): Promise<string[]> {
   return page.locator('.messages .value').allTextContents()
 }
 
-/** The notice that says what is missing from the page. */
+/** The notice that lists the data missing from the page. */
 export function gapsOn(page: Page): Locator {
   return page.getByRole('status').filter({ hasText: 'This page may be incomplete.' })
 }

@@ -4,7 +4,7 @@ import { forgedLetter, rejectAll, valuesOf } from '../dead-letters/support.ts'
 import { OPEN_NODE } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 
-it('counts all letters, shows more on request, and reports progress and skipped letters', async (context) => {
+it('counts all dead letters, shows more on request, and reports redrive progress and skipped records', async (context) => {
   const cluster = await deployConsole(OPEN_NODE)
   const queue = { topic: 'emails', group: 'mailers' }
   await cluster.createTopic('emails', { partitions: 1 })

@@ -34,7 +34,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
 
     await cluster.entry.stop()
     await page.getByRole('alert').getByText('Retrying').waitFor()
-    // More than one page of records is waiting when the browser gets through again.
+    // More than one page of records is waiting when the browser reconnects.
     await page.context().setOffline(true)
     await cluster.start(cluster.entry)
     await write(450)
@@ -45,7 +45,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
   })
 })
 
-it('says what is missing while a node is down, and completes the pages when it is back', async (context) => {
+it('reports missing data while a node is down, and completes the pages when it restarts', async (context) => {
   const cluster = await deployConsole(SECURED_CLUSTER, { failover: true })
   const { tm, entry } = cluster
   await tm.admin.createTopic('orders', { partitions: 3, replicas: 1 })
@@ -88,7 +88,7 @@ it('says what is missing while a node is down, and completes the pages when it i
   await expect.poll(values).toEqual([...all, 'new'])
 })
 
-it('stops the live view when a permission is revoked, and asks for a log-in when the token is', async (context) => {
+it('stops the live view when a permission is revoked, and shows the login form when the token is revoked', async (context) => {
   const cluster = await deployConsole(SECURED_CLUSTER)
   const { rules, users } = cluster.admin.admin
   await cluster.createTopic('orders', { partitions: 1 })
@@ -113,7 +113,7 @@ it('stops the live view when a permission is revoked, and asks for a log-in when
   expect(await valuesOn(page)).toEqual([])
 })
 
-it('says that the outcome of a write is unknown unless the node has refused it', async (context) => {
+it('reports the outcome of a failed write as unknown unless the node has rejected it', async (context) => {
   const cluster = await deployConsole(OPEN_NODE)
   await cluster.createTopic('orders', { partitions: 1, configs: { 'max.message.bytes': '2KiB' } })
   const page = await open(context, cluster, '#/topics/orders', { expected: /net::ERR_|status of (413|50\d)/ })

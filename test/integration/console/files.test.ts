@@ -1,4 +1,4 @@
-/** The files of the console, as a browser gets them. */
+/** The console's static files, as served to a browser. */
 import { describe, expect, it } from 'vitest'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { shareConsole } from './console-support.ts'
@@ -9,7 +9,7 @@ async function get(cluster: Deployment, path: string, encoding = 'br'): Promise<
   return fetch(cluster.url(path), { headers: { 'accept-encoding': encoding } })
 }
 
-/** The page, and whatever it and its scripts name. */
+/** Fetches all assets that the page references, directly or through its scripts. */
 async function filesOf(cluster: Deployment): Promise<ReadonlyMap<string, Response>> {
   const files = new Map<string, Response>()
   const texts = [await (await get(cluster, '/')).text()]
@@ -27,7 +27,7 @@ async function filesOf(cluster: Deployment): Promise<ReadonlyMap<string, Respons
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology)
 
-  it('S21 hands out a small page that runs nothing but itself, and files that a browser keeps', async () => {
+  it('S21 serves a small page with a strict content security policy, and cacheable assets', async () => {
     const cluster = deployment()
     const page = await get(cluster, '/')
     expect(page.headers.get('cache-control')).toBe('no-cache')
@@ -47,7 +47,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(size).toBeLessThan(SIZE_MAX)
   })
 
-  it('gives everybody the same text, in whichever compression they take', async () => {
+  it('serves the same content in every encoding, and nothing outside its assets', async () => {
     const cluster = deployment()
     const [path = ''] = (await filesOf(cluster)).keys()
     const texts = await Promise.all(['br', 'gzip', 'identity'].map(async (encoding) => (await get(cluster, path, encoding)).text()))

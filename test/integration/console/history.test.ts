@@ -1,14 +1,16 @@
-/** How far groups and queues were behind before anybody looked. */
+/** Lag history of groups and queues from before the console was opened. */
 import { describe, expect, it } from 'vitest'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 
-/** Nodes sample at every half minute of their clock. Restarts them with clocks at which the next sample is a few seconds away. */
-const LOOK_EVERY_MS = 30_000
-function lookSoon(cluster: Deployment): Promise<void> {
+/**
+ * Nodes sample the lag every half minute by their own clock. `sampleSoon` restarts them with clocks a few seconds before the next sample.
+ */
+const SAMPLE_INTERVAL_MS = 30_000
+function sampleSoon(cluster: Deployment): Promise<void> {
   return cluster.restart(() => {
     // Never negative: grpc-js compares deadlines with the real clock, so calls from a node whose clock is behind would expire at once.
-    const aheadMs = LOOK_EVERY_MS - ((Date.now() + (cluster.isSecured ? 7000 : 3000)) % LOOK_EVERY_MS)
+    const aheadMs = SAMPLE_INTERVAL_MS - ((Date.now() + (cluster.isSecured ? 7000 : 3000)) % SAMPLE_INTERVAL_MS)
     for (const node of cluster.nodes) node.aheadMs = aheadMs
   })
 }
@@ -53,7 +55,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
       await job.ack()
       break
     }
-    await lookSoon(cluster)
+    await sampleSoon(cluster)
 
     const query = [...groups.map((group) => `group=${group}&topic=`), 'group=mailers&topic=orders'].join('&')
     const lags = [...groups.map(() => 10), 9]

@@ -36,7 +36,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await page.getByRole('alert').count()).toBe(0)
   })
 
-  it('reads back to the oldest record that is left, and says when the live view skips ahead', async (context) => {
+  it('pages back to the oldest retained record, and reports when the live view skips ahead', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('orders', { partitions: 1 })
     const producer = (await cluster.connect()).producer()

@@ -1,4 +1,4 @@
-/** The messages of a topic: found, followed, written, and never more than text. */
+/** The message browser: search, live view, and rendering of untrusted content as text. */
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
 import { TOPOLOGIES } from '../topologies.ts'
@@ -8,7 +8,7 @@ import { faultsOf } from './visit.ts'
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology)
 
-  it('shows a message that curl writes while somebody looks', async (context) => {
+  it('shows a message that is written over HTTP while the page is open', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('orders', { partitions: 3 })
     const page = await open(context, cluster, '#/topics/orders')
@@ -24,7 +24,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await page.getByLabel('Value', { exact: true }).textContent()).toBe('{\n  "total": 9007199254740993\n}')
   })
 
-  it('reads from the newest back, and finds a text, a place and a time', async (context) => {
+  it('lists the newest messages first, and searches by text, offset and time', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('orders', { partitions: 2 })
@@ -117,7 +117,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await expect.poll(() => page.locator('.messages .key').allTextContents()).toEqual(['order', 'long'])
   })
 
-  it('opens a message of ten million bytes and goes on answering', async (context) => {
+  it('opens a 10 MB message and stays responsive', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('pictures', { partitions: 1, configs: { 'max.message.bytes': '16MiB' } })
@@ -129,7 +129,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     page.on('response', (response) => {
       loadedBytes += Number(response.headers()['content-length'] ?? 0)
     })
-    // The longest that the page did not answer to anything.
+    // Measures the longest stall of the page's event loop.
     await page.evaluate(() => {
       const seen = globalThis as unknown as { longestMs: number }
       seen.longestMs = 0
@@ -150,7 +150,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(readFileSync(await download.path(), 'utf8') === text).toBe(true)
   })
 
-  it('lays out JSON that is cut off, and what is nothing but brackets', async (context) => {
+  it('formats truncated JSON and deeply nested brackets', async (context) => {
     const cluster = deployment()
     const tm = await cluster.connect()
     await cluster.createTopic('orders', { partitions: 1 })
@@ -168,7 +168,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect((await shown('deep')).slice(0, 11)).toBe('[\n  [\n    [')
   })
 
-  it('keeps a long table short: of thousands of partitions only those in sight are in the page', async (context) => {
+  it('renders only the visible rows of a table with thousands of partitions', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('many', { partitions: 3000 })
     const page = await open(context, cluster, '#/topics/many?tab=partitions')

@@ -61,7 +61,7 @@ async function causeProblems(cluster: Deployment): Promise<void> {
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology, { settings: { pushAllow: ['127.0.0.1'], retentionCheckMs: 500 } })
 
-  it('says that everything is fine only when every check has succeeded', async (context) => {
+  it('shows "Everything is fine" only when every check has succeeded', async (context) => {
     const page = await open(context, deployment(), '', { expected: OUTAGE })
     await page.getByText('Everything is fine').waitFor()
     expect(await page.getByRole('list', { name: 'Legend of Throughput' }).textContent()).toMatch(/^Written .*Read /)
@@ -115,7 +115,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await linkOf(problem(page, 'paused Group archive: 3 unread records'))).toBe('#/groups/archive')
     expect(await linkOf(problem(page, 'Queue orders (mailers): 1 in the last hour'))).toBe('#/queues/orders/mailers?tab=dead')
     expect(await linkOf(problem(page, 'Group billing (orders): 3 in the last hour'))).toBe('#/topics/orders.billing.dead')
-    // The health of the coordinator carries this warning too. A second match would fail the locator.
+    // The coordinator's health also contains this warning. The locator would fail if it were shown twice.
     expect(await linkOf(problem(page, 'QUEUE_JOBS_EXPIRED'))).toBe('#/queues/logs/indexers')
     expect(await faultsOf(page)).toEqual([])
     await page.goto(cluster.url('/#/queues'))
@@ -142,10 +142,10 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(denied.status).toBe(403)
   })
 
-  // On three nodes, the limit would take three times as many groups.
+  // On three nodes, reaching the limit would take three times as many groups.
   if (topology !== OPEN_NODE) return
 
-  it('says when there are more consumer groups than it checks', async (context) => {
+  it('reports when there are more consumer groups than it checks', async (context) => {
     const cluster = deployment()
     await cluster.createTopic('empty', { partitions: 1 })
     for (let batch = 0; batch < 11; batch++)

@@ -1,11 +1,11 @@
-/** Each page of the console, as somebody finds it. */
+/** Opens every page and dialog of the console and checks its accessibility. */
 import { describe, expect, it } from 'vitest'
 import { Receiver } from '../webhooks/push-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { deployConsole, open } from './console-support.ts'
 import { faultsOf } from './visit.ts'
 
-/** What opens a dialog, and where. */
+/** The buttons that open a dialog, and their pages. */
 const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
   ['#/queues?tab=schedules', 'New schedule'],
   ['#/webhooks', 'New webhook'],
@@ -17,7 +17,7 @@ const DIALOGS: readonly (readonly [hash: string, button: string])[] = [
   ['#/access/clerk', 'Remove ACL'],
 ]
 
-/** Every page, and a text that is there once it is ready. */
+/** Every page, and a text that appears once it has loaded. */
 const PAGES: readonly (readonly [hash: string, text: string])[] = [
   ['', 'Webhook invoices'],
   ['#/topics', 'orders'],
@@ -43,7 +43,7 @@ const PAGES: readonly (readonly [hash: string, text: string])[] = [
 ]
 
 describe.each(TOPOLOGIES)('$name', (topology) => {
-  it('opens every page without a fault, in light and dark, on wide and narrow screens, for those who hear it', {
+  it('opens every page without accessibility violations, in light and dark mode, on wide and narrow screens', {
     timeout: 180_000,
   }, async (context) => {
     const cluster = await deployConsole(topology, { settings: { pushAllow: ['127.0.0.1'] } })
@@ -65,7 +65,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     await tm.admin.users.createToken('clerk', 'nightly')
     await tm.admin.rules.add([{ user: 'clerk', operation: 'read', topic: 'orders' }])
     if (cluster.isSecured) await cluster.admin.admin.rules.add([{ user: 'app', operation: 'read', topic: '__audit' }])
-    // The pages are the same in the dark; only their colours are not.
+    // Dark mode changes only the colours, so only the contrast is checked there.
     const looks = [
       { colorScheme: 'light', rules: undefined },
       { colorScheme: 'dark', width: 390, rules: ['color-contrast'] },

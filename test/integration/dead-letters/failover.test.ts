@@ -7,6 +7,7 @@ import { QUEUE_STATE_TOPIC } from '../../../protocol/internal-topics.ts'
 import { isrOf, type TestNode } from '../cluster-support.ts'
 import { type Deployment, OPEN_NODE, SECURED_CLUSTER } from '../topologies.ts'
 import { numbered, rejectAll, valuesOf } from './support.ts'
+import type { Broker } from '../../../broker/broker.ts'
 
 const { append } = Originals.prototype
 
@@ -35,7 +36,7 @@ it('each letter is redriven once when the coordinator, and then the leader, stop
       await append.apply(this, request)
       const node = role === 'leader' ? leader : coordinator()
       stopped.resolve(node.stop().then(() => node))
-      const { broker } = pages.mock.contexts.at(-1) as DeadLetterPages
+      const broker = (pages.mock.contexts.at(-1) as DeadLetterPages).broker as Broker
       if (role === 'coordinator') return expect.poll(() => broker.isStopping, { interval: 5 }).toBe(true)
       await expect.poll(() => broker.view.image.topics.get('orders')?.partitions[0]?.leader, { interval: 5 }).not.toBe(leader.nodeId)
       throw new TidemarkError('UNAVAILABLE', 'connection lost', { outcome: 'indeterminate' })

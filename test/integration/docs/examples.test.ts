@@ -41,7 +41,8 @@ describe.each(PAGES)('$page', ({ page, expected }) => {
     const examples = examplesOf(page)
     expect(examples.length).toBeGreaterThan(3)
     let output = ''
-    for (const example of examples) {
+    // Every example can be run twice. The second pass does not depend on the node, so one target is enough.
+    for (const example of nodeCount === 1 ? [...examples, ...examples] : examples) {
       expect(['sh', 'ts']).toContain(example.language)
       if (/^kcat /m.test(example.code) && !hasKcat) await context.annotate(`not run, needs kcat: ${example.code}`, 'warning')
       else output += await terminal.run(example, addresses[node - 1] as string)

@@ -1,7 +1,7 @@
 /** `/openapi.json` says what can be asked, and the answers are as it says. */
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { describe, expect, it } from 'vitest'
-import { GRPC_RIGHTS } from '../../../broker/access/call-rights.ts'
+import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
 import { ROUTES } from '../../../broker/transport/http/api.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 import { call, post } from './http-support.ts'
@@ -20,7 +20,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   it('names every call and every route, and describes their answers', async () => {
     const cluster = await deploy()
     const document = (await (await cluster.fetch('/openapi.json')).json()) as Document
-    const unary = [...Object.keys(GRPC_RIGHTS), 'Access/Authenticate'].filter((name) => !name.endsWith('Stream'))
+    const unary = [...Object.keys(GRPC_PERMISSIONS), 'Access/Authenticate'].filter((name) => !name.endsWith('Stream'))
     const expected = [...unary.map((name) => `POST /tidemark.v1.${name}`), ...ROUTES.map(({ method, path }) => `${method} ${path}`)]
     const named = Object.entries(document.paths).flatMap(([path, methods]) =>
       Object.keys(methods).map((method) => `${method.toUpperCase()} ${path}`),
@@ -53,6 +53,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const records = '/topics/{topic}/records'
     check(records, 'post', await post(cluster, '/topics/orders/records', { records: [{ value: 1 }, { valueBase64: '/w==' }] }))
     check(records, 'post', await post(cluster, '/topics/orders/records', { records: [{ value: 1 }, {}] }))
+    check(records, 'post', await post(cluster, '/topics/orders/records', { value: 1, delay: '1h' }))
     const read = await cluster.fetch('/topics/orders/records')
     check(records, 'get', { status: read.status, body: await read.json() })
     const received = await post(cluster, '/queues/orders/receive', { group: 'workers' })

@@ -220,7 +220,7 @@ function take(member: Member, sent: Message[]): number[] {
   // What has been done with it is no part of the state any more.
   const rest = { ...ready, softState: undefined, messages: [], readStates: [] }
   member.ready = rest
-  ;(member.raw as unknown as OpenNode).private_underWay = rest
+  ;(member.raw as unknown as OpenNode).private_outstanding = rest
   const isNothing =
     !ready.mustSync && ready.hardState === undefined && ready.committedEntries.length === 0 && ready.messagesAfterPersist.length === 0
   // Nothing to be written or applied: nothing can happen in between.
@@ -295,7 +295,7 @@ function wholeLog(raw: RawNode, durableLog: readonly string[]): string[] {
 }
 
 interface OpenNode {
-  private_underWay: Ready | undefined
+  private_outstanding: Ready | undefined
   readonly private_raft: {
     readonly messages: Message[]
     readonly messagesAfterPersist: Message[]

@@ -17,8 +17,8 @@ export const RAFT_MUTANTS: readonly FoundMutant<RaftSearchName>[] = [
     id: 'promises',
     what: 'votes and acknowledgements need not wait until they are written',
     file: 'controller/raft/raft.ts',
-    find: "const isFree = this.role === 'leader' && message.to !== this.id",
-    replace: 'const isFree = message.to !== this.id',
+    find: "const isImmediate = this.role === 'leader' && message.to !== this.id",
+    replace: 'const isImmediate = message.to !== this.id',
     search: 'stops',
     rule: 'has its own vote on its disk',
     events: 5,
@@ -80,7 +80,7 @@ export const RAFT_MUTANTS: readonly FoundMutant<RaftSearchName>[] = [
     find: 'commit: Math.min(raft.progressOf(id).match, raft.log.committed), context',
     replace: 'commit: raft.log.committed, context',
     search: 'ticks',
-    rule: 'what is committed, up to 1, is in the log, which ends at 0',
+    rule: 'the commit index 1 is within the log, which ends at 0',
     events: 10,
   },
   {
@@ -106,7 +106,7 @@ export const RAFT_MUTANTS: readonly FoundMutant<RaftSearchName>[] = [
   { ...mutantOf('M15'), search: 'stops', rule: 'entry 1 is committed and not on the disks of a majority', events: 5 },
   { ...mutantOf('M16'), search: 'figure 8', rule: 'leader 3 of term 4 lacks entry 1, committed in term 3', events: 12 },
   { ...mutantOf('M19'), search: 'snapshots', rule: 'a snapshot is not replaced by an older one', events: 19 },
-  { ...mutantOf('M34'), search: 'elections', rule: 'terms do not go back', events: 5 },
+  { ...mutantOf('M34'), search: 'elections', rule: 'the term does not decrease', events: 5 },
   {
     ...mutantOf('M38'),
     search: 'reads and transfers',

@@ -23,7 +23,7 @@ export class MemoryLog {
   readonly leaderEpochs: LeaderEpochs
   readonly config: unknown
   /** Nothing is compacted. */
-  readonly compactor = { replicated: (): void => {} }
+  readonly compactor = { setReplicatedOffset: (): void => {} }
   // Open, so that it can be copied.
   records: readonly StoredRecord[]
   flushedOffset: number

@@ -348,14 +348,14 @@ const NOTHING = {
 
 interface OpenProgress {
   caughtUpAtMs: number
-  goal: { readonly endOffset: number; atMs: number } | undefined
+  catchUpTarget: { readonly endOffset: number; atMs: number } | undefined
 }
 
 interface OpenPartition {
   readonly private_leader:
     | {
         private_startedAtMs: number
-        private_askAgainAtMs: number
+        private_retryAtMs: number
         readonly private_isr: readonly number[]
         readonly private_proposal: IsrProposal | undefined
         readonly private_progress: ReadonlyMap<number, OpenProgress>
@@ -380,9 +380,9 @@ function letTimePass(partition: Partition): void {
   const leader = (partition as unknown as OpenPartition).private_leader
   if (leader === undefined) return
   leader.private_startedAtMs = -LONG_MS
-  leader.private_askAgainAtMs = -LONG_MS
+  leader.private_retryAtMs = -LONG_MS
   for (const progress of leader.private_progress.values()) {
     progress.caughtUpAtMs = Math.min(progress.caughtUpAtMs, -LONG_MS)
-    if (progress.goal !== undefined) progress.goal = { ...progress.goal, atMs: -LONG_MS }
+    if (progress.catchUpTarget !== undefined) progress.catchUpTarget = { ...progress.catchUpTarget, atMs: -LONG_MS }
   }
 }

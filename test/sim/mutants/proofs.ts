@@ -31,7 +31,7 @@ const PASSED: Outcome = { kind: 'passed', where: '', what: '' }
 export async function runTests(tests: readonly string[], mutant: string | undefined): Promise<Outcome> {
   const vitest = join(root, 'node_modules/vitest/vitest.mjs')
   return outcomeOfTests(
-    await run([vitest, 'run', '--project', 'unit', '--project', 'searches', '--reporter=json', '--bail=1', ...tests], mutant),
+    await run([vitest, 'run', '--project=*unit', '--project=searches', '--reporter=json', '--bail=1', ...tests], mutant),
   )
 }
 

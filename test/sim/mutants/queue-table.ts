@@ -4,14 +4,14 @@ import type { Mutant } from './mutant.ts'
 export const QUEUE_MUTANTS: readonly Mutant[] = [
   {
     id: 'Q01',
-    what: 'a worker acknowledges a job that another one has by now',
+    what: 'a worker can acknowledge a job that is now leased to another worker',
     file: 'broker/queues/settle-jobs.ts',
     find: "job?.state !== 'leased' || job.worker !== worker || (attempt !== 0 && job.attempts !== attempt)",
     replace: "job?.state !== 'leased' || worker === '' || attempt === 0",
   },
   {
     id: 'Q02',
-    what: 'a lease that is extended ends when it would have ended',
+    what: 'extending a lease does not move its expiry',
     file: 'broker/queues/settle-jobs.ts',
     find: 'draft.set(offset, { ...job, isolation, timeMs: nowMs + outcome.leaseMs, leaseMs: outcome.leaseMs })',
     replace: 'draft.set(offset, { ...job, isolation, leaseMs: outcome.leaseMs })',
@@ -19,7 +19,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'Q03',
-    what: 'a node that takes over a queue ends leases by its own clock',
+    what: 'a new coordinator expires inherited leases by its own clock',
     file: 'broker/queues/coordinator.ts',
     find: '      for (const { state } of shard.entities.values()) state.restartLeases(nowMs)\n',
     replace: '',
@@ -27,7 +27,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'Q04',
-    what: 'a worker counts a lease from when it reads the answer',
+    what: 'a worker counts a lease from when it reads the response',
     file: 'client/queue/worker.ts',
     find: 'this.#addLease(partition, job, request.sentMs + response.waitedMs)',
     replace: 'this.#addLease(partition, job, this.#client.runtime.clock.monotonic())',
@@ -35,14 +35,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'Q05',
-    what: 'records that nobody could be given yet are passed over',
+    what: 'scanned records that cannot be leased yet are skipped',
     file: 'broker/queues/intake.ts',
     find: '    if (offset < next) continue\n',
     replace: '    if (offset < next || offset >= draft.nextOffset + 2) continue\n',
   },
   {
     id: 'Q06',
-    what: 'of two jobs with one key the younger is handed out beside the older',
+    what: 'two jobs with the same key are leased in one round',
     file: 'broker/queues/draft.ts',
     find: '    if (oldest !== undefined) return oldest === offset\n',
     replace: '',
@@ -50,14 +50,14 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'Q07',
-    what: 'a job is handed out while an earlier one of its key is unfinished',
+    what: 'a job is delivered while an earlier job with its key is unfinished',
     file: 'broker/queues/queue-state.ts',
     find: "        if (job.key !== 0 && this.#offsetsByKey.get(job.key)?.[0] !== offset) return 'forget'\n",
     replace: '',
   },
   {
     id: 'Q08',
-    what: 'what was given up counts as done before its copy is durable',
+    what: 'a dead job counts as finished before its copy is durable',
     file: 'broker/queues/coordinator.ts',
     find: 'await this.#parts.deadLetters.copy({ queueId: state.queueId, leaderEpoch: state.progress?.leaderEpoch, jobs })',
     replace:
@@ -65,7 +65,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'Q09',
-    what: 'what was given up counts as deleted while its leader does not know yet that it is committed',
+    what: 'a dead job counts as deleted while the high watermark of its leader is behind',
     file: 'broker/queues/dead-letters.ts',
     find: `    const present = requireLeaderPartition(this.#broker, { topic: source.name, topicId: source.topicId, partition })
     if (offset < present.log.logStartOffset) return []
@@ -79,7 +79,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'Q10',
-    what: 'a request that is repeated because its answer was lost is decided anew',
+    what: 'a round that is retried after a lost response is applied twice',
     file: 'broker/queues/decide-round.ts',
     find: 'last !== undefined && last.id === round',
     replace: 'last !== undefined && last.id === round && round === undefined',
@@ -87,7 +87,7 @@ export const QUEUE_MUTANTS: readonly Mutant[] = [
   },
   {
     id: 'Q11',
-    what: 'records that come in the place of lost ones are passed over',
+    what: 'records written at the offsets of lost records are skipped',
     file: 'broker/queues/decide-round.ts',
     find: '  draft.truncate(inherited.upTo, epoch)\n',
     replace: '  draft.truncate(Number.POSITIVE_INFINITY, epoch)\n',

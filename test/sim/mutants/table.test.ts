@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
 import { readPlantedMistakes } from './published-results.ts'
-import { parseSource } from '../../house/source.ts'
+import { parseSource } from '../../architecture/source.ts'
 import { planted } from './planted.ts'
 import { MUTANTS, UNPLANTED } from './table.ts'
 

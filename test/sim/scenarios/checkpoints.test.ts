@@ -1,4 +1,6 @@
-/** A follower whose checkpoint does not say what its log is, though its checksum is right: written by hand, or put together from two backups. */
+/**
+ * A follower whose checkpoint has a valid checksum but does not match its log, as after a manual edit or a restore that mixes two backups.
+ */
 import { describe, expect, it } from 'vitest'
 import { type Checkpoint, parseCheckpoint, serializeCheckpoint } from '../../../log/checkpoint.ts'
 import { readSmallFile, writeFileAtomic } from '../../../runtime/atomic-file.ts'
@@ -8,10 +10,10 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const DIRECTORY = `/data/topics/${TOPIC}-0`
 const SEGMENT = `${DIRECTORY}/${'0'.repeat(20)}.log`
 const RECORDS = 8
-/** In a batch. */
+/** Byte position within a batch. */
 const LEADER_EPOCH = 15
 
-/** Nothing is read from memory; nobody looks for damage by himself. */
+/** Disables the tail cache and the scrubber. */
 const COLD = { nodeCount: 4, tailCacheBytes: 0, config: { scrubPeriodMs: 0 } } as const
 
 type Change = (checkpoint: Checkpoint) => Partial<Checkpoint>
@@ -29,26 +31,26 @@ async function cut({ disk }: SimNode, sizeBytes: number): Promise<void> {
   await handle.close()
 }
 
-/** Of the last segment. */
+/** Sets the size of the last segment. */
 const sized = ({ segments }: Checkpoint, sizeBytes: number): Pick<Checkpoint, 'segments'> => ({
   segments: segments.map((mark, at) => (at === segments.length - 1 ? { ...mark, sizeBytes } : mark)),
 })
 const sizeOf = ({ segments }: Checkpoint): number => segments.at(-1)?.sizeBytes ?? 0
 
 const WRONG: readonly (readonly [what: string, change: Change])[] = [
-  ['ends far behind where it does', ({ recoveryOffset }) => ({ recoveryOffset: recoveryOffset + 1000 })],
-  ['ends a little behind where it does', ({ recoveryOffset }) => ({ recoveryOffset: recoveryOffset + 2 })],
-  ['ends before where it does', ({ recoveryOffset }) => ({ recoveryOffset: recoveryOffset - 3 })],
+  ['ends far after its real end', ({ recoveryOffset }) => ({ recoveryOffset: recoveryOffset + 1000 })],
+  ['ends slightly after its real end', ({ recoveryOffset }) => ({ recoveryOffset: recoveryOffset + 2 })],
+  ['ends before its real end', ({ recoveryOffset }) => ({ recoveryOffset: recoveryOffset - 3 })],
   ['is empty', ({ segments }) => ({ recoveryOffset: 0, segments: segments.slice(0, 0) })],
-  ['is empty, at its end', () => ({ segments: [] })],
-  ['has a batch less', (checkpoint) => sized(checkpoint, (sizeOf(checkpoint) / RECORDS) * (RECORDS - 1))],
+  ['is empty and starts at its end offset', () => ({ segments: [] })],
+  ['has one batch fewer', (checkpoint) => sized(checkpoint, (sizeOf(checkpoint) / RECORDS) * (RECORDS - 1))],
   ['ends within a batch', (checkpoint) => sized(checkpoint, sizeOf(checkpoint) - 10)],
   ['has no bytes', (checkpoint) => sized(checkpoint, 0)],
-  ['begins behind its end', ({ recoveryOffset }) => ({ logStartOffset: recoveryOffset + 5 })],
+  ['starts after its end', ({ recoveryOffset }) => ({ logStartOffset: recoveryOffset + 5 })],
   ['has gaps', ({ compaction }) => ({ compaction: { ...compaction, sparseBelow: 1000 } })],
 ]
 
-/** One follower has a checkpoint at its end and is down; what is wrong with it is said by `damage`. */
+/** Checkpoints a follower at its log end, stops or kills it, applies `damage`, and restarts it. */
 async function withDamaged(
   s: Scenario,
   { isCounted, isClean, later }: { readonly isCounted: boolean; readonly isClean: boolean; readonly later: number },
@@ -77,19 +79,19 @@ async function untilCaughtUp(s: Scenario, victim: SimNode, end: number): Promise
     const log = s.cluster.partitionOf(victim, TOPIC)?.log
     return s.state.isr.length === 3 && log?.flushedOffset === end && log.logEndOffset === end
   })
-  // It has all of it: it can lead.
+  // Verify that the replica is complete by making it leader.
   await s.lead(victim.nodeId)
   s.follow()
   await s.until('everything can be read there', () => s.history.readCount >= end)
 }
 
 describe.each([
-  ['nobody counts on, of a node that was killed,', { isCounted: false, isClean: false }],
-  ['is counted on, of a node that was killed,', { isCounted: true, isClean: false }],
-  ['nobody counts on, of a node that was stopped,', { isCounted: false, isClean: true }],
-])('a copy that %s', (_, how) => {
+  ['was killed and has left the ISR and ELR', { isCounted: false, isClean: false }],
+  ['was killed and is still in the ISR or ELR', { isCounted: true, isClean: false }],
+  ['was stopped and has left the ISR and ELR', { isCounted: false, isClean: true }],
+])('a replica that %s', (_, how) => {
   it.each(WRONG.flatMap(([what, change]) => [0, 5].map((later) => [what, later, change] as const)))(
-    'K33 whose checkpoint says that it %s catches up, %i records later',
+    'K33 catches up when its checkpoint claims that the log %s, after %i more records',
     (_what, later, change) =>
       play(COLD, async (s) => {
         const victim = await withDamaged(s, { ...how, later }, (node) => rewrite(node, change))
@@ -98,7 +100,7 @@ describe.each([
   )
 })
 
-it('K23 K33 a copy that ends before the start of its leader catches up', () =>
+it("K23 K33 a replica that ends before its leader's log start offset catches up", () =>
   play(COLD, async (s) => {
     const victim = await withDamaged(s, { isCounted: false, isClean: false, later: 4 }, async (node) => {
       const path = `${DIRECTORY}/checkpoint.json`
@@ -111,11 +113,11 @@ it('K23 K33 a copy that ends before the start of its leader catches up', () =>
     await s.until('it has caught up', () => s.state.isr.length === 3 && s.replicaOn(victim).log.flushedOffset === RECORDS + 4)
     expect(s.replicaOn(victim).log.logStartOffset).toBe(6)
     expect(s.countOf('replica.begun-anew', victim.nodeId)).toBe(1)
-    // What was deleted is nobody's loss, but the history does not know of it.
+    // The deletion was intentional, but the history would report it as data loss.
     s.acceptLoss()
   }))
 
-it('K33 a copy that turns out to be damaged when its end has been cut off is fetched anew', () =>
+it('K33 a replica whose corruption is detected after a truncation is replicated again', () =>
   play({ ...COLD, configs: { 'min.insync.replicas': '1' } }, async (s) => {
     const [a, b, c] = s.nodesByController as [number, number, number]
     await s.place(a, b, c)
@@ -132,7 +134,7 @@ it('K33 a copy that turns out to be damaged when its end has been cut off is fet
       () => s.state.leader !== a && !s.state.isr.includes(a) && !s.state.elr.includes(a),
     )
     s.cluster.network.heal()
-    // The epoch of a batch, which has no checksum: when the file of the epochs is made again after the cut, it shows.
+    // The checksum does not cover a batch's leader epoch. The corruption is detected when the epoch file is rebuilt after the truncation.
     await old.disk.flip(SEGMENT, second + LEADER_EPOCH)
     s.cluster.oracles.expectsError = (nodeId) => nodeId === a
     await s.send(2, 'p2')

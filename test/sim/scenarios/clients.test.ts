@@ -1,4 +1,4 @@
-/** What producers and consumers get while leaders die and topics come and go. */
+/** Client behavior during failovers and while topics are deleted and recreated. */
 import { describe, expect, it } from 'vitest'
 import type { Admin } from '../../../client/admin/admin.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -7,15 +7,15 @@ import { splitBatches } from '../../../protocol/batch-reader.ts'
 import type { CallMessage } from '../network.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
-/** One record that is acknowledged, and three more than may be under way. */
+/** One acknowledged record, a full in-flight window, and three more. */
 const ALL = 1 + DUPLICATE_WINDOW + 3
 
 describe('a producer whose leader dies', () => {
-  it('K38 with all it has under way committed and nothing acknowledged sends it again, and it is there once and in order', () =>
+  it('K38 retries batches that were committed but not acknowledged, without duplicates or reordering', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = s.nodesByController as [number, number, number]
       await s.place(a, b, c)
-      // Batches of one record each, as many under way as there may be.
+      // One record per batch, and the maximum number of batches in flight.
       const options = { batchBytes: 80, maxInFlight: DUPLICATE_WINDOW }
       const producer = s.producer('p1', options)
       await s.cluster.run(producer.send(TOPIC, 'k'))
@@ -34,7 +34,7 @@ describe('a producer whose leader dies', () => {
       expect(s.history.sends.map(({ offset }) => offset)).toEqual(Array.from({ length: ALL }, (_, offset) => offset))
     }))
 
-  it('K38 with nothing of it committed sends it to the next one, and it is there once and in order', () =>
+  it('K38 resends uncommitted batches to the new leader, without duplicates or reordering', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = s.nodesByController as [number, number, number]
       await s.place(a, b, c)
@@ -51,8 +51,8 @@ describe('a producer whose leader dies', () => {
     }))
 })
 
-describe('a topic that is deleted and created again under its name', () => {
-  it('K29 has nothing of the old one: what was written and read of it goes nowhere else', () =>
+describe('a topic that is deleted and recreated with the same name', () => {
+  it('K29 shares no records or readers with the old topic', () =>
     play({}, async (s) => {
       const writer = s.cluster.openClient('w1').tm.producer({ deliveryTimeout: '20s' })
       const outcomes: { readonly value: string; readonly topicId: string; readonly offset: number }[] = []
@@ -85,7 +85,7 @@ describe('a topic that is deleted and created again under its name', () => {
       await s.advance(1000)
       stop.cancel()
       await s.until('all sends have ended', () => outcomes.length + failed.length === count)
-      // What is in the new topic begins at 0, and is what was acknowledged after it was made.
+      // The new topic starts at offset 0 and contains the records that were acknowledged after its creation.
       const now: string[] = []
       await s.cluster.run(
         s.cluster
@@ -98,12 +98,12 @@ describe('a topic that is deleted and created again under its name', () => {
       for (const { value, offset } of acknowledged) expect(now[offset]).toBe(value)
       expect(new Set(now).size).toBe(now.length)
       expect(now.filter((value) => read.includes(value))).toEqual([])
-      // Followers of the old topic had data of the new one's numbers: they are the same all the same.
+      // The followers had old records at the same offsets, but must now all hold the new topic.
       for (const node of s.cluster.nodes) expect(s.replicaOn(node).topicId).toBe(newId)
       s.writtenElsewhere(now)
     }))
 
-  it('K29 takes nothing that was on its way to the old one when that was deleted', () =>
+  it('K29 rejects requests that were in flight to the old topic', () =>
     play({}, async (s) => {
       const { network } = s.cluster
       const { tm } = s.cluster.openClient('old')
@@ -113,7 +113,7 @@ describe('a topic that is deleted and created again under its name', () => {
       const read: string[] = []
       let readFailure: TidemarkError | undefined
       const reading = tm.consumer(TOPIC, { start: 'earliest' }).run(({ value }) => void read.push(String(value)))
-      // All but the opening of the call, and the first question.
+      // Hold everything after the start of the call and the first request.
       let askedCount = 0
       const fetches = network.hold((message) => isAsked(message, 'Log/Fetch') && askedCount++ > 1)
       reading.catch((error: unknown) => (readFailure = TidemarkError.from(error)))
@@ -130,13 +130,13 @@ describe('a topic that is deleted and created again under its name', () => {
       await s.until('the reader has ended', () => readFailure !== undefined)
       expect(readFailure?.code).toBe('UNKNOWN_TOPIC_ID')
       expect(read).toEqual(['old 0', 'old 1', 'old 2'])
-      // Who sends by the name sends again, to what has it now.
+      // The producer addresses the topic by name, so it retries on the new topic.
       expect(Number((await s.cluster.run(late)).offset)).toBe(6)
       s.writtenElsewhere(['late'])
     }))
 })
 
-describe('a topic that is made anew with fewer partitions', () => {
+describe('a topic that is recreated with fewer partitions', () => {
   const KEYS = Array.from({ length: 12 }, (_, number) => `k${number}`)
 
   async function remake(s: Scenario): Promise<void> {
@@ -144,7 +144,7 @@ describe('a topic that is made anew with fewer partitions', () => {
     await s.cluster.run(s.admin.createTopic('t', { partitions: 2, replicas: 3 }))
   }
 
-  /** All that is in it, by partition. */
+  /** Reads all records of the topic. */
   async function contentOf(s: Scenario): Promise<{ readonly partition: number; readonly key: string; readonly value: string }[]> {
     const records: { partition: number; key: string; value: string }[] = []
     const { tm } = s.cluster.openClient('reader')
@@ -155,39 +155,41 @@ describe('a topic that is made anew with fewer partitions', () => {
     return records
   }
 
-  it.each(['none', 'gzip'] as const)('takes what an idle producer sends next, each key where it belongs now (%s)', (compression) =>
-    play({}, async (s) => {
-      const { cluster } = s
-      await cluster.run(s.admin.createTopic('t', { partitions: 3, replicas: 3 }))
-      const producer = cluster.openClient('idle').tm.producer({ compression })
-      await cluster.run(
-        producer.send(
-          't',
-          KEYS.map((key) => ({ key, value: 'old' })),
-        ),
-      )
-      await remake(s)
-      const beganMs = cluster.time.monotonic()
-      const named = producer.send('t', { partition: 2, value: 'nowhere' })
-      const sends = KEYS.map((key) => producer.send('t', { key, value: 'new', headers: { h: 'x' } }))
-      await expect(cluster.run(named)).rejects.toMatchObject({ code: 'UNKNOWN_PARTITION', outcome: 'failed' })
-      const receipts = await cluster.run(Promise.all(sends))
-      expect(cluster.time.monotonic() - beganMs).toBeLessThan(2000)
-      const others = await cluster.run(
-        cluster
-          .openClient('other')
-          .tm.producer()
-          .send(
+  it.each(['none', 'gzip'] as const)(
+    "accepts an idle producer's next records, partitioned by the new partition count (%s)",
+    (compression) =>
+      play({}, async (s) => {
+        const { cluster } = s
+        await cluster.run(s.admin.createTopic('t', { partitions: 3, replicas: 3 }))
+        const producer = cluster.openClient('idle').tm.producer({ compression })
+        await cluster.run(
+          producer.send(
             't',
-            KEYS.map((key) => ({ key, value: 'newer' })),
+            KEYS.map((key) => ({ key, value: 'old' })),
           ),
-      )
-      expect(receipts.map(({ partition }) => partition)).toEqual(others.map(({ partition }) => partition))
-      expect((await contentOf(s)).filter(({ value }) => value !== 'newer')).toHaveLength(KEYS.length)
-    }),
+        )
+        await remake(s)
+        const beganMs = cluster.time.monotonic()
+        const named = producer.send('t', { partition: 2, value: 'nowhere' })
+        const sends = KEYS.map((key) => producer.send('t', { key, value: 'new', headers: { h: 'x' } }))
+        await expect(cluster.run(named)).rejects.toMatchObject({ code: 'UNKNOWN_PARTITION', outcome: 'failed' })
+        const receipts = await cluster.run(Promise.all(sends))
+        expect(cluster.time.monotonic() - beganMs).toBeLessThan(2000)
+        const others = await cluster.run(
+          cluster
+            .openClient('other')
+            .tm.producer()
+            .send(
+              't',
+              KEYS.map((key) => ({ key, value: 'newer' })),
+            ),
+        )
+        expect(receipts.map(({ partition }) => partition)).toEqual(others.map(({ partition }) => partition))
+        expect((await contentOf(s)).filter(({ value }) => value !== 'newer')).toHaveLength(KEYS.length)
+      }),
   )
 
-  it('has the records of each key in one partition and in order, and none twice, while a producer sends all the time', () =>
+  it('keeps each key in one partition, in order and without duplicates, under continuous load', () =>
     play({}, async (s) => {
       const { cluster } = s
       await cluster.run(s.admin.createTopic('t', { partitions: 3, replicas: 3 }))
@@ -216,14 +218,14 @@ describe('a topic that is made anew with fewer partitions', () => {
         expect(values).toEqual(values.toSorted((one, other) => one - other))
       }
       for (const { value } of records) expect(outcomes.get(value)).not.toBe('failed')
-      // What was sent once the topic was there is in it.
+      // Records that were sent after the topic was recreated must succeed.
       const newest = Array.from({ length: 500 }, (_, at) => String(count - 1 - at))
       expect(newest.filter((value) => outcomes.get(value) !== 'ok')).toEqual([])
     }))
 })
 
-describe('a change that is held up on its way, and arrives after others', () => {
-  /** Begins `change` with a client that sends its request when the node it is for can be reached no more: it gets there once the network is whole. */
+describe('a delayed admin request that arrives after later changes', () => {
+  /** Starts `change` and cuts the link to the target node just before the request is sent. The request arrives when the network heals. */
   async function heldUp<T>(s: Scenario, call: string, change: (admin: Admin) => Promise<T>): Promise<{ readonly end: Promise<T> }> {
     const { network } = s.cluster
     let node = ''
@@ -244,7 +246,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
     await s.advance(2000)
   }
 
-  it('does not delete the topic that has the name by then', () =>
+  it('does not delete a new topic with the same name', () =>
     play({}, async (s) => {
       const { cluster } = s
       const deletion = await heldUp(s, 'DeleteTopics', (admin) => admin.deleteTopic(TOPIC))
@@ -259,7 +261,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
   it.each([
     ['set back', { set: { 'retention.ms': '7d' } }, '7d'],
     ['reset, though it had no value', { reset: ['retention.ms'] }, undefined],
-  ])('does not set what was %s since', (_, later, expected) =>
+  ])('does not overwrite a setting that was later %s', (_, later, expected) =>
     play({}, async (s) => {
       const givenUp = new AbortController()
       const { signal } = givenUp
@@ -272,7 +274,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
     }),
   )
 
-  it('deletes no records that were written since', () =>
+  it('does not delete records that were written later', () =>
     play({}, async (s) => {
       const { cluster } = s
       await cluster.run(s.admin.createTopic('log', { partitions: 1, replicas: 3 }))
@@ -290,7 +292,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
       expect(cluster.partitionOf(s.node(leader as number), 'log')?.log.logStartOffset).toBe(3)
     }))
 
-  /** As `heldUp`, of a client that does not wait for it any more. */
+  /** Like `heldUp`, but the client cancels the request. */
   async function abandoned(s: Scenario, call: string, change: (admin: Admin, signal: AbortSignal) => Promise<unknown>): Promise<void> {
     const givenUp = new AbortController()
     const { end } = await heldUp(s, call, (admin) => change(admin, givenUp.signal))
@@ -298,7 +300,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
     await expect(s.cluster.run(end)).rejects.toMatchObject({ code: 'CANCELLED' })
   }
 
-  it('does not bring back a topic that was deleted since', () =>
+  it('does not recreate a topic that was deleted later', () =>
     play({}, async (s) => {
       const { cluster } = s
       const creation = await heldUp(s, 'CreateTopics', (admin) => admin.createTopic('again', { partitions: 1, replicas: 3 }))
@@ -308,7 +310,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
       expect(cluster.image.topics.has('again')).toBe(false)
     }))
 
-  it('does not bring one back that a producer began to use, where topics are made by being used', () =>
+  it('does not auto-create a topic that was deleted later', () =>
     play({ config: { autoCreateTopics: true } }, async (s) => {
       const { cluster } = s
       const producer = cluster.openClient('late').tm.producer()
@@ -328,11 +330,11 @@ describe('a change that is held up on its way, and arrives after others', () => 
       await cluster.run(s.admin.deleteTopic('again'))
       await arrives(s)
       expect(cluster.image.topics.has('again')).toBe(false)
-      // Whoever begins to use it now has it made.
+      // A new request still auto-creates the topic.
       await cluster.run(cluster.openClient('other').tm.producer().send('again', { value: 'b' }))
     }))
 
-  it('does not put a group back', () =>
+  it("does not rewind a group's offsets", () =>
     play({}, async (s) => {
       const { groups } = s.admin
       const to = (offset: bigint) => ({ offsets: [{ topic: TOPIC, partition: 0, offset }] })
@@ -347,7 +349,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
   it.each([
     ['a group', 'DeleteGroups', (admin: Admin, signal: AbortSignal) => admin.groups.delete('g', { signal })],
     ['offsets', 'DeleteOffsets', (admin: Admin, signal: AbortSignal) => admin.groups.deleteOffsets('g', [{ topic: TOPIC }], { signal })],
-  ])('does not delete %s that came to be since', (_, call, deletion) =>
+  ])('does not delete %s created later', (_, call, deletion) =>
     play({}, async (s) => {
       const { groups } = s.admin
       const offsets = [{ topic: TOPIC, partition: 0, offset: 3n }]
@@ -361,7 +363,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
     }),
   )
 
-  it('does not move a partition that was left where it is, or moved elsewhere, since', () =>
+  it('does not reassign a partition whose assignment was later confirmed or changed', () =>
     play({ nodeCount: 4 }, async (s) => {
       const { cluster } = s.admin
       for (const present of [
@@ -377,7 +379,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
       }
     }))
 
-  it('does not drain a node that shall not be drained', () =>
+  it('does not drain a node that was undrained later', () =>
     play({ nodeCount: 4 }, async (s) => {
       await abandoned(s, 'AlterNodes', (admin, signal) => admin.cluster.drainNode(4, { signal }))
       await s.cluster.run(s.admin.cluster.undrainNode(4))
@@ -385,7 +387,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
       expect(s.cluster.image.nodes.get(4)?.draining).toBe(false)
     }))
 
-  it('does not take a controller out of the quorum that was let in again since', () =>
+  it('does not remove a controller that has since rejoined the quorum', () =>
     play({ nodeCount: 5 }, async (s) => {
       s.cluster.isSupervised = () => false
       const node = s.node(s.nodesByController[0] as number)
@@ -404,7 +406,7 @@ describe('a change that is held up on its way, and arrives after others', () => 
       expect(await votes()).toBe(true)
     }))
 
-  it('does not have a replica lead that lacks records, because nobody led some time ago', () =>
+  it('does not trigger an unclean election in a later outage', () =>
     play({ nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' } }, async (s) => {
       s.cluster.isSupervised = () => false
       const [full, poor] = [s.node(4), s.node(5)]
@@ -428,15 +430,15 @@ describe('a change that is held up on its way, and arrives after others', () => 
     }))
 })
 
-describe('a topic whose creation is not answered', () => {
-  it('is found when it is there all the same', () =>
+describe('a topic creation that gets no response', () => {
+  it('succeeds if the topic exists afterwards', () =>
     play({}, async (s) => {
       s.cluster.network.hold(({ path, isAnswer }) => isAnswer && path.includes('CreateTopics'))
       const created = await s.cluster.run(s.admin.createTopic('t', { partitions: 2, replicas: 3 }))
       expect(created).toEqual({ topicId: s.cluster.image.topics.get('t')?.topicId, partitions: 2, replicas: 3 })
     }))
 
-  it('is said to be missing, and that it may still be created', () =>
+  it('reports that the topic does not exist but may still be created', () =>
     play({}, async (s) => {
       s.cluster.network.hold(({ path, isAnswer }) => !isAnswer && path.includes('CreateTopics'))
       await expect(s.cluster.run(s.admin.createTopic('t'))).rejects.toMatchObject({
@@ -447,7 +449,7 @@ describe('a topic whose creation is not answered', () => {
     }))
 })
 
-it('changes of one topic by many at once are all made', () =>
+it('concurrent configuration changes to one topic all succeed', () =>
   play({}, async (s) => {
     const admins = Array.from({ length: 16 }, (_, number) => s.cluster.openClient(`a${number}`, 1 + (number % 3)).tm.admin)
     const settings = ['retention.ms', 'segment.ms', 'max.message.bytes', 'retention.bytes']
@@ -458,8 +460,8 @@ it('changes of one topic by many at once are all made', () =>
     expect(Object.keys(s.cluster.image.topics.get(TOPIC)?.configs ?? {})).toEqual(expect.arrayContaining(settings))
   }))
 
-describe('a client that asks a node which is cut off from the others', () => {
-  it('changes and deletes the topic that there is now, not the one that the node knows', () =>
+describe('a client connected to a node that is partitioned from the cluster', () => {
+  it("alters and deletes the current topic, not the one in the node's stale metadata", () =>
     play({}, async (s) => {
       const { cluster } = s
       const [cutOff, ...others] = s.nodesByController as [number, number, number]
@@ -480,10 +482,10 @@ describe('a client that asks a node which is cut off from the others', () => {
       expect(cluster.image.topics.has('again')).toBe(false)
     }))
 
-  it.each(['producer', 'consumer', 'member of a group'])('finds the new leaders all the same, as a %s', (role) =>
+  it.each(['producer', 'consumer', 'member of a group'])('still discovers the new leaders, as a %s', (role) =>
     play({}, async (s) => {
       const { cluster } = s
-      // Each node leads one of its partitions.
+      // Each node leads one partition of this topic.
       await cluster.run(s.admin.createTopic('spread', { partitions: 3, replicas: 3 }))
       const first = cluster.openClient('first').client
       const { coordinators } = await cluster.run(first.call('findCoordinators', { groups: ['g'] }))
@@ -509,12 +511,12 @@ describe('a client that asks a node which is cut off from the others', () => {
   )
 })
 
-it('a group whose offsets are shifted is shifted once, though the answer comes too late', () =>
+it('an offset shift is applied once even if its response times out', () =>
   play({}, async (s) => {
     await s.send(20)
     const { groups } = s.admin
     await s.cluster.run(groups.resetOffsets('g', { offsets: [{ topic: TOPIC, partition: 0, offset: 0n }] }))
-    // Of the question where that would be, and of the shift itself.
+    // Delay the responses to both the dry run and the shift itself.
     for (const atMs of [5100, 10_300]) {
       const answers = s.cluster.network.hold(({ path, isAnswer }) => isAnswer && path.includes('ResetOffsets'))
       s.cluster.time.after(atMs, () => answers.release())

@@ -1,4 +1,4 @@
-/** Clocks that are wrong, and processes that stand still: what counts time counts its own. */
+/** Clock skew and paused processes. Timeouts must not depend on the wall clock. */
 import { describe, expect, it } from 'vitest'
 import { nodeHealth } from '../../../broker/monitoring/operations/health.ts'
 import { createRequestContext } from '../../broker/records/operations/support.ts'
@@ -7,7 +7,7 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const HOUR_MS = 3_600_000
 const DAY_MS = 24 * HOUR_MS
 
-/** What each node says of clocks. */
+/** Returns the health warnings of each node. */
 function clockWarnings(s: Scenario): string[][] {
   return s.cluster.nodes.map((node) => {
     const broker = node.life?.inside?.broker()
@@ -21,7 +21,7 @@ describe('a wall clock', () => {
   it.each([
     ['an hour ahead', HOUR_MS],
     ['an hour back', -HOUR_MS],
-  ])('E11 that jumps %s on each node in turn fences nobody, moves no leader, deletes nothing and refuses nothing', (_how, jumpMs) =>
+  ])('E11 that jumps %s on each node in turn causes no fencing, failover, deletion or rejected write', (_how, jumpMs) =>
     play({}, async (s) => {
       await s.send(5)
       s.follow()
@@ -32,7 +32,7 @@ describe('a wall clock', () => {
         const { process } = node.life ?? {}
         if (process !== undefined) process.wallOffsetMs = jumpMs
         await s.send(5)
-        // Longer than a session, an election, and a replica may be behind.
+        // Longer than the session timeout, the election timeout and the maximum replica lag.
         await s.advance(5000)
         await s.send(5)
       }
@@ -47,10 +47,10 @@ describe('a wall clock', () => {
 
 describe('a wall clock that is days off', () => {
   it.each([
-    // Longer than groups that have had no members for a week are left alone.
+    // Long enough for the expiry of groups that have been empty for a week to run.
     ['ahead of', 8, 65_000],
     ['behind', -8, 5000],
-  ])('%s the others on each node in turn, whatever it leads, deletes nothing, refuses nothing and is told', (how, days, forMs) =>
+  ])('%s the others, on each node in turn as leader, deletes nothing, rejects nothing and causes a health warning', (how, days, forMs) =>
     play({ config: { retentionCheckMs: 500 } }, async (s) => {
       await s.send(5)
       await s.cluster.run(s.admin.groups.resetOffsets('idle', 'earliest', { topics: [{ topic: TOPIC }] }))
@@ -71,7 +71,7 @@ describe('a wall clock that is days off', () => {
     }),
   )
 
-  it('of a node that has just started deletes nothing either, though it leads at once', () =>
+  it('deletes nothing on a node that becomes leader right after it starts', () =>
     play({ config: { retentionCheckMs: 100 } }, async (s) => {
       await s.send(5)
       for (const { nodeId } of s.cluster.nodes) {
@@ -89,7 +89,7 @@ describe('a wall clock that is days off', () => {
 })
 
 describe('retention', () => {
-  it('of records that are old is decided by the leader, and all replicas begin where it does', () =>
+  it('is decided by the leader, and all replicas adopt its log start offset', () =>
     play({ config: { retentionCheckMs: 500 }, configs: { 'retention.ms': '1m' } }, async (s) => {
       s.acceptLoss()
       await s.send(5)
@@ -99,8 +99,8 @@ describe('retention', () => {
     }))
 })
 
-describe('a replica that begins later than its leader', () => {
-  it('has to fetch what it lacks before it counts as in sync again: an older version has deleted it by a wrong clock', () =>
+describe("a replica whose log start offset is higher than its leader's", () => {
+  it('must fetch the missing records before it rejoins the ISR, as when an older version deleted them because of clock skew', () =>
     play({}, async (s) => {
       s.cluster.oracles.expectsError = (_nodeId, event) => event === 'replica.incomplete'
       await s.send(5)
@@ -113,7 +113,7 @@ describe('a replica that begins later than its leader', () => {
       await s.send(5)
     }))
 
-  it('stays in sync where retention is about to remove the same: its former leader was quicker', () =>
+  it('stays in the ISR if retention is about to delete those records, as when the previous leader already did', () =>
     play({ config: { retentionCheckMs: 600_000 }, configs: { 'retention.ms': '1m' } }, async (s) => {
       s.acceptLoss()
       await s.send(5)
@@ -128,8 +128,8 @@ describe('a replica that begins later than its leader', () => {
     }))
 })
 
-describe('a node that stands still', () => {
-  it('E10 for five seconds while it leads is followed by another one, acknowledges nothing when it goes on, and comes back', () =>
+describe('a paused node', () => {
+  it('E10 loses leadership during a five-second pause, acknowledges nothing when it resumes, and rejoins the ISR', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = s.nodesByController as [number, number, number]
       await s.place(a, b, c)

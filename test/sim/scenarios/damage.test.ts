@@ -1,4 +1,4 @@
-/** Bits that flip on one disk of several, and files that lose their end. */
+/** Bit flips, unreadable sectors and truncated files on one replica. */
 import { describe, expect, it } from 'vitest'
 import { CONSUMER_OFFSETS_TOPIC } from '../../../protocol/internal-topics.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
@@ -10,10 +10,10 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const DIRECTORY = `/data/topics/${TOPIC}-0`
 const SEGMENT = `${DIRECTORY}/${'0'.repeat(20)}.log`
 
-/** Nothing is read from memory; nobody looks for damage unless a scenario wants it. */
+/** Disables the tail cache, and the scrubber unless a scenario enables it. */
 const COLD = { tailCacheBytes: 0, config: { scrubPeriodMs: 0 } } as const
 
-/** Places in a batch: what changes there is noticed in different ways. */
+/** Byte positions within a batch. Corruption at each one is detected in a different way. */
 const VALUE = 70
 const LENGTH = 9
 const BASE_OFFSET = 7
@@ -27,12 +27,12 @@ async function flip(s: Scenario, node: SimNode, offset: number, inBatch = VALUE)
   await s.cluster.run(node.disk.flip(SEGMENT, position + inBatch))
 }
 
-/** Records, each in a batch of its own. */
+/** Sends each record in its own batch. */
 async function sendOneByOne(s: Scenario, count: number): Promise<void> {
   for (let left = count; left > 0; left--) await s.send(1)
 }
 
-/** These nodes may say at level error that something is damaged. */
+/** Allows these nodes to log corruption at level error. */
 function expectDamage(s: Scenario, ...nodeIds: number[]): void {
   const events = new Set(['replica.damaged', 'partition.open-failed', 'replica.set-aside', 'replica.postponed'])
   s.cluster.oracles.expectsError = (nodeId, event) => nodeIds.includes(nodeId) && events.has(event)
@@ -44,27 +44,27 @@ async function placeApart(s: Scenario): Promise<[SimNode, SimNode, SimNode]> {
   return [s.node(a), s.node(b), s.node(c)]
 }
 
-/** Once the cluster has noticed that the node was gone. */
+/** Restarts a node after it has left the ISR, and waits until it rejoins. */
 async function startAgain(s: Scenario, node: SimNode): Promise<void> {
   await s.until('it is out', () => !s.state.isr.includes(node.nodeId))
   node.start()
   await s.until('all are in sync', () => s.state.isr.length === 3)
 }
 
-async function untilMended(s: Scenario, node: SimNode, end: number): Promise<void> {
+async function untilRebuilt(s: Scenario, node: SimNode, end: number): Promise<void> {
   await s.until('the damaged copy has been fetched anew', () => {
     const replica = s.cluster.partitionOf(node, TOPIC)
     return s.countOf('replica.set-aside', node.nodeId) === 1 && s.state.isr.length === 3 && replica?.log.flushedOffset === end
   })
 }
 
-describe('a bit that flips in the log of a leader', () => {
+describe("a bit flip in a leader's log", () => {
   it.each([
     ['a value', VALUE],
     ['a length', LENGTH],
     ['an offset', BASE_OFFSET],
     ['a leader epoch', LEADER_EPOCH],
-  ])('K31 in %s gets to no follower: another one leads, and the copy is fetched anew', (_what, inBatch) =>
+  ])('K31 in %s reaches no follower: leadership moves, and the replica is rebuilt', (_what, inBatch) =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [leader, , away] = await placeApart(s)
       await sendOneByOne(s, 3)
@@ -75,14 +75,14 @@ describe('a bit that flips in the log of a leader', () => {
       await flip(s, leader, 5, inBatch)
       away.start()
       await s.until('another leads', () => s.state.leader > 0 && s.state.leader !== leader.nodeId)
-      await untilMended(s, leader, 9)
+      await untilRebuilt(s, leader, 9)
       expect(s.countOf('replica.damaged', leader.nodeId)).toBe(1)
       expect(s.countOf('replica.damaged', away.nodeId)).toBe(0)
       await s.send(2)
     }),
   )
 
-  it('K31 gets to no consumer: it goes on where another one leads', () =>
+  it('K31 reaches no consumer, which continues on the new leader', () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [leader] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -91,12 +91,12 @@ describe('a bit that flips in the log of a leader', () => {
       const { leaderEpoch } = s.state
       s.follow()
       await s.until('it has read everything', () => s.history.readCount === 6)
-      // It may lead again by now: it is the preferred one.
+      // Compare epochs, because the node is the preferred leader and may be leader again by now.
       expect(s.state.leaderEpoch).toBeGreaterThan(leaderEpoch)
-      await untilMended(s, leader, 6)
+      await untilRebuilt(s, leader, 6)
     }))
 
-  it('K31 stays, and is said, while nobody else is alive who has everything; what is sound is served', () =>
+  it('K31 is reported and the replica kept while no other complete replica is up, and intact records are served', () =>
     play({ nodeCount: 5, ...COLD }, async (s) => {
       const [leader, b, c] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -112,10 +112,10 @@ describe('a bit that flips in the log of a leader', () => {
       expect(s.state.leader).toBe(leader.nodeId)
       expect(s.countOf('replica.kept', leader.nodeId)).toBe(1)
       for (const node of [b, c]) node.start()
-      await untilMended(s, leader, 6)
+      await untilRebuilt(s, leader, 6)
     }))
 
-  it('K31 keeps no group from its offsets: the copy that cannot be read is given up, and another one leads', () =>
+  it("K31 does not block a group's offsets: leadership moves away from the unreadable replica", () =>
     play({ ...COLD, nodeCount: 4 }, async (s) => {
       const reader = new GroupReader(s)
       reader.begin()
@@ -139,8 +139,8 @@ describe('a bit that flips in the log of a leader', () => {
     }))
 })
 
-describe('a bit that flips in the log of a follower', () => {
-  it('K32 is found within a scrub period, and the copy is fetched anew', () =>
+describe("a bit flip in a follower's log", () => {
+  it('K32 is detected within a scrub period, and the replica is rebuilt', () =>
     play({ nodeCount: 4, ...COLD, config: { scrubPeriodMs: 5000 } }, async (s) => {
       const [leader, follower] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -150,14 +150,14 @@ describe('a bit that flips in the log of a follower', () => {
       const flippedAtMs = s.cluster.time.nowMs
       await flip(s, follower, 2)
       await s.until('it has been found', () => s.countOf('replica.damaged', follower.nodeId) === 1)
-      // A pass may just have gone over it: then the next one finds it, after the pause between passes.
+      // If a pass has just read the batch, the next pass detects the flip, after the interval between passes.
       expect(s.cluster.time.nowMs - flippedAtMs).toBeLessThan(2 * 5000)
-      await untilMended(s, follower, 6)
+      await untilRebuilt(s, follower, 6)
       expect(s.state.leader).toBe(leader.nodeId)
       expect(s.countOf('replica.damaged')).toBe(1)
     }))
 
-  it('K32 is no reason to count on fewer than are alive: one that is the last besides the leader stays while the leader does', () =>
+  it('K32 is repaired even if it is the only follower and min.insync.replicas is 2', () =>
     play({ nodeCount: 4, ...COLD, replicas: 2, configs: { 'min.insync.replicas': '2' }, config: { scrubPeriodMs: 2000 } }, async (s) => {
       const [a, b] = s.nodesByController as [number, number]
       await s.place(a, b)
@@ -170,9 +170,9 @@ describe('a bit that flips in the log of a follower', () => {
     }))
 })
 
-describe('a copy that has caught up, and is damaged,', () => {
+describe('a corrupt replica that has just caught up', () => {
   it.each(['its node', 'the controller'])(
-    'K32 is not emptied while it is counted on, though %s has yet to hear that it is in sync',
+    'K32 is not wiped while it may be in the ISR, although %s has not yet learned that it is in sync',
     (who) =>
       play({ nodeCount: 5, ...COLD, replicas: 2, configs: { 'min.insync.replicas': '1' } }, async (s) => {
         await s.place(4, 5)
@@ -197,13 +197,13 @@ describe('a copy that has caught up, and is damaged,', () => {
         await s.advance(10)
         leader.kill()
         await s.until('the leader is gone', () => s.state.leader !== 4)
-        // The peace at the end finds every record.
+        // The final checks of the scenario verify that no record is lost.
       }),
   )
 })
 
 describe('files of a node that was killed', () => {
-  it('K33 whose indexes are missing or of another time are made again', () =>
+  it('K33 get their missing or mismatched indexes rebuilt', () =>
     play({ nodeCount: 4, ...COLD, configs: { 'segment.ms': '1s', 'index.interval.bytes': '512B' } }, async (s) => {
       const [, follower] = await placeApart(s)
       for (let round = 0; round < 4; round++) {
@@ -223,7 +223,7 @@ describe('files of a node that was killed', () => {
       expect(s.countOf('replica.damaged')).toBe(0)
     }))
 
-  it('K33 that lost what was durable are not shortened in silence: nobody counts on the copy, and it is fetched anew', () =>
+  it('K33 that lost durable data are not silently truncated: the replica leaves the ISR and ELR and is rebuilt', () =>
     play({ nodeCount: 4, ...COLD, configs: { 'min.insync.replicas': '3' } }, async (s) => {
       const [leader, follower, other] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -235,12 +235,12 @@ describe('files of a node that was killed', () => {
       expectDamage(s, follower.nodeId)
       await s.until('it is eligible', () => s.state.elr.includes(follower.nodeId) || !s.state.isr.includes(follower.nodeId))
       follower.start()
-      await untilMended(s, follower, 6)
+      await untilRebuilt(s, follower, 6)
       expect(s.countOf('partition.open-failed', follower.nodeId) + s.countOf('replica.set-aside', follower.nodeId)).toBeGreaterThan(0)
       expect([leader, other].map((node) => s.replicaOn(node).log.logEndOffset)).toEqual([6, 6])
     }))
 
-  it('K33 that end in the middle of a batch that was never acknowledged are cut there', () =>
+  it('K33 that end in a partial, unacknowledged batch are truncated there', () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [, follower] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -255,13 +255,13 @@ describe('files of a node that was killed', () => {
     }))
 })
 
-describe('a sector that the disk does not give back', () => {
-  /** One read of the log fails, whoever does it. */
+describe('an unreadable sector', () => {
+  /** Makes the next read of the segment fail, whichever component reads it. */
   function loseSector({ disk }: SimNode): void {
     disk.files.inject({ operation: 'read', code: 'EIO', pathEnd: SEGMENT })
   }
 
-  it('K31 in the log of a leader keeps no consumer from reading: another one leads, and the copy is fetched anew', () =>
+  it("K31 in a leader's log does not block consumers: leadership moves, and the replica is rebuilt", () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [leader] = await placeApart(s)
       await sendOneByOne(s, 6)
@@ -270,11 +270,11 @@ describe('a sector that the disk does not give back', () => {
       loseSector(leader)
       s.follow()
       await s.until('it has read everything', () => s.history.readCount === 6)
-      await untilMended(s, leader, 6)
+      await untilRebuilt(s, leader, 6)
       expect(s.state.leaderEpoch).toBeGreaterThan(leaderEpoch)
     }))
 
-  it('K31 in the log of a leader is found by a follower that reads there', () =>
+  it("K31 in a leader's log is detected by a follower's fetch", () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [leader, , away] = await placeApart(s)
       away.kill()
@@ -283,20 +283,20 @@ describe('a sector that the disk does not give back', () => {
       expectDamage(s, leader.nodeId, away.nodeId)
       loseSector(leader)
       away.start()
-      await untilMended(s, leader, 6)
+      await untilRebuilt(s, leader, 6)
       expect(s.countOf('replica.damaged', away.nodeId)).toBe(0)
     }))
 
-  it('K32 in the log of a follower is found within a scrub period', () =>
+  it("K32 in a follower's log is detected within a scrub period", () =>
     play({ nodeCount: 4, ...COLD, config: { scrubPeriodMs: 5000 } }, async (s) => {
       const [, follower] = await placeApart(s)
       await sendOneByOne(s, 6)
       expectDamage(s, follower.nodeId)
       loseSector(follower)
-      await untilMended(s, follower, 6)
+      await untilRebuilt(s, follower, 6)
     }))
 
-  it('K33 keeps no node from starting, nor its other partitions from being in sync', () =>
+  it('K33 does not prevent the node from starting, or its other partitions from joining the ISR', () =>
     play({ nodeCount: 4, ...COLD }, async (s) => {
       const [, follower] = await placeApart(s)
       await s.cluster.run(s.admin.createTopic('other', { partitions: 1, replicas: 4 }))

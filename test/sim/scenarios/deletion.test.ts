@@ -1,8 +1,8 @@
-/** Records that somebody has deleted. */
+/** Explicit record deletion (`deleteRecords`) on a replicated partition. */
 import { describe, expect, it } from 'vitest'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
-it('records whose deletion was answered do not come back with the next leader', () =>
+it('records do not reappear after a failover once their deletion is acknowledged', () =>
   play({}, async (s) => {
     await s.send(10)
     s.acceptLoss()
@@ -34,9 +34,9 @@ it('followers of an idle partition learn its new log start while other partition
     expect(await s.cluster.run(deletion)).toBe(6n)
   }))
 
-describe('a leader that does not know yet what was committed', () => {
-  /** Asks once one of the nodes leads, all of them just started, and a while before it can hear from the others what they have. */
-  const askedEarly = <T>(ask: (s: Scenario) => Promise<T>, expected: T): Promise<void> =>
+describe('a new leader that does not know the high watermark yet', () => {
+  /** Restarts all nodes, and sends the request once a leader is elected but before any replica fetch has reached it. */
+  const requestEarly = <T>(ask: (s: Scenario) => Promise<T>, expected: T): Promise<void> =>
     play({}, async (s) => {
       await s.send(10)
       for (const node of s.cluster.nodes) node.kill()
@@ -49,11 +49,11 @@ describe('a leader that does not know yet what was committed', () => {
       expect(await s.cluster.run(answer)).toEqual(expected)
     })
 
-  it('tells no place by time before it does', () =>
-    askedEarly((s) => s.admin.offsetsForTimestamp(TOPIC, 0), [{ partition: 0, offset: 0n }]))
+  it('delays a timestamp lookup until it does', () =>
+    requestEarly((s) => s.admin.offsetsForTimestamp(TOPIC, 0), [{ partition: 0, offset: 0n }]))
 
-  it.each([10n, 'all'] as const)('deletes nothing before it does, when asked to delete %s', (before) =>
-    askedEarly((s) => {
+  it.each([10n, 'all'] as const)('delays a deletion up to %s until it does', (before) =>
+    requestEarly((s) => {
       s.acceptLoss()
       return s.admin.deleteRecords(TOPIC, 0, before)
     }, 10n),

@@ -1,13 +1,13 @@
-/** Disks that are not what their node takes them for: restored from a backup, copied, empty, of another process. */
+/** Disks that are restored from a backup, cloned, empty, full or failing, and duplicate node processes. */
 import { describe, expect, it } from 'vitest'
 import type { DiskImage } from '../disk.ts'
 import type { SimNode } from '../node.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
-/** Nodes 4 and 5 have the only copies, and are no controllers: what becomes of the quorum is another matter. */
+/** Nodes 4 and 5 hold the only replicas and are not controllers, so the quorum is unaffected. */
 const TWO_COPIES = { nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '2' } } as const
 
-/** What nodes may say at level error here. */
+/** Allows nodes to log these events at level error. */
 function expectErrors(s: Scenario, ...events: string[]): void {
   s.cluster.oracles.expectsError = (_nodeId, event) => events.includes(event)
 }
@@ -19,14 +19,14 @@ async function restart(s: Scenario, node: SimNode): Promise<void> {
   await s.untilInSync(4, 5)
 }
 
-/** The node dies, and its disk is replaced by an image of it. */
+/** Kills the node and restores its disk from an image. */
 function putBack(node: SimNode, image: DiskImage): void {
   node.kill()
   node.disk.restored(image)
 }
 
-describe('a node that comes back with an older image of its disk', () => {
-  it('K24 from an earlier run is in no ISR and no ELR until it has caught up, and does not lead', () =>
+describe('a node that restarts from an older image of its disk', () => {
+  it('K24 taken in an earlier incarnation stays out of the ISR and ELR until it catches up, and is not elected', () =>
     play(TWO_COPIES, async (s) => {
       await s.place(4, 5)
       const [leader, node] = [s.node(4), s.node(5)]
@@ -42,7 +42,7 @@ describe('a node that comes back with an older image of its disk', () => {
       leader.kill()
       await s.until('it is let in, as another disk', () => node.isUp && s.cluster.image.nodes.get(5)?.fenced === false)
       await s.until('the leader is out', () => s.state.leader === -1)
-      // Alive, and a replica; but the three records are not there.
+      // The node is up and is a replica, but lacks three records.
       expect(s.replicaOn(node).log.logEndOffset).toBe(3)
       expect(s.state.elr).toEqual([4])
       await s.advance(2000)
@@ -52,7 +52,7 @@ describe('a node that comes back with an older image of its disk', () => {
       expect(s.replicaOn(node).log.logEndOffset).toBe(6)
     }))
 
-  it('K24 of the present run is found out by its leader, before it could lead', () =>
+  it('K24 taken in the latest incarnation is detected by the leader before it can be elected', () =>
     play(TWO_COPIES, async (s) => {
       await s.place(4, 5)
       const [leader, node] = [s.node(4), s.node(5)]
@@ -63,7 +63,7 @@ describe('a node that comes back with an older image of its disk', () => {
       await s.until('it is out', () => s.state.isr.join() === '4')
       expect(s.state.elr).toEqual([5])
       expectErrors(s, 'replica.incomplete')
-      // Until its leader has seen it the controller counts on what is not there.
+      // Until the leader detects the loss, the ELR contains an incomplete replica.
       s.cluster.oracles.acceptsLoss = true
       node.start()
       await s.until('nobody counts on it', () => s.state.elr.length === 0)
@@ -77,9 +77,9 @@ describe('a node that comes back with an older image of its disk', () => {
     }))
 
   it.each([
-    ['from an earlier run', true],
-    ['of the present run', false],
-  ])('K24 %s as a controller is turned away, whatever it would vote, and let in as one that joins', (_when, isEarlier) =>
+    ['taken in an earlier incarnation', true],
+    ['taken in the latest incarnation', false],
+  ])('K24 %s is rejected as a controller, and can rejoin as a new member', (_when, isEarlier) =>
     play({}, async (s) => {
       const [first, , active] = s.nodesByController as [number, number, number]
       const node = s.node(first)
@@ -104,9 +104,9 @@ describe('a node that comes back with an older image of its disk', () => {
       expect(s.cluster.activeController?.nodeId).toBe(active)
       await s.send(3)
       await joinAnew(s, node)
-      // It votes once it has caught up.
+      // The node becomes a voter once it has caught up.
       let voters: readonly number[] = []
-      for (let look = 0; look < 100 && voters.length < 3; look++) {
+      for (let attempt = 0; attempt < 100 && voters.length < 3; attempt++) {
         await s.advance(100)
         const { members } = await s.cluster.run(s.admin.cluster.describeQuorum())
         voters = members.filter(({ voter }) => voter).map(({ nodeId }) => nodeId)
@@ -115,7 +115,7 @@ describe('a node that comes back with an older image of its disk', () => {
     }),
   )
 
-  it('K24 from an earlier run as a controller makes no leader of the quorum of one that lacks what it has forgotten', () =>
+  it('K24 taken in an earlier incarnation does not help elect a controller that lacks committed entries', () =>
     play({}, async (s) => {
       const [node, behind, active] = s.nodesByController.map((id) => s.node(id)) as [SimNode, SimNode, SimNode]
       const image = await s.cluster.run(node.disk.image())
@@ -135,7 +135,10 @@ describe('a node that comes back with an older image of its disk', () => {
     }))
 })
 
-/** `node`, which has forgotten what it promised, makes no leader with the other one that is there; `active` does, when it is back. */
+/**
+ * Checks that `node`, which has lost Raft state, cannot elect a leader with the other running controller, and that an election succeeds
+ * when `active` returns.
+ */
 async function electsNobody(s: Scenario, node: SimNode, active: SimNode): Promise<void> {
   s.cluster.network.heal()
   s.cluster.isSupervised = () => false
@@ -148,12 +151,12 @@ async function electsNobody(s: Scenario, node: SimNode, active: SimNode): Promis
   await s.until('it has ended', () => life.failure !== undefined)
 }
 
-/** The run of `node` that `observer` knows. */
+/** The node epoch of `node` in the metadata of `observer`. */
 function nodeEpochOn(s: Scenario, observer: SimNode, node: SimNode): number {
   return s.cluster.imageOf(observer)?.nodes.get(node.nodeId)?.nodeEpoch ?? 0
 }
 
-/** A controller whose directory was turned away comes back as one that is new. */
+/** Rejoins a controller whose data directory was rejected, as a new member. */
 async function joinAnew(s: Scenario, node: SimNode): Promise<void> {
   await s.cluster.run(s.admin.cluster.removeController(node.nodeId))
   node.join = s.cluster.nodes.filter((one) => one !== node).map(({ nodeId }) => nodeId)
@@ -162,7 +165,7 @@ async function joinAnew(s: Scenario, node: SimNode): Promise<void> {
 }
 
 describe('a second process of a node', () => {
-  it('K25 with the same number and another directory is not let in while the first one lives', () =>
+  it('K25 with the same id and another directory is rejected while the first process is running', () =>
     play({ nodeCount: 4, controllerCount: 3 }, async (s) => {
       await s.place(4, 1, 2)
       const epoch = s.cluster.image.nodes.get(4)?.nodeEpoch
@@ -182,7 +185,7 @@ describe('a second process of a node', () => {
       twin.kill()
     }))
 
-  it('K25 with the number of a controller and another directory does not take its vote while the first one lives', () =>
+  it("K25 with a controller's id and another directory does not replace it as a voter while it is running", () =>
     play({}, async (s) => {
       const [first, ...others] = s.nodesByController.map((id) => s.node(id)) as [SimNode, SimNode, SimNode]
       for (const node of [first, s.cluster.activeController as SimNode]) {
@@ -210,7 +213,7 @@ describe('a second process of a node', () => {
       await s.send(2)
     }))
 
-  it('K25 with a copy of the directory takes the place of the first one, which is not taken for it any more', () =>
+  it('K25 with a copy of the directory replaces the first process, which is then fenced', () =>
     play({ ...TWO_COPIES }, async (s) => {
       await s.place(4, 5)
       await s.send(3)
@@ -234,8 +237,8 @@ describe('a second process of a node', () => {
     }))
 })
 
-describe('a controller that comes back with an empty disk', () => {
-  it('does not take the vote of the one it had while that has the only copy of something, and the old one goes on where it was', () =>
+describe('a controller that restarts with an empty disk', () => {
+  it('is rejected while its old disk has the only replica of a partition, and recovers with the old disk', () =>
     play({ configs: { 'min.insync.replicas': '1' } }, async (s) => {
       const node = s.node(s.nodesByController[0] as number)
       await s.place(node.nodeId)
@@ -258,7 +261,7 @@ describe('a controller that comes back with an empty disk', () => {
       await s.send(3)
     }))
 
-  it('R-id makes no leader of the quorum of one that lacks what it has forgotten, though they never spoke to each other before', () =>
+  it('R-id does not help elect a controller that lacks committed entries, even if the two have never communicated', () =>
     play({ seed: 2 }, async (s) => {
       const [behind, node, active] = s.nodesByController.map((id) => s.node(id)) as [SimNode, SimNode, SimNode]
       s.cut(behind.nodeId, [node.nodeId, active.nodeId])
@@ -276,7 +279,7 @@ describe('a replica that cannot be opened', () => {
   it.each([
     ['a full disk', 'write', 'ENOSPC'],
     ['no free file descriptor', 'open', 'EMFILE'],
-  ] as const)('for %s is opened when that is over', (_reason, operation, code) =>
+  ] as const)('because of %s is opened when the condition clears', (_reason, operation, code) =>
     play({}, async (s) => {
       expectErrors(s, 'partition.open-failed')
       const [, node] = s.followers
@@ -289,7 +292,7 @@ describe('a replica that cannot be opened', () => {
   )
 })
 
-it('a leader whose disk fails takes nothing committed from its followers, also where the kernel had it alone', () =>
+it('a leader whose disk fails does not make followers drop committed records, even if it had not synced them', () =>
   play({ configs: { durability: 'replicated' } }, async (s) => {
     s.cluster.oracles.expectsError = () => true
     const { leader } = s
@@ -303,7 +306,7 @@ it('a leader whose disk fails takes nothing committed from its followers, also w
     leader.start()
   }))
 
-it('nor does one whose disk fails before it knows what was committed', () =>
+it('a leader whose disk fails before it knows the high watermark does not make followers drop committed records', () =>
   play({ configs: { durability: 'replicated' } }, async (s) => {
     s.cluster.oracles.expectsError = () => true
     await s.send(5)
@@ -320,7 +323,7 @@ it('nor does one whose disk fails before it knows what was committed', () =>
     next.start()
   }))
 
-it('E01 a leader whose disk is full gives way to a replica that has room, and leads again when it has some itself', () =>
+it('E01 a leader whose disk is full hands over to another replica, and becomes leader again when it has free space', () =>
   play({}, async (s) => {
     const { leader, followers } = s
     const { files } = leader.disk
@@ -334,7 +337,7 @@ it('E01 a leader whose disk is full gives way to a replica that has room, and le
     await s.untilInSync(1, 2, 3)
   }))
 
-it('a partition with `durability=none` takes records again once a full disk has room', () =>
+it('a partition with `durability=none` accepts records again once a full disk has free space', () =>
   play({ replicas: 1, configs: { durability: 'none' } }, async (s) => {
     s.acceptLoss()
     s.cluster.oracles.expectsError = () => true

@@ -1,4 +1,4 @@
-/** One who reads as a member of a group, in one session after the other: each must go on where the group has come to. */
+/** A group consumer that runs consecutive sessions. Each session must resume at the offset where the previous one ended. */
 import type { GroupConsumer } from '../../../client/group/group-consumer.ts'
 import type { SimClient } from '../cluster.ts'
 import { type Scenario, TOPIC } from './scenario.ts'
@@ -8,7 +8,7 @@ export class GroupReader {
   readonly #client: SimClient
   #consumer: GroupConsumer<unknown, unknown> | undefined
   #ended: Promise<void> = Promise.resolve()
-  /** What comes next of partition 0. */
+  /** The next expected offset of partition 0. */
   next = 0
 
   constructor(scenario: Scenario, name = 'g1') {
@@ -16,7 +16,7 @@ export class GroupReader {
     this.#client = scenario.cluster.openClient(name)
   }
 
-  /** Begins a session; what it is given first must be what comes next. */
+  /** Starts a session, whose first record must have offset `next`. */
   begin(): void {
     const { cluster, history } = this.#scenario
     const consumer = this.#client.tm.consumer(TOPIC, {
@@ -36,7 +36,7 @@ export class GroupReader {
       .catch((error: unknown) => cluster.oracles.broke(`a member of the group ended: ${String(error)}`))
   }
 
-  /** Ends the session in order: all it has handled is committed. */
+  /** Closes the consumer, which commits all processed records. */
   async end(): Promise<void> {
     await this.#consumer?.close()
     await this.#ended

@@ -1,14 +1,14 @@
-/** A cluster that nothing happens to. */
+/** A cluster without faults. */
 import { describe, expect, it } from 'vitest'
 import { watchEnds } from '../workload.ts'
 import { GroupReader } from './group-reader.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const MINUTES = 3
-/** Within this a record is acknowledged, and read by whoever follows. */
+/** Deadline for a record to be acknowledged and consumed. */
 const SOON_MS = 500
 
-/** Nothing that was sent or acknowledged so long ago is still to come. */
+/** Checks that all records sent so far are acknowledged and consumed within `SOON_MS`. */
 async function checkProgress(s: Scenario, reader: GroupReader): Promise<void> {
   const { length } = s.history.sends
   await s.advance(SOON_MS)
@@ -17,8 +17,8 @@ async function checkProgress(s: Scenario, reader: GroupReader): Promise<void> {
   expect(reader.next).toBeGreaterThanOrEqual(length)
 }
 
-describe('a cluster that nothing happens to', () => {
-  it(`J04 holds no producer and no consumer up for ${MINUTES} minutes, answers no offset out of nowhere, and loses nothing`, () =>
+describe('a cluster without faults', () => {
+  it(`J04 stalls no producer or consumer, returns only valid offsets and loses nothing for ${MINUTES} minutes`, () =>
     play({ seed: 4, configs: { 'segment.ms': '20s' } }, async (s) => {
       const { leaderEpoch } = s.state
       s.follow()

@@ -1,4 +1,4 @@
-/** Who counts as in sync, while leader, followers and controller hear of each other late or not at all. */
+/** ISR membership when messages between the leader, the followers and the controller are delayed or lost. */
 import { describe, expect, it } from 'vitest'
 import { nodeHealth } from '../../../broker/monitoring/operations/health.ts'
 import { createRequestContext } from '../../broker/records/operations/support.ts'
@@ -16,19 +16,19 @@ async function apart(s: Scenario): Promise<[number, number, number, number]> {
   return [a, b, c, controller]
 }
 
-/** The third replica was away and has everything again. The leader is about to ask for it to be let in; the question has not left yet. */
+/** Restarts the third replica, lets it catch up, and holds the leader's request to add it to the ISR. */
 async function rejoining(s: Scenario, [a, b, c]: readonly number[]): Promise<Hold> {
   s.node(c as number).kill()
   await s.untilInSync(a as number, b as number)
   await s.send(2)
-  const questions = s.holdCalls(a as number, ALTER, 'asked by')
+  const isrRequests = s.holdCalls(a as number, ALTER, 'asked by')
   s.node(c as number).start()
-  await s.until('it is up, and the leader wants it in', () => s.node(c as number).isUp && questions.count > 0)
-  return questions
+  await s.until('it is up, and the leader wants it in', () => s.node(c as number).isUp && isrRequests.count > 0)
+  return isrRequests
 }
 
 describe('a replica', () => {
-  it('K07 that was removed and comes back empty is not in sync by what it had, though its leader hears of both at once', () =>
+  it('K07 that is removed and added back empty does not join the ISR on its old progress, even if the leader learns of both changes at once', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       await s.send(5)
@@ -38,7 +38,7 @@ describe('a replica', () => {
       await s.until('it is gone', () => s.cluster.partitionOf(s.node(c), TOPIC) === undefined)
       await s.cluster.run(s.admin.cluster.reassign(TOPIC, 0, [a, b, c]))
       await s.until('it is back, and empty', () => s.cluster.partitionOf(s.node(c), TOPIC)?.log.logEndOffset === 0)
-      // Of the two changes the leader knows nothing yet; what the replica asks is of an epoch that it does not know.
+      // The leader has seen neither change, so the replica fetches with an epoch that the leader does not know.
       await s.advance(200)
       expect(s.replicaOn(s.node(a)).metadata.partitionEpoch).toBe(partitionEpoch)
       const blank = s.replicaOn(s.node(c)).log
@@ -53,17 +53,17 @@ describe('a replica', () => {
       expect(isCountedTooSoon).toBe(false)
     }))
 
-  it('K08 that the controller has let in counts, though the answer was lost and the leader dies', () =>
+  it('K08 that the controller added to the ISR is required for commits, even if the response is lost and the leader dies', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
-      const questions = await rejoining(s, [a, b, c])
+      const isrRequests = await rejoining(s, [a, b, c])
       s.holdCalls(a, ALTER, 'answered to')
       s.holdMetadata(a)
-      questions.release()
+      isrRequests.release()
       await s.untilInSync(a, b, c)
       const leader = s.replicaOn(s.node(a))
       expect(leader.metadata.isr).not.toContain(c)
-      // It is let in, and gets nothing any more: what it has not must not count as committed.
+      // The replica is now in the ISR but cannot fetch. Records that it lacks must not be committed.
       s.cut(c, [a, b])
       const { highWatermark } = leader
       const sent = s.producer().send(TOPIC)
@@ -77,14 +77,14 @@ describe('a replica', () => {
       await s.cluster.run(sent)
     }))
 
-  it('K09 that the controller has fenced meanwhile is not let in by a leader that asked before', () =>
+  it('K09 that the controller has fenced is not added back by a stale ISR request', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
-      const questions = await rejoining(s, [a, b, c])
+      const isrRequests = await rejoining(s, [a, b, c])
       s.cut(b, [a, c, controller])
       await s.until('another one is fenced', () => s.state.isr.join() === `${a}`)
       const { partitionEpoch } = s.state
-      questions.release()
+      isrRequests.release()
       await s.until('the leader has been refused', () =>
         s.said.some(({ event, fields }) => event === 'isr.refused' && fields.code === 'INVALID_UPDATE_VERSION'),
       )
@@ -95,12 +95,12 @@ describe('a replica', () => {
     }))
 
   it.each([
-    ['K10 whose node wants to stop', 'stops'],
-    ['K11 whose node was started again since it fetched', 'restarts'],
-  ])('%s is not let in, and holds nothing up', (_what, happening) =>
+    ['K10 whose node is shutting down', 'stops'],
+    ['K11 whose node has restarted since its last fetch', 'restarts'],
+  ])('%s is not added to the ISR, and does not block writes', (_what, happening) =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
-      const questions = await rejoining(s, [a, b, c])
+      const isrRequests = await rejoining(s, [a, b, c])
       const metadata = s.holdMetadata(a)
       let stopping = Promise.resolve()
       if (happening === 'stops') {
@@ -114,7 +114,7 @@ describe('a replica', () => {
         s.node(c).start()
         await s.until('it is registered anew, and alive', () => s.node(c).isUp && (s.cluster.image.nodes.get(c)?.nodeEpoch ?? 0) > epoch)
       }
-      questions.release()
+      isrRequests.release()
       const isRefused = (): boolean =>
         s.said.some(({ nodeId, event, fields }) => nodeId === a && event === 'isr.refused' && fields.code === 'INELIGIBLE_REPLICA')
       await s.until('the leader has been refused', isRefused)
@@ -127,7 +127,7 @@ describe('a replica', () => {
 })
 
 describe('a leader', () => {
-  it('K18 that reaches its followers and not the controller is deposed, and nothing it takes from then on is acknowledged by it', () =>
+  it('K18 that reaches its followers but not the controller is replaced, and acknowledges no further writes', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
       s.follow()
@@ -151,7 +151,7 @@ describe('a leader', () => {
       await s.untilInSync(a, b, c)
     }))
 
-  it('K16 K19 whose followers are cut off acknowledges nothing, and each record is there once when they are back', () =>
+  it('K16 K19 that is partitioned from its followers acknowledges nothing, and has each record once after they return', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       await s.send(3)
@@ -171,7 +171,7 @@ describe('a leader', () => {
       expect(leader.log.logEndOffset).toBe(5)
     }))
 
-  it('K20 keeps a follower in sync that it loses and finds again and again', () =>
+  it('K20 keeps a follower in the ISR while the link to it flaps', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       s.producer().start([TOPIC], 20)
@@ -185,7 +185,7 @@ describe('a leader', () => {
         await s.advance(200)
       }
       expect(s.state).toMatchObject({ leader: a, partitionEpoch })
-      // Cut off for longer than a replica may be behind: it goes and comes back, once each time.
+      // Outages longer than the maximum replica lag: the follower leaves and rejoins the ISR once per outage.
       for (let flap = 0; flap < 2; flap++) {
         s.cut(c, [a])
         await s.untilInSync(a, b)
@@ -197,13 +197,13 @@ describe('a leader', () => {
 })
 
 describe('health', () => {
-  /** What a node says is wrong. */
+  /** Returns the reason codes of a node's health check. */
   const reasonsOf = (s: Scenario, nodeId: number): string[] => {
     const broker = s.node(nodeId).life?.inside?.broker()
     return broker === undefined ? ['gone'] : nodeHealth(createRequestContext(), broker).reasons.map(({ code }) => code)
   }
 
-  it('J20 is not green while a replica stays behind, though every node is alive and hears of the controller', () =>
+  it('J20 reports a lagging replica, although all nodes are up and reach the controller', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
       const all = [a, b, c, controller]
@@ -219,14 +219,14 @@ describe('health', () => {
       await s.until('all is well', () => all.every((id) => reasonsOf(s, id).length === 0))
     }))
 
-  it('J20 is not green on a node that the active controller alone cannot reach', () =>
+  it('J20 fails on a node that is partitioned only from the active controller', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [, , c, controller] = await apart(s)
       s.cut(c, [controller])
       await s.until('it says so itself', () => reasonsOf(s, c).some((code) => code === 'FENCED' || code === 'NO_CONTROLLER'))
     }))
 
-  it('J20 follows blips of 1 to 200 ms of any link: green means converged', { timeout: 60_000 + BLIPS * 50 }, () =>
+  it('J20 tracks link outages of 1 to 200 ms: healthy means fully replicated', { timeout: 60_000 + BLIPS * 50 }, () =>
     play({ nodeCount: 4, seed: 20 }, async (s) => {
       const [a, b, c, controller] = await apart(s)
       const all = [a, b, c, controller]
@@ -241,7 +241,7 @@ describe('health', () => {
         s.cluster.network.heal()
         await s.advance(pick(100))
         const { leader, isr, replicas } = s.state
-        // The node that leads by its own knowledge knows who is missing, too.
+        // A leader with current metadata must report the missing replica.
         const knows = s.cluster.partitionOf(s.node(leader), TOPIC)?.metadata
         if (isr.length < replicas.length && knows?.partitionEpoch === s.state.partitionEpoch)
           expect(reasonsOf(s, leader), `after blip ${blip}`).toContain('UNDER_REPLICATED')
@@ -253,14 +253,14 @@ describe('health', () => {
 })
 
 describe('a controller', () => {
-  it('K28 that dies when it has let a replica in, before the leader hears of it, is followed by one that knows', () =>
+  it('K28 that dies after an ISR expansion, before the leader learns of it, is replaced by one that has the change', () =>
     play({ nodeCount: 5 }, async (s) => {
       const [a, b, c] = await apart(s)
       const controller = s.nodesByController.at(-1) as number
-      const questions = await rejoining(s, [a, b, c])
+      const isrRequests = await rejoining(s, [a, b, c])
       const answers = s.holdCalls(a, ALTER, 'answered to')
       const metadata = s.holdMetadata(a)
-      questions.release()
+      isrRequests.release()
       await s.untilInSync(a, b, c)
       const leader = s.replicaOn(s.node(a))
       const sends = Promise.all(Array.from({ length: 4 }, () => s.producer().send(TOPIC)))
@@ -275,13 +275,13 @@ describe('a controller', () => {
       expect(leader.log.logEndOffset).toBe(6)
     }))
 
-  it('K28 that dies before it has decided what a leader asks is not waited for: the next one is asked', () =>
+  it('K28 that dies before it handles an ISR request does not block the leader, which retries on the next controller', () =>
     play({ nodeCount: 5 }, async (s) => {
       const [a, b, c] = await apart(s)
       const controller = s.nodesByController.at(-1) as number
-      const questions = await rejoining(s, [a, b, c])
+      const isrRequests = await rejoining(s, [a, b, c])
       s.node(controller).kill()
-      questions.release()
+      isrRequests.release()
       const sends = Promise.all(Array.from({ length: 4 }, () => s.producer().send(TOPIC)))
       await s.untilInSync(a, b, c)
       expect(s.cluster.activeController?.nodeId).not.toBe(controller)
@@ -291,7 +291,7 @@ describe('a controller', () => {
 })
 
 describe('a partition', () => {
-  it('K34 that moves off its leader under load has enough in sync at every moment, and loses nothing', () =>
+  it('K34 that is reassigned away from its leader under load keeps the minimum ISR throughout, and loses nothing', () =>
     play({ nodeCount: 5 }, async (s) => {
       const [a, b, c, d] = s.nodesByController as [number, number, number, number]
       await s.place(a, b, c)
@@ -311,7 +311,7 @@ describe('a partition', () => {
       await s.advance(300)
     }))
 
-  it('K35 whose min.insync.replicas changes commits by the new number, and not before it is reached', () =>
+  it('K35 whose min.insync.replicas changes commits only when the ISR reaches the new value', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       const setMin = (value: string): Promise<void> =>

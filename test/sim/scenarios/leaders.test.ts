@@ -1,4 +1,4 @@
-/** Leaders that are deposed without knowing it, and leaders that go in order. */
+/** Leaders that are replaced without noticing, and leaders that shut down cleanly. */
 import { describe, expect, it } from 'vitest'
 import { SIM_CONFIG } from '../cluster.ts'
 import type { SimNode } from '../node.ts'
@@ -12,8 +12,8 @@ async function apart(s: Scenario): Promise<[number, number, number]> {
   return [a, b, c]
 }
 
-describe('a leader that was deposed', () => {
-  it('K17 while it was paused acknowledges nothing when it goes on, and gives up what only it has', () =>
+describe('a leader that was replaced', () => {
+  it('K17 while paused acknowledges nothing when it resumes, and truncates its unreplicated records', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c] = await apart(s)
       s.follow()
@@ -22,7 +22,7 @@ describe('a leader that was deposed', () => {
       s.cut(a, [b, c])
       await s.leave('lost')
       s.node(a).life?.process.pause()
-      // What was on its way to the followers never arrives.
+      // Drop the data that is in flight to the followers.
       s.cluster.network.resetSome(1)
       s.cluster.network.heal()
       await s.until('another leads', () => s.state.leader > 0 && s.state.leader !== a)
@@ -39,7 +39,7 @@ describe('a leader that was deposed', () => {
       expect(s.history.sends.find(({ producer }) => producer === 'lost')?.outcome).toBe('indeterminate')
     }))
 
-  it('K27 and hears of it ten seconds late can neither commit nor change who is in sync meanwhile', () =>
+  it('K27 and learns of it ten seconds late can neither commit nor change the ISR in the meantime', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b] = await apart(s)
       s.follow()
@@ -51,7 +51,7 @@ describe('a leader that was deposed', () => {
       const stale = s.producer().send(TOPIC)
       await s.send(3, 'p2')
       await s.advance(10_000)
-      // Nobody fetches from it any more, and it thinks that they have fallen behind.
+      // The followers no longer fetch from the old leader, so it considers them lagging.
       expect(old).toMatchObject({ isLeader: true, leaderEpoch, highWatermark: 3 })
       expect(
         s.said.some(({ nodeId, event, fields }) => nodeId === a && event === 'isr.refused' && fields.code === 'FENCED_LEADER_EPOCH'),
@@ -64,7 +64,7 @@ describe('a leader that was deposed', () => {
 })
 
 describe('consumers', () => {
-  it('K21 see the end of a partition and their own place in it never go back, whoever leads', () =>
+  it('K21 never see the end offset or their position decrease across failovers', () =>
     play({}, async (s) => {
       s.follow('r1')
       s.follow('r2')
@@ -84,15 +84,15 @@ describe('consumers', () => {
     }))
 })
 
-/** Stops a node as SIGTERM does, and starts it again when it has ended. */
+/** Stops a node cleanly and restarts it. */
 async function restart(s: Scenario, node: SimNode): Promise<void> {
   await s.cluster.run(node.stop())
   node.start()
   await s.until('everybody is in sync again', () => s.cluster.isWhole && s.state.isr.length === 3)
 }
 
-describe('a node that is stopped in order under load', () => {
-  it('K36 gives its leadership away first, and no send fails', () =>
+describe('a controlled shutdown under load', () => {
+  it('K36 hands over leadership first, and no send fails', () =>
     play({}, async (s) => {
       s.follow()
       for (const name of ['p1', 'p2']) s.producer(name).start([TOPIC], 15)
@@ -112,7 +112,7 @@ describe('a node that is stopped in order under load', () => {
       expect(s.history.sends.length).toBeGreaterThan(50)
     }))
 
-  it('K37 and so all of them, twice, loses nothing, doubles nothing, and holds no send up for as long as an election takes', () =>
+  it('K37 of every node in turn, twice, loses and duplicates nothing, and delays no send for as long as the election timeout', () =>
     play({}, async (s) => {
       s.follow()
       let worstMs = 0

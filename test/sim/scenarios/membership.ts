@@ -1,9 +1,9 @@
-/** What an operator does with the members of a cluster. */
+/** Operator actions that change the cluster membership. */
 import { expect } from 'vitest'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { Scenario } from './scenario.ts'
 
-/** Again and again until it is done: out of the quorum, nothing on it, forgotten. `beforeEach`: before each attempt. */
+/** Removes a node from the quorum, drains it and unregisters it, retrying until it is gone. `beforeEach` runs before each attempt. */
 export async function takeOut(s: Scenario, nodeId: number, beforeEach: () => void = () => {}): Promise<void> {
   const attempt = async <T>(work: Promise<T>): Promise<T | undefined> => {
     try {

@@ -1,4 +1,4 @@
-/** Networks that fall apart, and nodes that are there and do not answer. */
+/** Network partitions and unresponsive nodes. */
 import { describe, expect, it } from 'vitest'
 import { streamOf } from '../../support/random.ts'
 import { GroupWorkload } from '../group-workload.ts'
@@ -7,10 +7,10 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const NODES = 5
 
-/** Names of members of the group, of producers and of readers: they are on one side, too. */
+/** Host names of the group members, producers and readers, which are partitioned along with the nodes. */
 const CLIENTS = [...Array.from({ length: 30 }, (_, at) => `g${at}`), 'p1', 'p2', 'r1']
 
-/** Two nodes and half of the clients do not reach the others. */
+/** Partitions two nodes and about half of the clients from the rest. */
 function halve(s: Scenario, chance: () => number): void {
   const nodes = s.cluster.nodes.map(({ host }) => host).sort(() => chance() - 0.5)
   const clients = CLIENTS.map((name) => ({ name, isLeft: chance() < 0.5 }))
@@ -18,7 +18,7 @@ function halve(s: Scenario, chance: () => number): void {
   s.cluster.split([...nodes.slice(0, 2), ...clientsOf(true)], [...nodes.slice(2), ...clientsOf(false)])
 }
 
-/** Every node reaches a majority, and no two the same one. */
+/** Every node reaches a majority, but no two nodes reach the same one. */
 function ring(s: Scenario, chance: () => number): void {
   const nodes = s.cluster.nodes.map(({ host }) => host).sort(() => chance() - 0.5)
   for (const [at, host] of nodes.entries())
@@ -28,11 +28,11 @@ function ring(s: Scenario, chance: () => number): void {
     )
 }
 
-describe('a network that falls apart', () => {
+describe('a network that is partitioned', () => {
   it.each([
     ['halves', halve],
     ['a ring of majorities', ring],
-  ])('J19 into %s, again and again, loses nothing, and no partition of a group has two owners', (_what, fallApart) =>
+  ])('J19 repeatedly into %s loses nothing, and no partition has two owners in a group', (_what, fallApart) =>
     play({ seed: 19, nodeCount: NODES }, async (s) => {
       await s.cluster.run(s.admin.createTopic('audit', { partitions: 3, replicas: 3 }))
       const chance = streamOf(s.cluster.seed, 'sides')
@@ -53,15 +53,15 @@ describe('a network that falls apart', () => {
   )
 })
 
-/** From here on a node takes connections and everything that is sent to it, and nothing comes from it. */
+/** The node keeps accepting connections and messages, but sends nothing. */
 function hang(s: Scenario, nodeId: number): void {
   s.cluster.network.hold(({ from }) => from === `n${nodeId}`)
 }
 
-/** Sessions, elections and what a follower may be behind come to less. */
+/** Longer than the session timeout, an election and the maximum replica lag combined. */
 const SOON_MS = 5000
 
-it('a node hears what is new whichever controller is cut off from the others and still answers it', () =>
+it('a node receives new metadata even if a controller that it can reach is partitioned from the quorum', () =>
   play({ nodeCount: 4, controllerCount: 3 }, async (s) => {
     for (const id of [1, 2, 3]) {
       s.cut(
@@ -76,8 +76,8 @@ it('a node hears what is new whichever controller is cut off from the others and
     }
   }))
 
-describe('a node that accepts connections and never answers', () => {
-  it('J23 holds up neither who is in sync nor the election of another leader', () =>
+describe('a node that accepts connections and never responds', () => {
+  it('J23 blocks neither ISR changes nor a leader election', () =>
     play({ nodeCount: NODES }, async (s) => {
       const [a, b, hung] = s.nodesByController as [number, number, number]
       await s.place(a, b, hung)
@@ -93,7 +93,7 @@ describe('a node that accepts connections and never answers', () => {
       await s.send(3)
     }))
 
-  it('J23 leads neither a partition nor the quorum for long', () =>
+  it('J23 soon loses leadership of its partition and of the quorum', () =>
     play({ nodeCount: NODES }, async (s) => {
       const [a, b] = s.nodesByController as [number, number]
       const hung = s.nodesByController.at(-1) as number

@@ -1,4 +1,4 @@
-/** What becomes of jobs when messages, processes and clocks are late. */
+/** Queue behavior with delayed messages, crashing processes and clock skew. */
 import { describe, expect, it, vi } from 'vitest'
 import type { Job } from '../../../client/queue/types.ts'
 import type { SimNode } from '../node.ts'
@@ -8,7 +8,7 @@ const LEASE_MS = 2000
 const HOUR_MS = 3_600_000
 
 interface Crew {
-  /** Who begins which job, and for which time it was handed out. */
+  /** Started jobs, as `worker offset attempt`. */
   readonly begun: string[]
   readonly work: (name: string, handler?: (job: Job<Buffer, Buffer>, context: { readonly signal: AbortSignal }) => unknown) => void
 }
@@ -31,8 +31,8 @@ function crewOf(s: Scenario, leaseMs = LEASE_MS): Crew {
 }
 
 /**
- * Lets time pass until `isTrue`, in small steps. A node loads its queues when it is first asked for them, and Vitest does that in real time, of
- * which a scenario knows nothing.
+ * Advances virtual time in small steps until `isTrue` holds. A node imports the queue modules on first use, and under Vitest that takes
+ * real time, so each step waits for pending imports.
  */
 async function until(s: Scenario, isTrue: () => boolean): Promise<void> {
   const untilMs = s.cluster.time.nowMs + 60_000
@@ -46,7 +46,7 @@ async function until(s: Scenario, isTrue: () => boolean): Promise<void> {
 const forever = (): Promise<never> => new Promise(() => {})
 
 describe('a worker', () => {
-  it('does not begin a job whose lease ran out while the answer was on its way', () =>
+  it('does not start a job whose lease expired while the response was in flight', () =>
     play({}, async (s) => {
       const { begun, work } = crewOf(s)
       const late = s.cluster.network.hold(({ to, path, isAnswer }) => to === 'a' && isAnswer && path === '/tidemark.v1.Queues/WorkStream')
@@ -61,7 +61,7 @@ describe('a worker', () => {
       expect(begun).toEqual(['b 0 2'])
     }))
 
-  it('that stops releases a job whose response was on its way, without using an attempt', () =>
+  it('that stops releases a job whose response was in flight, without using an attempt', () =>
     play({}, async (s) => {
       const { begun, work } = crewOf(s, HOUR_MS)
       const stop = new AbortController()
@@ -92,7 +92,7 @@ describe('a job that crashes its worker', () => {
       const hire = (): void => {
         const { tm, process } = s.cluster.openClient(`w${crashCount}`)
         const handler = async ({ value }: Job<Buffer, Buffer>): Promise<void> => {
-          // The culprit is quicker than any job that runs beside it.
+          // The poison job crashes the worker before any concurrent job finishes.
           await new Promise<void>((resolve) => void process.timers.after(String(value) === '1' ? 200 : 400, resolve))
           if (String(value) !== '1') return void done.add(String(value))
           crashCount++
@@ -111,8 +111,8 @@ describe('a job that crashes its worker', () => {
     }))
 })
 
-describe('records that come in the place of lost ones', () => {
-  it.each([1, 6])('after an unclean election are handed out: %s of them, where three were lost', (newCount) =>
+describe('records that reuse the offsets of lost records', () => {
+  it.each([1, 6])('are delivered after an unclean election (%s new, 3 lost)', (newCount) =>
     play(
       { nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' }, config: { replicaLagMaxMs: 500 } },
       async (s) => {
@@ -142,7 +142,7 @@ describe('records that come in the place of lost ones', () => {
 })
 
 describe('a job', () => {
-  it('goes to its worker soon when the node that gave it out died before it could say so', () =>
+  it('is delivered promptly if the coordinator that leased it dies before responding', () =>
     play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1 } } }, async (s) => {
       const { begun, work } = crewOf(s, 10 * 60_000)
       work('a')
@@ -160,7 +160,7 @@ describe('a job', () => {
       expect(begun).toEqual(['a 0 1', 'a 1 1'])
     }))
 
-  it.each([HOUR_MS, -HOUR_MS])('stays with its worker when a node whose clock is %s ms off takes over the queue', (offMs) =>
+  it.each([HOUR_MS, -HOUR_MS])('keeps its lease when a node whose clock is %s ms off takes over the queue', (offMs) =>
     play({ config: { queues: { max: 10, leases: 10, unfinished: 10, statePartitions: 1 } } }, async (s) => {
       const { begun, work } = crewOf(s)
       await s.send(1)

@@ -1,24 +1,24 @@
-/** What the quorum has decided, while its members die, are paused, and come back. */
+/** Committed metadata must survive while controllers are killed, paused and restarted. */
 import { describe, expect, it } from 'vitest'
 import type { SimNode } from '../node.ts'
 import { streamOf } from '../../support/random.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
-/** Makes a topic, and says so when it is there. */
+/** Creates a topic and returns its name. */
 async function createTopic(s: Scenario, name: string): Promise<string> {
   await s.cluster.run(s.admin.createTopic(name, { partitions: 1, replicas: 1 }))
   return name
 }
 
 /**
- * Asks every node again and again which topics there are: all that were made before the question must be in every answer. While no controller is there a node
- * answers with what it knows, which may be old.
+ * Polls the topic list through every node. Each response must contain all topics that were created before the request. Responses are
+ * ignored while there is no active controller, because a node then returns its local metadata, which may be stale.
  */
 function watchTopics(s: Scenario, made: readonly string[]): { readonly answers: number } {
   const watched = { answers: 0 }
   for (const { nodeId } of s.cluster.nodes) {
     const { process, tm } = s.cluster.openClient(`lister-${nodeId}`, nodeId)
-    const look = async (): Promise<void> => {
+    const poll = async (): Promise<void> => {
       const before = made.slice()
       const names = (await tm.admin.listTopics()).map(({ name }) => name)
       if (s.cluster.activeController === undefined) return
@@ -26,14 +26,14 @@ function watchTopics(s: Scenario, made: readonly string[]): { readonly answers: 
       const gone = before.filter((name) => !names.includes(name))
       if (gone.length > 0) s.cluster.oracles.broke(`topics are gone: ${gone.join()}, for who asks node ${nodeId}`)
     }
-    const again = (): void => void process.timers.after(20, () => void look().then(again, again))
+    const again = (): void => void process.timers.after(20, () => void poll().then(again, again))
     again()
   }
   return watched
 }
 
 describe('topics', () => {
-  it('J12 are all there, at every moment, whichever nodes are killed at once and lose their power', () =>
+  it('J12 are always listed, whichever subset of the nodes is killed or loses power', () =>
     play({ seed: 12 }, async (s) => {
       const made = [TOPIC]
       const watched = watchTopics(s, made)
@@ -55,7 +55,7 @@ describe('topics', () => {
       expect(watched.answers).toBeGreaterThan(100)
     }))
 
-  it('J12 are known to a node that is behind, by name and in the list of all', () =>
+  it('J12 can be described and listed through a node whose metadata is lagging', () =>
     play({}, async (s) => {
       const [behind] = s.nodesByController as [number]
       const { admin } = s.cluster.openClient('c1', behind).tm
@@ -74,48 +74,50 @@ describe('topics', () => {
 
 const QUORUM = '/tidemark.v1.Quorum/Send'
 
-/** What the Raft core of a controller says of itself. */
+/** The Raft term and vote of a controller. */
 function raftOf(node: SimNode): { readonly term: number; readonly vote: number } {
   return node.life?.inside?.controllerNode()?.log.status ?? { term: 0, vote: 0 }
 }
 
 describe('a quorum', () => {
-  it.each([2, 5])('J16 does not split when one loses its power as it votes, and the two others are paused crosswise (seed %i)', (seed) =>
-    play({ seed }, async (s) => {
-      s.follow()
-      s.producer().start([TOPIC], 20)
-      await s.advance(200)
-      const old = s.cluster.activeController as SimNode
-      const [one, other] = s.cluster.nodes.filter((node) => node !== old) as [SimNode, SimNode]
-      const { term } = raftOf(old)
-      let votes: { readonly candidate: SimNode; readonly voter: SimNode } | undefined
-      const isVote = (voter: SimNode, candidate: SimNode): boolean =>
-        raftOf(voter).term > term && raftOf(voter).vote === candidate.nodeId && raftOf(candidate).vote === candidate.nodeId
-      // The old one hears of no election. The first message that leaves once a vote is given carries it.
-      const unheard = s.cluster.network.hold(({ from, to, path }) => {
-        if (path !== QUORUM) return false
-        if (to === old.host) return from !== votes?.voter.host
-        const [voter, candidate] = from === one.host ? [one, other] : [other, one]
-        if (from === voter.host && to === candidate.host && isVote(voter, candidate)) votes ??= { candidate, voter }
-        return false
-      })
-      old.life?.process.pause()
-      await s.until('a vote is under way', () => votes !== undefined)
-      const { candidate, voter } = votes as NonNullable<typeof votes>
-      // It arrives while the candidate is paused, and whoever gave it is gone.
-      candidate.life?.process.pause()
-      await s.advance(0.7)
-      voter.losePower(true)
-      old.life?.process.resume()
-      voter.start()
-      await createTopic(s, 'of-the-old-one')
-      old.life?.process.pause()
-      candidate.life?.process.resume()
-      await createTopic(s, 'of-the-next-one')
-      unheard.release()
-      old.life?.process.resume()
-      await s.until('all know the same', () => new Set(s.cluster.nodes.map((node) => s.cluster.imageOf(node)?.version)).size === 1)
-      expect([...s.cluster.image.topics.keys()]).toEqual(expect.arrayContaining([TOPIC, 'of-the-old-one', 'of-the-next-one']))
-    }),
+  it.each([2, 5])(
+    'J16 avoids split brain when a voter loses power as it votes and the other two are paused alternately (seed %i)',
+    (seed) =>
+      play({ seed }, async (s) => {
+        s.follow()
+        s.producer().start([TOPIC], 20)
+        await s.advance(200)
+        const old = s.cluster.activeController as SimNode
+        const [one, other] = s.cluster.nodes.filter((node) => node !== old) as [SimNode, SimNode]
+        const { term } = raftOf(old)
+        let votes: { readonly candidate: SimNode; readonly voter: SimNode } | undefined
+        const isVote = (voter: SimNode, candidate: SimNode): boolean =>
+          raftOf(voter).term > term && raftOf(voter).vote === candidate.nodeId && raftOf(candidate).vote === candidate.nodeId
+        // Hide the election from the old leader. The first message that a voter sends after voting carries the vote.
+        const unheard = s.cluster.network.hold(({ from, to, path }) => {
+          if (path !== QUORUM) return false
+          if (to === old.host) return from !== votes?.voter.host
+          const [voter, candidate] = from === one.host ? [one, other] : [other, one]
+          if (from === voter.host && to === candidate.host && isVote(voter, candidate)) votes ??= { candidate, voter }
+          return false
+        })
+        old.life?.process.pause()
+        await s.until('a vote is under way', () => votes !== undefined)
+        const { candidate, voter } = votes as NonNullable<typeof votes>
+        // The vote arrives while the candidate is paused and the voter is down.
+        candidate.life?.process.pause()
+        await s.advance(0.7)
+        voter.losePower(true)
+        old.life?.process.resume()
+        voter.start()
+        await createTopic(s, 'of-the-old-one')
+        old.life?.process.pause()
+        candidate.life?.process.resume()
+        await createTopic(s, 'of-the-next-one')
+        unheard.release()
+        old.life?.process.resume()
+        await s.until('all know the same', () => new Set(s.cluster.nodes.map((node) => s.cluster.imageOf(node)?.version)).size === 1)
+        expect([...s.cluster.image.topics.keys()]).toEqual(expect.arrayContaining([TOPIC, 'of-the-old-one', 'of-the-next-one']))
+      }),
   )
 })

@@ -1,5 +1,5 @@
-/** What the scripted scenarios share: a cluster that is up, with one topic; a history; and at the end peace, in which everything must be well. */
-import type { NodeConfig } from '../../../broker/config/config.ts'
+/** The fixture of the scripted scenarios: a running cluster with one topic, a history, and the recovery checks at the end. */
+import type { NodeConfig } from '../../../broker/config/node-config.ts'
 import type { Partition } from '../../../broker/partitions/partition.ts'
 import type { Admin } from '../../../client/admin/admin.ts'
 import type { ProducerOptions } from '../../../client/types.ts'
@@ -20,19 +20,19 @@ export interface ScenarioOptions {
   readonly controllerCount?: number
   readonly config?: Partial<Omit<NodeConfig, 'limits'>>
   readonly tailCacheBytes?: number
-  /** Of the topic. Default: three replicas, two of them in sync at the least. */
+  /** Replication factor of the topic. Default: 3, with a minimum ISR of 2. */
   readonly replicas?: number
   readonly configs?: Readonly<Record<string, string>>
 }
 
-/** Something a node logged. */
+/** A log event of a node. */
 export interface Said {
   readonly nodeId: number
   readonly event: string
   readonly fields: Readonly<Record<string, unknown>>
 }
 
-/** Plays `script` on a cluster, then waits for peace. What fails comes with the newest lines of the trace. */
+/** Runs `script` on a new cluster, then the recovery checks. Appends the end of the trace to any error. */
 export async function play(options: ScenarioOptions, script: (scenario: Scenario) => Promise<void>): Promise<void> {
   const scenario = new Scenario(options)
   try {
@@ -75,7 +75,7 @@ export class Scenario {
     await this.until('the topic is led', () => this.cluster.leaderOf(TOPIC) !== undefined)
   }
 
-  /** Nothing goes wrong from here on: all must become well, and nothing acknowledged be lost. */
+  /** Repairs all faults, then checks that the cluster recovers and that no acknowledged record is lost. */
   async end(): Promise<void> {
     if (!this.#isPeaceAsked) return
     this.cluster.network.heal()
@@ -88,7 +88,7 @@ export class Scenario {
     await checkPeace(this.cluster, this.history, [TOPIC])
   }
 
-  /** Acknowledged records are about to be lost, as they may be in this scenario: the end is not looked at. */
+  /** Declares that this scenario may lose acknowledged records, which disables the durability and recovery checks. */
   acceptLoss(): void {
     this.#isPeaceAsked = false
     this.cluster.oracles.acceptsLoss = true
@@ -132,14 +132,14 @@ export class Scenario {
     return producer
   }
 
-  /** Sends, and waits until all are acknowledged. Of one key: their order is seen. */
+  /** Sends `count` records and waits for their acknowledgements. They share one key, so their order is checked. */
   async send(count: number, name?: string): Promise<void> {
     const sends = Array.from({ length: count }, () => this.producer(name).send(TOPIC, 'k'))
     for (const sent of await this.cluster.run(Promise.all(sends)))
       if (sent.outcome !== 'ok') throw new Error(`${sent.value} is ${sent.outcome}`)
   }
 
-  /** A producer sends one record, and dies once the leader has it on disk: what becomes of it nobody will ask. */
+  /** Sends one record and kills the producer once the leader has it on disk, so the record is never retried. */
   async leave(name: string): Promise<void> {
     const { log } = this.replicaOn(this.leader)
     const end = log.flushedOffset + 1
@@ -149,12 +149,12 @@ export class Scenario {
     producer.kill()
   }
 
-  /** Values that others than the scenario's producers have sent, so that they are no surprise in the end. */
+  /** Registers values sent by other producers, so that the final check accepts them. */
   writtenElsewhere(values: readonly string[]): void {
     for (const value of values) this.history.sending('elsewhere', TOPIC, value, value).outcome = 'indeterminate'
   }
 
-  /** A reader from the beginning on, to the end of the scenario. */
+  /** Starts a reader that consumes the topic from the beginning until the scenario ends. */
   follow(name = 'r1'): void {
     new SimReader(this.cluster, this.history, name).follow([TOPIC])
   }
@@ -172,7 +172,7 @@ export class Scenario {
     await this.until(`in sync are ${nodeIds.join()}`, () => isSame(this.state.isr))
   }
 
-  /** Moves the partition to these nodes; the first leads, all are in sync. */
+  /** Reassigns the partition to these nodes, and waits until all are in the ISR and the first is leader. */
   async place(...nodeIds: number[]): Promise<void> {
     const { cluster, admin } = this
     await cluster.run(admin.cluster.reassign(TOPIC, 0, nodeIds))
@@ -182,7 +182,7 @@ export class Scenario {
     await this.until(`node ${nodeIds[0]} leads`, () => this.cluster.partitionOf(this.node(nodeIds[0] as number), TOPIC)?.isLeader === true)
   }
 
-  /** Gives leadership to another replica in sync, as quickly as the controller decides it. */
+  /** Transfers leadership to another ISR member, without waiting for other nodes to learn of it. */
   async lead(nodeId: number): Promise<void> {
     const replicas = [nodeId, ...this.state.replicas.filter((id) => id !== nodeId)]
     await this.cluster.run(this.admin.cluster.reassign(TOPIC, 0, replicas))
@@ -190,7 +190,7 @@ export class Scenario {
     await this.until(`node ${nodeId} leads`, () => this.cluster.partitionOf(this.node(nodeId), TOPIC)?.isLeader === true)
   }
 
-  /** Nothing gets from one of these nodes to another of them, until the network is healed. */
+  /** Cuts all links among these nodes until the network is healed. */
   cutApart(...nodeIds: number[]): void {
     for (const id of nodeIds)
       this.cut(
@@ -199,7 +199,7 @@ export class Scenario {
       )
   }
 
-  /** Nothing gets from one node to these others, or back. */
+  /** Cuts the links between one node and the others, in both directions. */
   cut(nodeId: number, others: readonly number[]): void {
     this.cluster.split(
       [`n${nodeId}`],
@@ -207,19 +207,19 @@ export class Scenario {
     )
   }
 
-  /** The metadata does not get to a controller any more: it knows what it knew. */
+  /** Holds the Raft messages to a controller, so that its metadata becomes stale. */
   holdMetadata(nodeId: number): Hold {
     return this.cluster.network.hold(({ to, path }) => to === `n${nodeId}` && path === '/tidemark.v1.Quorum/Send')
   }
 
-  /** Everything that one node sends of a kind of call, questions or answers. */
+  /** Holds the requests that a node sends for one method, or the responses that it would receive. */
   holdCalls(nodeId: number, call: string, kind: 'asked by' | 'answered to'): Hold {
     const isIt = ({ from, to, isAnswer }: CallMessage): boolean =>
       kind === 'asked by' ? from === `n${nodeId}` && !isAnswer : to === `n${nodeId}` && isAnswer
     return this.cluster.network.hold((message) => message.path === `/tidemark.v1.${call}` && isIt(message))
   }
 
-  /** The nodes, the active controller last. */
+  /** The node ids, with the active controller last. */
   get nodesByController(): readonly number[] {
     const active = this.cluster.activeController?.nodeId
     const others = this.cluster.nodes.map(({ nodeId }) => nodeId).filter((id) => id !== active)

@@ -1,12 +1,12 @@
-/** One node alone, which loses its power at every step of what it writes. */
+/** A single node that loses power at each of its disk operations in turn. */
 import { describe, expect, it } from 'vitest'
 import { watchEnds } from '../workload.ts'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
-/** Enough for a snapshot of the metadata. */
+/** Enough topics to trigger a metadata snapshot. */
 const TOPICS = Array.from({ length: 6 }, (_, at) => `topic-${at}`)
 
-/** The power goes in the middle of the step of this number, or right behind it. Returns how many steps there were. */
+/** Cuts the power during disk operation number `crashAt`, or right after it. Returns the number of operations. */
 async function write(seed: number, crashAt: number, isBehind: boolean): Promise<number> {
   let steps = 0
   await play({ seed, nodeCount: 1, replicas: 1 }, async (s: Scenario) => {
@@ -35,7 +35,7 @@ async function write(seed: number, crashAt: number, isBehind: boolean): Promise<
 }
 
 describe('a single node', () => {
-  it('J25 keeps what it acknowledged, and takes no reader back, whichever step of its writing its power goes at', async () => {
+  it('J25 keeps acknowledged data and rewinds no reader after a power loss at any disk operation', async () => {
     const steps = await write(25, -1, false)
     expect(steps).toBeGreaterThan(30)
     for (let step = 0; step < steps; step++) for (const isBehind of [false, true]) await write(25, step, isBehind)

@@ -1,4 +1,4 @@
-/** Several things go wrong at once, while replicas move and nodes are replaced. In the end everything acknowledged is read. */
+/** Concurrent faults during reassignments and node replacements. Every acknowledged record must be readable in the end. */
 import { describe, expect, it } from 'vitest'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import { type Chance, pick, streamOf } from '../../support/random.ts'
@@ -9,7 +9,7 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 const KILLS = ['kill', 'power', 'lead and die']
 const CUTS = ['isolate', 'one way', 'not transitive', 'reset']
 
-/** Nodes that die and are cut off from here on, several at a time, until `end`. */
+/** Injects overlapping faults until `end`. */
 class Storm {
   readonly chance: Chance
   readonly #faults: Faults
@@ -21,7 +21,7 @@ class Storm {
     const again = (): void => {
       if (this.#isOver) return
       this.#faults.step()
-      // Often enough for a majority to find itself now and then.
+      // Repair often enough that a majority forms from time to time.
       if (this.chance() < 0.7) this.#faults.relieve(pick(this.chance, s.cluster.nodes))
       s.cluster.time.after(this.chance() * 800, again)
     }
@@ -41,21 +41,21 @@ function load(s: Scenario): void {
   }
 }
 
-/** Three of the nodes, in any order. */
+/** Picks three nodes in random order. */
 function someThree(s: Scenario, chance: Chance): number[] {
   const left = s.cluster.nodes.map(({ nodeId }) => nodeId)
   return Array.from({ length: 3 }, () => left.splice(Math.floor(chance() * left.length), 1)[0] as number)
 }
 
-describe('nodes that die and are cut off', () => {
-  it.each([1, 2])('J17 while replicas move lose nothing of what was acknowledged (seed %i)', (seed) =>
+describe('node crashes and network partitions', () => {
+  it.each([1, 2])('J17 during reassignments lose no acknowledged record (seed %i)', (seed) =>
     play({ seed, nodeCount: 5 }, async (s) => {
       load(s)
       const storm = new Storm(s, [...KILLS, ...CUTS])
       const places = new Set<string>()
       const acknowledged = new Set<number>()
       for (let move = 0; move < 12; move++) {
-        // Refused, or never answered: the next one is asked for all the same.
+        // Continue with the next reassignment even if this one is rejected or gets no response.
         s.admin.cluster.reassign(TOPIC, 0, someThree(s, storm.chance)).catch((error: unknown) => TidemarkError.from(error))
         await s.advance(1500)
         if (s.state.addingReplicas.length === 0) places.add(s.state.replicas.join())
@@ -67,7 +67,7 @@ describe('nodes that die and are cut off', () => {
     }),
   )
 
-  it('J09 while nodes are taken out of the cluster, and come back as new ones, lose nothing of what was acknowledged', () =>
+  it('J09 while nodes are removed and rejoin as new members lose no acknowledged record', () =>
     play({ seed: 9, nodeCount: 5 }, async (s) => {
       load(s)
       const storm = new Storm(s, KILLS)
@@ -95,7 +95,7 @@ describe('an offset', () => {
         await s.until('another leads', () => s.state.leader > 0 && s.state.leader !== leader.nodeId)
         const next = s.leader
         await s.advance(chance() * 300)
-        // The one that leads dies at the moment at which the other one goes on as if it led.
+        // The new leader dies just as the old one resumes, still acting as leader.
         if (chance() < 0.5) next.kill()
         else next.losePower()
         leader.life?.process.resume()
@@ -108,20 +108,18 @@ describe('an offset', () => {
   )
 })
 
-it.each([1, 2, 3])(
-  'E01 disks that are full again and again, some at the same time, lose nothing of what was acknowledged (seed %i)',
-  (seed) =>
-    play({ seed }, async (s) => {
-      load(s)
-      const storm = new Storm(s, CUTS)
-      for (let time = 0; time < 12; time++) {
-        const full = s.cluster.nodes.filter(() => storm.chance() < 0.5).map(({ disk }) => disk.files)
-        for (const files of full) files.capacityBytes = files.usedBytes + Math.floor(storm.chance() * 2000)
-        await s.advance(storm.chance() * 3000)
-        for (const files of full) files.capacityBytes = Number.MAX_SAFE_INTEGER
-        await s.advance(storm.chance() * 1000)
-      }
-      storm.end()
-      expect(s.countOf('disk.full')).toBeGreaterThan(0)
-    }),
+it.each([1, 2, 3])('E01 disks that fill up repeatedly, some at the same time, lose no acknowledged record (seed %i)', (seed) =>
+  play({ seed }, async (s) => {
+    load(s)
+    const storm = new Storm(s, CUTS)
+    for (let time = 0; time < 12; time++) {
+      const full = s.cluster.nodes.filter(() => storm.chance() < 0.5).map(({ disk }) => disk.files)
+      for (const files of full) files.capacityBytes = files.usedBytes + Math.floor(storm.chance() * 2000)
+      await s.advance(storm.chance() * 3000)
+      for (const files of full) files.capacityBytes = Number.MAX_SAFE_INTEGER
+      await s.advance(storm.chance() * 1000)
+    }
+    storm.end()
+    expect(s.countOf('disk.full')).toBeGreaterThan(0)
+  }),
 )

@@ -1,9 +1,9 @@
-/** What a log may lose, and may not, when leaders change. */
+/** Which records a log may and may not lose in a failover. */
 import { describe, expect, it } from 'vitest'
 import { play, type Scenario, TOPIC } from './scenario.ts'
 
 describe('a follower that restarts', () => {
-  it('K01 before it hears that what it acknowledged is committed keeps it, also as the next leader', () =>
+  it('K01 before it learns the high watermark keeps its acknowledged record, also as the next leader', () =>
     play({ replicas: 2, configs: { 'min.insync.replicas': '2' } }, async (s) => {
       const [first, second] = s.nodesByController as [number, number]
       await s.place(first, second)
@@ -14,7 +14,7 @@ describe('a follower that restarts', () => {
       expect(s.replicaOn(follower).highWatermark).toBe(0)
       follower.kill()
       follower.start()
-      // Not in sync any more, and all that is left once the leader dies.
+      // The follower leaves the ISR, but is the only candidate once the leader dies.
       await s.until('it has left the ISR', () => s.state.isr.join() === `${first}`)
       expect(s.state.elr).toEqual([second])
       leader.kill()
@@ -25,8 +25,8 @@ describe('a follower that restarts', () => {
     }))
 })
 
-describe('a leader that comes back', () => {
-  it('K02 after both lost their power, and the other one wrote something else in the place of its last record, gives that record up', () =>
+describe('a former leader that returns', () => {
+  it('K02 after both replicas lost power truncates its last record if the new leader reused that offset', () =>
     play({ replicas: 2, configs: { 'min.insync.replicas': '1' } }, async (s) => {
       const [first, second] = s.nodesByController as [number, number]
       await s.place(first, second)
@@ -51,12 +51,12 @@ describe('a leader that comes back', () => {
       expect(await bytesAt(s, first, 3)).toEqual(await bytesAt(s, second, 3))
     }))
 
-  it('K03 after leaders changed too fast for anybody to follow finds in several steps where its log is still that of the leader', () =>
+  it('K03 after several rapid failovers finds the divergence point in several truncation steps', () =>
     play({ nodeCount: 4, configs: { 'min.insync.replicas': '1' } }, async (s) => {
       const [a, b, c] = s.nodesByController as [number, number, number]
       await s.place(a, b, c)
       await s.send(3)
-      // In sync are all, and nobody gets what the others have: each leads in turn and has something of its own.
+      // All replicas stay in the ISR but cannot fetch from each other, so each leader in turn writes a record that only it has.
       s.cutApart(a, b, c)
       const epoch = s.state.leaderEpoch
       for (const [turn, leader] of [a, b, a, b].entries()) {
@@ -83,14 +83,14 @@ describe('a leader that comes back', () => {
     }))
 })
 
-describe('a follower that has deleted more than its leader has', () => {
-  it('K23 begins anew where the log of the leader begins, whatever it had itself', () =>
+describe("a follower whose log starts after its leader's log ends", () => {
+  it("K23 discards its log and restarts at the leader's log start offset", () =>
     play({ nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' } }, async (s) => {
       await s.place(4, 5)
       for (let at = 0; at < 20; at++) await s.send(1)
       await s.cluster.run(s.admin.deleteRecords(TOPIC, 0, 15n))
       await s.until('both have deleted them', () => [4, 5].every((id) => s.replicaOn(s.node(id)).log.logStartOffset === 15))
-      // The leader comes back with an empty disk, and the other one dies before it has anything.
+      // The leader returns with an empty disk, and the other replica dies before any record is replicated.
       s.node(4).loseDisk()
       await s.until('the other one leads', () => s.state.leader === 5)
       s.cut(4, [5])
@@ -102,7 +102,7 @@ describe('a follower that has deleted more than its leader has', () => {
       await s.until('it is let in', () => s.node(4).isUp)
       await s.cluster.run(s.admin.cluster.electLeaders([{ topic: TOPIC }], { unclean: true }))
       await s.until('it leads', () => s.cluster.partitionOf(s.node(4), TOPIC)?.isLeader === true)
-      // Not of the history: the offsets are used again.
+      // Bypass the history, because the offsets are reused.
       const producer = s.cluster.openClient('p2').tm.producer()
       for (const value of ['one', 'other']) await s.cluster.run(producer.send(TOPIC, { value }))
       s.cluster.network.heal()
@@ -115,7 +115,7 @@ describe('a follower that has deleted more than its leader has', () => {
 })
 
 describe('elections', () => {
-  it('K22 of leaders that write nothing, again and again, leave the logs and their epochs as they are', () =>
+  it('K22 of leaders that write nothing leave the logs and their leader epochs unchanged', () =>
     play({}, async (s) => {
       const [a, b, c] = s.state.replicas as [number, number, number]
       await s.send(3)
@@ -137,8 +137,8 @@ describe('elections', () => {
     }))
 })
 
-describe('records that were acknowledged', () => {
-  it('K12 K14 K15 from memory (durability `replicated`) are there when the last one in sync loses them with its power: an eligible one leads', () =>
+describe('acknowledged records', () => {
+  it('K12 K14 K15 in memory (durability `replicated`) survive a power loss of the last ISR member, because an ELR member is elected', () =>
     play(
       { nodeCount: 5, configs: { durability: 'replicated' }, config: { sessionTimeoutMs: 500, heartbeatIntervalMs: 100 } },
       async (s) => {
@@ -160,7 +160,7 @@ describe('records that were acknowledged', () => {
         await s.until('it is back, and not counted on', () => s.node(first).isUp && s.state.isr.length === 0)
         expect(s.replicaOn(s.node(first)).log.logEndOffset).toBe(0)
         expect(s.state.elr).not.toContain(first)
-        // Alive, and a replica; but it may lack records, so nobody leads.
+        // The node is up and is a replica, but may lack records, so the partition has no leader.
         await s.advance(2000)
         expect(s.state.leader).toBe(-1)
         s.cluster.network.heal()
@@ -171,7 +171,7 @@ describe('records that were acknowledged', () => {
       },
     ))
 
-  it('K13 on disk (durability `fsync`) are there after all nodes lost their power at once', () =>
+  it('K13 on disk (durability `fsync`) survive a simultaneous power loss of all nodes', () =>
     play({}, async (s) => {
       for (const [round, name] of ['p1', 'p2'].entries()) {
         s.producer(name).start([TOPIC], 5)
@@ -184,7 +184,7 @@ describe('records that were acknowledged', () => {
       expect(s.history.acknowledgedCount).toBeGreaterThan(20)
     }))
 
-  it('K13 in memory (durability `replicated`) are lost only of the last second when all nodes lose their power, and that is said', () =>
+  it('K13 in memory (durability `replicated`) survive a power loss of all nodes except for the last second, and the nodes log the possible loss', () =>
     play({ configs: { durability: 'replicated' } }, async (s) => {
       s.acceptLoss()
       const acknowledgedAtMs: number[] = []
@@ -199,7 +199,7 @@ describe('records that were acknowledged', () => {
       await s.until('somebody leads', () => s.cluster.nodes.some((node) => s.cluster.partitionOf(node, TOPIC)?.isLeader === true))
       const left = s.replicaOn(s.leader).log.logEndOffset
       expect(left).toBeLessThan(60)
-      // A sync begins a second after a write at the latest, and takes its time.
+      // An fsync starts at most one second after a write, and takes some time itself.
       for (const atMs of acknowledgedAtMs.slice(left)) expect(cutAtMs - atMs).toBeLessThan(1100)
       for (const { nodeId } of s.cluster.nodes) expect(s.countOf('partitions.unsure', nodeId)).toBe(1)
     }))

@@ -1,6 +1,6 @@
-/** What clients are told by a node that leads no more, and by a log that lost what they had read. */
+/** Responses to clients from a stale leader, and from a log that has lost records they had read. */
 import { describe, expect, it } from 'vitest'
-import { askOffsets, LATEST } from '../../../client/consumer/positions.ts'
+import { listOffsets, LATEST } from '../../../client/consumer/positions.ts'
 import { TidemarkError } from '../../../protocol/errors.ts'
 import type { FetchResponseMessage, ProduceResponseMessage } from '../../../protocol/log-codec.ts'
 import { batchOf } from '../../log/support.ts'
@@ -10,14 +10,17 @@ import { play, type Scenario, TOPIC } from './scenario.ts'
 
 const WAIT_MS = 2000
 
-interface Answers {
+interface ProbeResult {
   readonly produce: string
   readonly fetch: string
   readonly fetchedBytes: number
 }
 
-/** What a node answers to who says that it leads in `leaderEpoch`: the error, `ok`, or `nothing` for as long as a client may wait. */
-async function ask(s: Scenario, { client }: SimClient, nodeId: number, leaderEpoch: number, offset: number): Promise<Answers> {
+/**
+ * Sends a produce and a fetch request with `leaderEpoch` to a node. Each result is an error code, `ok`, or `nothing` if no response arrived
+ * within `WAIT_MS`.
+ */
+async function probe(s: Scenario, { client }: SimClient, nodeId: number, leaderEpoch: number, offset: number): Promise<ProbeResult> {
   const connection = client.connection(addressOf(nodeId))
   let produced: ProduceResponseMessage | undefined
   let fetched: FetchResponseMessage | undefined
@@ -37,8 +40,8 @@ async function ask(s: Scenario, { client }: SimClient, nodeId: number, leaderEpo
   }
 }
 
-describe('a leader of an old epoch that nobody can tell', () => {
-  it('K04 commits nothing, hands out nothing that is not committed, and is refused by who knows better, as are those who do not', () =>
+describe('a stale leader that is partitioned from the cluster', () => {
+  it('K04 commits nothing and serves no uncommitted record, and both leaders reject requests with a different epoch', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = s.nodesByController as [number, number, number, number]
       await s.place(a, b, c)
@@ -53,16 +56,20 @@ describe('a leader of an old epoch that nobody can tell', () => {
       expect(zombie).toMatchObject({ isLeader: true, leaderEpoch: old })
       const { logEndOffset } = zombie.log
       const client = s.cluster.openClient()
-      expect(await ask(s, client, a, old, 3)).toEqual({ produce: 'nothing', fetch: 'ok', fetchedBytes: 0 })
+      expect(await probe(s, client, a, old, 3)).toEqual({ produce: 'nothing', fetch: 'ok', fetchedBytes: 0 })
       expect(zombie.log.logEndOffset).toBe(logEndOffset + 1)
-      // What its successor has committed may lie beyond its end: it must not say that nothing can be there.
-      expect(await ask(s, client, a, old, logEndOffset + 9)).toEqual({ produce: 'nothing', fetch: 'OFFSET_NOT_AVAILABLE', fetchedBytes: 0 })
-      expect(await ask(s, client, a, leaderEpoch, 3)).toEqual({
+      // The new leader may have committed records beyond this log's end, so the offset must not be reported as out of range.
+      expect(await probe(s, client, a, old, logEndOffset + 9)).toEqual({
+        produce: 'nothing',
+        fetch: 'OFFSET_NOT_AVAILABLE',
+        fetchedBytes: 0,
+      })
+      expect(await probe(s, client, a, leaderEpoch, 3)).toEqual({
         produce: 'UNKNOWN_LEADER_EPOCH',
         fetch: 'UNKNOWN_LEADER_EPOCH',
         fetchedBytes: 0,
       })
-      expect(await ask(s, client, leader, old, 3)).toEqual({
+      expect(await probe(s, client, leader, old, 3)).toEqual({
         produce: 'FENCED_LEADER_EPOCH',
         fetch: 'FENCED_LEADER_EPOCH',
         fetchedBytes: 0,
@@ -75,14 +82,14 @@ describe('a leader of an old epoch that nobody can tell', () => {
     }))
 })
 
-describe('where a log ends', () => {
-  it('K04 is not told anew by an earlier leader that is the only one left to ask', () =>
+describe('the end offset of a partition', () => {
+  it('K04 is not taken from a stale leader, even if it is the only reachable node', () =>
     play({ nodeCount: 4 }, async (s) => {
       const [a, b, c, controller] = s.nodesByController as [number, number, number, number]
       await s.place(a, b, c)
       await s.send(1)
       const { client } = s.cluster.openClient()
-      const end = (): Promise<(number | undefined)[]> => s.cluster.run(askOffsets(client, [{ topic: TOPIC, partition: 0 }], LATEST))
+      const end = (): Promise<(number | undefined)[]> => s.cluster.run(listOffsets(client, [{ topic: TOPIC, partition: 0 }], LATEST))
       expect(await end()).toEqual([1])
       await s.lead(b)
       await s.send(1)
@@ -90,7 +97,7 @@ describe('where a log ends', () => {
       await s.until('another leads', () => s.state.leader !== b && s.state.leader > 0)
       await s.lead(a)
       await s.send(1)
-      // The client knew node a as the leader all the time.
+      // The client's cached leader has been node a throughout.
       expect(await end()).toEqual([3])
       for (const id of [a, c, controller]) s.node(id).kill()
       expect(s.replicaOn(s.node(b))).toMatchObject({ isLeader: true, highWatermark: 2 })
@@ -98,8 +105,8 @@ describe('where a log ends', () => {
     }))
 })
 
-describe('a log that lost its end to an unclean election and grew again', () => {
-  it('K04 is an error to a consumer that had read what is gone, however much is there by now', () =>
+describe('a log that was truncated by an unclean election and grew again', () => {
+  it('K04 fails a consumer that had read the lost records, even after the log has grown past its position', () =>
     play(
       { nodeCount: 5, controllerCount: 3, replicas: 2, configs: { 'min.insync.replicas': '1' }, config: { replicaLagMaxMs: 500 } },
       async (s) => {

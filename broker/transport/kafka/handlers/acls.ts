@@ -1,9 +1,10 @@
 /** DescribeAcls, CreateAcls and DeleteAcls. */
-import { TidemarkError } from '../../../../protocol/errors.ts'
+
 import type { Acl } from '../../../../controller/metadata/access.ts'
+import { TidemarkError } from '../../../../protocol/errors.ts'
 import { onlyAllowed } from '../../../access/only-allowed.ts'
 import { type AclFilter, createAcls, describeAcls, removeAcls } from '../../../access/operations/acls.ts'
-import { ANY, OPERATIONS, RESOURCE_TYPES, nameOfCode } from '../access-numbers.ts'
+import { ANY, nameOfCode, OPERATIONS, RESOURCE_TYPES } from '../access-numbers.ts'
 import type { KafkaCall } from '../call.ts'
 import { errorFieldsOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -7,7 +7,7 @@
 import { freeRead } from '../../../../log/read-memory.ts'
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { createDeferred } from '../../../../runtime/deferred.ts'
-import { fetch, type FetchResponse, type FetchPartition, type FetchResult, type PendingFetch } from '../../../records/operations/fetch.ts'
+import { type FetchPartition, type FetchResponse, type FetchResult, fetch, type PendingFetch } from '../../../records/operations/fetch.ts'
 import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -1,9 +1,9 @@
 /** ListGroups, DescribeGroups and DeleteGroups. Groups of tidemark consumers are reported as if they were Kafka groups. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { CONSUMER_PROTOCOL, writeAssignment, writeSubscription } from '../../../groups/consumer-protocol.ts'
-import { deleteGroupsOfAnyType } from '../../../queues/operations/delete-any-group.ts'
 import { describeGroups, type GroupDescription, type MemberDescription } from '../../../groups/operations/describe-groups.ts'
 import { type GroupStateName, listGroups } from '../../../groups/operations/groups.ts'
+import { deleteGroupsOfAnyType } from '../../../queues/operations/delete-any-group.ts'
 import { isLoadingQueues, listShareGroups } from '../../../queues/operations/list-share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { KafkaCall } from '../call.ts'

@@ -1,6 +1,6 @@
 /** Committed offsets of groups: OffsetCommit, OffsetFetch and OffsetDelete. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { commitOffsets, deleteOffsets, fetchOffsets, type FetchOffsetsResult } from '../../../groups/operations/groups.ts'
+import { commitOffsets, deleteOffsets, type FetchOffsetsResult, fetchOffsets } from '../../../groups/operations/groups.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -1,6 +1,6 @@
 /** The classic group protocol: JoinGroup, SyncGroup, Heartbeat and LeaveGroup. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { heartbeatGroup, joinGroup, type JoinGroupResult, leaveGroup, syncGroup } from '../../../groups/operations/classic-groups.ts'
+import { heartbeatGroup, type JoinGroupResult, joinGroup, leaveGroup, syncGroup } from '../../../groups/operations/classic-groups.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

@@ -1,6 +1,6 @@
 /** Offset lookups: ListOffsets and OffsetForLeaderEpoch. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { epochEnds, type EpochEnd, listOffsets, type ListOffsetsResult, type OffsetTarget } from '../../../records/operations/logs.ts'
+import { type EpochEnd, epochEnds, type ListOffsetsResult, listOffsets, type OffsetTarget } from '../../../records/operations/logs.ts'
 import type { KafkaCall } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

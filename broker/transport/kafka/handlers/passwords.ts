@@ -4,7 +4,7 @@ import type { ScramMechanism } from '../../../../protocol/scram.ts'
 import { alterPasswords, describeUsers, type UserDescription } from '../../../access/operations/users.ts'
 import { nameOfCode } from '../access-numbers.ts'
 import type { KafkaCall } from '../call.ts'
-import { KAFKA_CODE, type ErrorFields, errorFieldsOf } from '../errors.ts'
+import { type ErrorFields, errorFieldsOf, KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { ALTER_USER_SCRAM_CREDENTIALS, DESCRIBE_USER_SCRAM_CREDENTIALS } from '../schemas/access.ts'
 

@@ -11,16 +11,16 @@ import { isInternalTopic } from '../../../../protocol/internal-topics.ts'
 import { type RecordSelector, scanBatch } from '../../../../protocol/record-scanner.ts'
 import { isCompacted } from '../../../../protocol/topic-config.ts'
 import { createDeferred, type Deferred } from '../../../../runtime/deferred.ts'
+import type { RequestContext } from '../../../access/request-context.ts'
 import type { ByteBudget } from '../../../limits/backpressure.ts'
 import { FirstBatches } from '../../../records/first-batches.ts'
 import {
   type Acks,
   PRODUCE_TIMEOUT_DEFAULT_MS,
-  produce,
   type ProducePartition,
   type ProduceResult,
+  produce,
 } from '../../../records/operations/produce.ts'
-import type { RequestContext } from '../../../access/request-context.ts'
 import type { KafkaCall, PendingResponse } from '../call.ts'
 import { KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'

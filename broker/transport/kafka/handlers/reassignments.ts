@@ -2,7 +2,7 @@
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { electLeaders, listReassignments, reassign } from '../../../topics/operations/reassignments.ts'
 import type { KafkaCall } from '../call.ts'
-import { KAFKA_CODE, errorFieldsOf, type ErrorFields } from '../errors.ts'
+import { type ErrorFields, errorFieldsOf, KAFKA_CODE } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { ALTER_PARTITION_REASSIGNMENTS, ELECT_LEADERS, LIST_PARTITION_REASSIGNMENTS } from '../schemas/admin.ts'
 

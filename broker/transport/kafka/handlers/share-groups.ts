@@ -1,12 +1,12 @@
 /** Membership and offsets of share groups: ShareGroupHeartbeat, ShareGroupDescribe, and Describe-, Alter- and DeleteShareGroupOffsets. */
 import { TidemarkError } from '../../../../protocol/errors.ts'
-import { describeQueues, type QueueDescription } from '../../../queues/operations/describe-queues.ts'
 import type { AssignedPartitions } from '../../../groups/assigned-partitions.ts'
+import { describeQueues, type QueueDescription } from '../../../queues/operations/describe-queues.ts'
 import { alterShareOffsets, deleteShareOffsets } from '../../../queues/operations/share-admin.ts'
 import { describeShareGroups, type ShareGroupDescription, shareHeartbeat } from '../../../queues/operations/share-groups.ts'
 import { authorizedOperations } from '../access-numbers.ts'
 import type { KafkaCall } from '../call.ts'
-import { KAFKA_CODE, errorFieldsOf } from '../errors.ts'
+import { errorFieldsOf, KAFKA_CODE } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'
 import type {
   ALTER_SHARE_GROUP_OFFSETS,

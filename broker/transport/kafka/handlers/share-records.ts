@@ -6,19 +6,19 @@
  */
 import { TidemarkError } from '../../../../protocol/errors.ts'
 import { groupConfigOf } from '../../../groups/group-config.ts'
-import { partitionKey, partitionOf, topicIdOf, type PartitionKey } from '../../../groups/partition-keys.ts'
+import { type PartitionKey, partitionKey, partitionOf, topicIdOf } from '../../../groups/partition-keys.ts'
 import {
   checkShareMember,
   type PendingShareFetch,
   type ShareFetchResponse,
-  shareFetch,
   type SharePartition,
   type ShareResult,
+  shareFetch,
 } from '../../../queues/operations/share-fetch.ts'
-import type { SettlementOutcome, Settlement } from '../../../queues/round.ts'
+import type { Settlement, SettlementOutcome } from '../../../queues/round.ts'
 import type { ShareSession } from '../../../queues/shares/share-sessions.ts'
 import type { KafkaCall, PendingResponse } from '../call.ts'
-import { KAFKA_CODE, kafkaCodeOf, errorFieldsOf } from '../errors.ts'
+import { errorFieldsOf, KAFKA_CODE, kafkaCodeOf } from '../errors.ts'
 import type { Draft, Message } from '../schema.ts'
 import type { SHARE_ACKNOWLEDGE, SHARE_FETCH } from '../schemas/share.ts'
 import { endpointsOf, leaderOf } from './nodes.ts'

@@ -4,7 +4,7 @@ import type { CreateTopic, CreateTopicResult } from '../../../../controller/requ
 import { type ErrorCode, TidemarkError } from '../../../../protocol/errors.ts'
 import { createTopics, deleteTopics, deleteTopicsById, growTopics } from '../../../topics/operations/topics.ts'
 import type { KafkaCall } from '../call.ts'
-import { KAFKA_CODE, errorFieldsOf } from '../errors.ts'
+import { errorFieldsOf, KAFKA_CODE } from '../errors.ts'
 import { type Draft, type Message, NO_ID } from '../schema.ts'
 import type { CREATE_PARTITIONS, CREATE_TOPICS, DELETE_TOPICS } from '../schemas/admin.ts'
 import { CREATED_WITH, describeTopicConfigs, fromKafkaValue } from '../topic-configs.ts'

@@ -10,15 +10,15 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/access.proto";
 
-/** How the name of a filter is compared. */
+/** How the resource name of a filter is matched against ACLs. */
 export const RulePattern = {
-  /** ANY - With the names that rules have, whether whole or as a beginning. */
+  /** ANY - Literal and prefixed ACLs with exactly this name. */
   ANY: 0,
-  /** EXACT - Only with whole names. */
+  /** EXACT - Only literal ACLs with this name. */
   EXACT: 1,
-  /** PREFIXED - Only with beginnings of names. */
+  /** PREFIXED - Only prefixed ACLs with this name. */
   PREFIXED: 2,
-  /** MATCHING - Finds whatever counts for the resource of that name, by a beginning or for all as well. */
+  /** MATCHING - Every ACL that applies to the named resource, including prefixed and wildcard ACLs. */
   MATCHING: 3,
 } as const;
 
@@ -31,7 +31,7 @@ export namespace RulePattern {
   export type MATCHING = typeof RulePattern.MATCHING;
 }
 
-/** One step of a log-in. */
+/** One step of an authentication exchange. */
 export interface AuthenticateRequest {
   step: { $case: "scramStart"; value: ScramStart } | { $case: "scramProof"; value: ScramProof } | {
     $case: "password";
@@ -43,45 +43,45 @@ export interface AuthenticateRequest {
 export interface ScramStart {
   /** SCRAM-SHA-256 or SCRAM-SHA-512. */
   mechanism: string;
-  /** `n,,n=user,r=nonce`. */
+  /** The client-first message: `n,,n=user,r=nonce`. */
   message: string;
 }
 
-/** The second step, within half a minute. */
+/** The second step of SCRAM. It must follow the first within 30 seconds. */
 export interface ScramProof {
-  /** From the answer to the first step. */
+  /** The exchange id from the response to the first step. */
   exchangeId: Buffer;
-  /** `c=biws,r=nonce,p=proof`. */
+  /** The client-final message: `c=biws,r=nonce,p=proof`. */
   message: string;
 }
 
-/** For tools that know no SCRAM. Only over TLS, or on the machine of the node. */
+/** A plaintext password, for tools without SCRAM support. Accepted only over TLS or from the node's own host. */
 export interface PlainPassword {
   user: string;
   password: string;
 }
 
-/** Where the node does not ask who calls, all of it is empty: nobody needs to log in there. */
+/** All fields are empty if authentication is disabled on the node. */
 export interface AuthenticateResponse {
-  /** After the first step of SCRAM: stands for the log-in that has begun. */
+  /** Identifies the exchange. Set after the first step of SCRAM. */
   exchangeId: Buffer;
-  /** What the node says in SCRAM. In the last step it proves that it knows the user. */
+  /** The SCRAM server-first or server-final message. The final message proves that the node has the user's credential. */
   message: string;
-  /** After the last step: what further calls show, as `authorization: Bearer …`. */
+  /** The session token, set after the last step. Send it as `authorization: Bearer …`. */
   token: string;
-  /** When the token ends, in milliseconds since 1970. */
+  /** Expiry time of the token, in milliseconds since the Unix epoch. */
   expiresMs: number;
-  /** How long that is from now, in milliseconds, for clients whose clock is wrong. */
+  /** Remaining lifetime of the token in milliseconds, which does not depend on the client's clock. */
   lastsMs: number;
 }
 
-/** Whom to describe. */
+/** The users to describe. */
 export interface DescribeUsersRequest {
-  /** Empty: everybody, by name. */
+  /** If empty, all users, sorted by name. */
   users: string[];
 }
 
-/** The users asked for, in order. */
+/** One entry per requested user, in request order. */
 export interface DescribeUsersResponse {
   users: UserDescription[];
 }
@@ -93,32 +93,32 @@ export interface UserDescription {
   error: ErrorDetail | undefined;
   passwords: PasswordDescription[];
   tokens: TokenDescription[];
-  /** How many rules name the user. */
+  /** The number of ACLs for the user. */
   ruleCount: number;
 }
 
-/** That there is a password, and what it is salted with. */
+/** The SCRAM parameters of a password. */
 export interface PasswordDescription {
   mechanism: string;
   iterations: number;
 }
 
-/** A token by its name. */
+/** A token, without its secret. */
 export interface TokenDescription {
   name: string;
-  /** In milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   createdMs: number;
-  /** 0: never. */
+  /** Milliseconds since the Unix epoch; 0 if the token does not expire. */
   expiresMs: number;
 }
 
-/** Passwords to set and to remove. Of each user everything happens, or nothing. */
+/** Passwords to set and to remove. The changes for each user are applied atomically. */
 export interface AlterPasswordsRequest {
   set: SaltedPassword[];
   removed: PasswordRemoval[];
 }
 
-/** A password as it is handed over: the node never sees the password itself. */
+/** A password that the client has salted, so that the node does not receive the plaintext. */
 export interface SaltedPassword {
   user: string;
   /** SCRAM-SHA-256 or SCRAM-SHA-512. */
@@ -136,19 +136,19 @@ export interface PasswordRemoval {
   mechanism: string;
 }
 
-/** One result per user, in the order in which they are first named. */
+/** One result per user, in order of first appearance in the request. */
 export interface AlterPasswordsResponse {
   users: UserResult[];
 }
 
-/** How it went with one user. */
+/** The result for one user. */
 export interface UserResult {
   user: string;
   /** Absent on success. */
   error: ErrorDetail | undefined;
 }
 
-/** Whom to remove. */
+/** The users to delete. */
 export interface RemoveUsersRequest {
   users: string[];
 }
@@ -158,12 +158,12 @@ export interface RemoveUsersResponse {
   users: UserResult[];
 }
 
-/** The token wanted. */
+/** The token to create. */
 export interface CreateTokenRequest {
   user: string;
-  /** For people. A user has no two tokens of one name. */
+  /** A descriptive name, unique among the user's tokens. */
   name: string;
-  /** In milliseconds since 1970. 0: never. */
+  /** Milliseconds since the Unix epoch; 0 for no expiry. */
   expiresMs: number;
 }
 
@@ -172,34 +172,34 @@ export interface CreateTokenResponse {
   token: string;
 }
 
-/** The token to remove, by its name. */
+/** The token to revoke. */
 export interface RemoveTokenRequest {
   user: string;
   name: string;
 }
 
-/** It is gone. */
+/** Empty: the token has been revoked. */
 export interface RemoveTokenResponse {
 }
 
-/** What a principal may do with resources of a name, or may not. A rule that denies wins over every one that allows. */
+/** An ACL: allows or denies a principal an operation on a resource. A deny rule takes precedence over all allow rules. */
 export interface AccessRule {
-  /** As in `User:billing`; `User:*` stands for everybody. */
+  /** For example `User:billing`. `User:*` matches every authenticated user and, in a deny rule, unauthenticated clients too. */
   principal: string;
-  /** The address that the principal comes from; `*`: any. */
+  /** The client IP address, or `*` for any address. */
   host: string;
   /** read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs, idempotent-write or all. */
   operation: string;
   /** topic, group, cluster or transactional-id. */
   resourceType: string;
-  /** `*`: all of that type. The only cluster is called `kafka-cluster`. */
+  /** The resource name, or `*` for all resources of the type. The cluster resource is named `kafka-cluster`. */
   resourceName: string;
-  /** The name is the beginning of the names meant. */
+  /** If true, resource_name is a prefix. */
   prefixed: boolean;
   denied: boolean;
 }
 
-/** Finds rules that have all that is set. */
+/** Selects the ACLs that match every field that is set. */
 export interface RuleFilter {
   principal?: string | undefined;
   host?: string | undefined;
@@ -210,33 +210,33 @@ export interface RuleFilter {
   denied?: boolean | undefined;
 }
 
-/** Which rules to list. */
+/** The ACLs to list. */
 export interface ListRulesRequest {
   filter: RuleFilter | undefined;
 }
 
-/** By principal and resource. */
+/** The matching ACLs, sorted by principal and resource. */
 export interface ListRulesResponse {
   rules: AccessRule[];
 }
 
-/** The rules to add. */
+/** The ACLs to add. */
 export interface AddRulesRequest {
   rules: AccessRule[];
 }
 
-/** One result per rule, in order. */
+/** One result per ACL, in request order. */
 export interface AddRulesResponse {
   results: RuleResult[];
 }
 
-/** How it went with one rule. */
+/** The result for one ACL. */
 export interface RuleResult {
   /** Absent on success. */
   error: ErrorDetail | undefined;
 }
 
-/** Which rules to remove. */
+/** The ACLs to remove. */
 export interface RemoveRulesRequest {
   filters: RuleFilter[];
 }
@@ -246,35 +246,35 @@ export interface RemoveRulesResponse {
   results: RemovedRules[];
 }
 
-/** What one filter has found. */
+/** The ACLs that one filter removed. */
 export interface RemovedRules {
   /** Absent on success. */
   error: ErrorDetail | undefined;
   removed: AccessRule[];
 }
 
-/** Who would do what, and from where. */
+/** The principal, client address, operation and resource to check. */
 export interface CheckAccessRequest {
-  /** As in `User:billing`. */
+  /** For example `User:billing`. */
   principal: string;
-  /** An address. Empty: one that no rule names. */
+  /** The client IP address. If empty, only ACLs for any address match. */
   host: string;
   operation: string;
   resourceType: string;
   resourceName: string;
-  /** Rules that count as if they were there, and others as if they were gone: what a change would come to. */
+  /** To preview a change: the check runs as if `added` had been added and `removed` had been removed. */
   added: AccessRule[];
   removed: AccessRule[];
 }
 
-/** What the rules come to. */
+/** The authorization decision. */
 export interface CheckAccessResponse {
   allowed: boolean;
-  /** What decides. Absent: no rule fits, so it is not allowed, or `admin` is set. */
+  /** The deciding ACL. Absent if no ACL matches, which denies access, or if `admin` is true. */
   rule:
     | AccessRule
     | undefined;
-  /** The settings of the node name the principal among those who may do everything. */
+  /** True if the principal is a superuser (`auth.admins`) on this node. */
   admin: boolean;
   /** Why access is denied, where `rule` alone does not show it: for example, the rule is inherited by a dead-letter topic. */
   explanation?: string | undefined;
@@ -2699,14 +2699,14 @@ export const CheckAccessResponse: MessageFns<CheckAccessResponse> = {
 };
 
 /**
- * Logging in, and who may do what. Every other call shows who calls by the header `authorization`:
- * `Bearer` with a token, or `Basic` with user and password.
+ * Authentication, users, tokens and ACLs (called rules in this API). All calls except Authenticate carry their credentials in the
+ * `authorization` header: `Bearer` with a token, or `Basic` with a user and a password.
  */
 export type AccessService = typeof AccessService;
 export const AccessService = {
   /**
-   * Logs in with a password. The answer has a token that every node of the cluster knows. SCRAM (RFC 5802) takes two
-   * calls to the same node, and the password never crosses the wire. Everybody may call this.
+   * Exchanges a password for a session token that is valid on every node. SCRAM (RFC 5802) takes two calls to the same node and does not
+   * transmit the password. Requires no credentials.
    */
   authenticate: {
     path: "/tidemark.v1.Access/Authenticate" as const,
@@ -2718,7 +2718,7 @@ export const AccessService = {
       Buffer.from(AuthenticateResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AuthenticateResponse => AuthenticateResponse.decode(value),
   },
-  /** Users with their passwords and tokens, without any secret. */
+  /** Describes users with their passwords and tokens. Returns no secrets. */
   describeUsers: {
     path: "/tidemark.v1.Access/DescribeUsers" as const,
     requestStream: false as const,
@@ -2729,7 +2729,7 @@ export const AccessService = {
       Buffer.from(DescribeUsersResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DescribeUsersResponse => DescribeUsersResponse.decode(value),
   },
-  /** Sets and removes passwords. A user exists as long as it has a password, a token or a rule. */
+  /** Sets and removes passwords. A user exists as long as it has a password, a token or an ACL. */
   alterPasswords: {
     path: "/tidemark.v1.Access/AlterPasswords" as const,
     requestStream: false as const,
@@ -2741,7 +2741,7 @@ export const AccessService = {
       Buffer.from(AlterPasswordsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterPasswordsResponse => AlterPasswordsResponse.decode(value),
   },
-  /** Removes users with their passwords, tokens, rules and quotas. */
+  /** Deletes users with their passwords, tokens, ACLs and quotas. */
   removeUsers: {
     path: "/tidemark.v1.Access/RemoveUsers" as const,
     requestStream: false as const,
@@ -2751,7 +2751,7 @@ export const AccessService = {
     responseSerialize: (value: RemoveUsersResponse): Buffer => Buffer.from(RemoveUsersResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RemoveUsersResponse => RemoveUsersResponse.decode(value),
   },
-  /** Makes a token for a user. It is in the answer and nowhere else. */
+  /** Creates a token for a user. The token appears only in this response and cannot be retrieved again. */
   createToken: {
     path: "/tidemark.v1.Access/CreateToken" as const,
     requestStream: false as const,
@@ -2761,7 +2761,7 @@ export const AccessService = {
     responseSerialize: (value: CreateTokenResponse): Buffer => Buffer.from(CreateTokenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateTokenResponse => CreateTokenResponse.decode(value),
   },
-  /** Removes a token. Whoever has shown it is refused from then on. */
+  /** Revokes a token. Clients that use it lose access. */
   removeToken: {
     path: "/tidemark.v1.Access/RemoveToken" as const,
     requestStream: false as const,
@@ -2771,7 +2771,7 @@ export const AccessService = {
     responseSerialize: (value: RemoveTokenResponse): Buffer => Buffer.from(RemoveTokenResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RemoveTokenResponse => RemoveTokenResponse.decode(value),
   },
-  /** The rules that a filter finds. */
+  /** Lists the ACLs that match a filter. */
   listRules: {
     path: "/tidemark.v1.Access/ListRules" as const,
     requestStream: false as const,
@@ -2781,7 +2781,7 @@ export const AccessService = {
     responseSerialize: (value: ListRulesResponse): Buffer => Buffer.from(ListRulesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListRulesResponse => ListRulesResponse.decode(value),
   },
-  /** Adds rules. One that exists already is no error. */
+  /** Adds ACLs. Adding an existing ACL is not an error. */
   addRules: {
     path: "/tidemark.v1.Access/AddRules" as const,
     requestStream: false as const,
@@ -2791,7 +2791,7 @@ export const AccessService = {
     responseSerialize: (value: AddRulesResponse): Buffer => Buffer.from(AddRulesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AddRulesResponse => AddRulesResponse.decode(value),
   },
-  /** Removes the rules that any of several filters finds. */
+  /** Removes the ACLs that match any of the filters. */
   removeRules: {
     path: "/tidemark.v1.Access/RemoveRules" as const,
     requestStream: false as const,
@@ -2801,7 +2801,7 @@ export const AccessService = {
     responseSerialize: (value: RemoveRulesResponse): Buffer => Buffer.from(RemoveRulesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RemoveRulesResponse => RemoveRulesResponse.decode(value),
   },
-  /** Whether a principal may do something, and which rule decides. Answers also where rights are not enforced yet. */
+  /** Checks whether a principal is authorized for an operation, and returns the deciding ACL. Also works while ACLs are not enforced. */
   checkAccess: {
     path: "/tidemark.v1.Access/CheckAccess" as const,
     requestStream: false as const,
@@ -2815,27 +2815,27 @@ export const AccessService = {
 
 export interface AccessServer extends UntypedServiceImplementation {
   /**
-   * Logs in with a password. The answer has a token that every node of the cluster knows. SCRAM (RFC 5802) takes two
-   * calls to the same node, and the password never crosses the wire. Everybody may call this.
+   * Exchanges a password for a session token that is valid on every node. SCRAM (RFC 5802) takes two calls to the same node and does not
+   * transmit the password. Requires no credentials.
    */
   authenticate: handleUnaryCall<AuthenticateRequest, AuthenticateResponse>;
-  /** Users with their passwords and tokens, without any secret. */
+  /** Describes users with their passwords and tokens. Returns no secrets. */
   describeUsers: handleUnaryCall<DescribeUsersRequest, DescribeUsersResponse>;
-  /** Sets and removes passwords. A user exists as long as it has a password, a token or a rule. */
+  /** Sets and removes passwords. A user exists as long as it has a password, a token or an ACL. */
   alterPasswords: handleUnaryCall<AlterPasswordsRequest, AlterPasswordsResponse>;
-  /** Removes users with their passwords, tokens, rules and quotas. */
+  /** Deletes users with their passwords, tokens, ACLs and quotas. */
   removeUsers: handleUnaryCall<RemoveUsersRequest, RemoveUsersResponse>;
-  /** Makes a token for a user. It is in the answer and nowhere else. */
+  /** Creates a token for a user. The token appears only in this response and cannot be retrieved again. */
   createToken: handleUnaryCall<CreateTokenRequest, CreateTokenResponse>;
-  /** Removes a token. Whoever has shown it is refused from then on. */
+  /** Revokes a token. Clients that use it lose access. */
   removeToken: handleUnaryCall<RemoveTokenRequest, RemoveTokenResponse>;
-  /** The rules that a filter finds. */
+  /** Lists the ACLs that match a filter. */
   listRules: handleUnaryCall<ListRulesRequest, ListRulesResponse>;
-  /** Adds rules. One that exists already is no error. */
+  /** Adds ACLs. Adding an existing ACL is not an error. */
   addRules: handleUnaryCall<AddRulesRequest, AddRulesResponse>;
-  /** Removes the rules that any of several filters finds. */
+  /** Removes the ACLs that match any of the filters. */
   removeRules: handleUnaryCall<RemoveRulesRequest, RemoveRulesResponse>;
-  /** Whether a principal may do something, and which rule decides. Answers also where rights are not enforced yet. */
+  /** Checks whether a principal is authorized for an operation, and returns the deciding ACL. Also works while ACLs are not enforced. */
   checkAccess: handleUnaryCall<CheckAccessRequest, CheckAccessResponse>;
 }
 

@@ -10,17 +10,17 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/cluster.proto";
 
-/** What a setting belongs to. */
+/** The type of resource that a setting belongs to. */
 export const ConfigScope = {
   /** TOPIC - A topic, by name. */
   TOPIC: 0,
-  /** NODE - A node, by its id in decimal; empty: the node that answers. */
+  /** NODE - A node, by its decimal id. An empty name selects the responding node. */
   NODE: 1,
   /** GROUP - A group, by name. It need not exist yet. */
   GROUP: 2,
   /**
-   * CLUSTER - The settings that change at run time: topic defaults and replication throttles. An empty name selects the cluster-wide values, a node
-   * id in decimal the overrides of that node.
+   * CLUSTER - Dynamic cluster settings: topic defaults and replication throttles. An empty name selects the cluster-wide values; a decimal node id
+   * selects that node's overrides.
    */
   CLUSTER: 3,
 } as const;
@@ -36,9 +36,12 @@ export namespace ConfigScope {
 
 /** How a new leader is chosen. */
 export const ElectionType = {
-  /** PREFERRED - The first replica, if it is in sync and does not lead already. */
+  /** PREFERRED - Elects the first replica, if it is in sync and not already the leader. */
   PREFERRED: 0,
-  /** UNCLEAN - Only where no replica in sync or eligible is left: the last leader if it is alive, else the first replica that is. Records may be lost. */
+  /**
+   * UNCLEAN - Applies only if no in-sync or eligible replica is available. Elects the last leader if it is alive, otherwise the first live replica.
+   * Records may be lost.
+   */
   UNCLEAN: 1,
 } as const;
 
@@ -49,14 +52,14 @@ export namespace ElectionType {
   export type UNCLEAN = typeof ElectionType.UNCLEAN;
 }
 
-/** What becomes of a node. */
+/** An administrative action on a node. */
 export const NodeAction = {
   UNSPECIFIED: 0,
-  /** DRAIN - Moves all its replicas to other nodes; it gets no new ones. */
+  /** DRAIN - Reassigns all the node's replicas to other nodes and assigns it no new ones. */
   DRAIN: 1,
-  /** UNDRAIN - Lets it get replicas again. */
+  /** UNDRAIN - Allows replicas on the node again. */
   UNDRAIN: 2,
-  /** REMOVE - Forgets it. It must be stopped, and must not hold any replica. */
+  /** REMOVE - Unregisters the node, which must be stopped and have no replicas. */
   REMOVE: 3,
 } as const;
 
@@ -69,10 +72,10 @@ export namespace NodeAction {
   export type REMOVE = typeof NodeAction.REMOVE;
 }
 
-/** What becomes of a controller. */
+/** A change of quorum membership. */
 export const QuorumAction = {
   UNSPECIFIED: 0,
-  /** ADD - Makes it a learner, and a voter once it has caught up. */
+  /** ADD - Adds the controller as a learner and promotes it to voter once it has caught up. */
   ADD: 1,
   REMOVE: 2,
 } as const;
@@ -85,45 +88,45 @@ export namespace QuorumAction {
   export type REMOVE = typeof QuorumAction.REMOVE;
 }
 
-/** Asks nothing in particular. */
+/** The request has no parameters. */
 export interface DescribeClusterRequest {
 }
 
-/** The cluster as the answering node knows it. */
+/** The cluster according to the responding node's metadata. */
 export interface DescribeClusterResponse {
   /** 22 characters of URL-safe base64. */
   clusterId: string;
-  /** The active controller; -1 while there is none. */
+  /** The active controller, or -1 if there is none. */
   controllerId: number;
   nodes: NodeDescription[];
-  /** Grows with every change of the metadata. */
+  /** Increases with every metadata change. */
   metadataVersion: number;
   /** The feature level that a node must support to join the cluster. Unset in responses of older nodes. */
   featureLevel?: number | undefined;
 }
 
-/** One node that has registered. */
+/** A registered node. */
 export interface NodeDescription {
   nodeId: number;
-  /** Where clients reach it. */
+  /** The address that clients connect to. */
   host: string;
   port: number;
   rack: string;
-  /** False: registered, but silent for longer than its session. */
+  /** False if the node has sent no heartbeat within its session timeout. */
   alive: boolean;
-  /** The version of tidemark it runs. */
+  /** The node's tidemark version. */
   version: string;
   /** broker, controller or both. */
   roles: string[];
-  /** It moves its leaderships away in order to stop. */
+  /** The node is transferring leadership before it stops. */
   shuttingDown: boolean;
-  /** An operator empties it: it gets no new replicas. */
+  /** The node is being drained and is assigned no new replicas. */
   draining: boolean;
-  /** 22 characters of URL-safe base64; another after its disk was replaced. */
+  /** Id of the data directory, as 22 characters of URL-safe base64. Changes when the disk is replaced. */
   directoryId: string;
-  /** Of this run of its process. */
+  /** Identifies the node's current registration. Changes when the process restarts. */
   nodeEpoch: number;
-  /** About what its full disk lacks for the node to take records again. Unset: there is room. */
+  /** Approximate bytes to free before the node accepts records again. Unset unless the disk is full. */
   diskMissingBytes?:
     | number
     | undefined;
@@ -131,34 +134,37 @@ export interface NodeDescription {
   featureLevel?: number | undefined;
 }
 
-/** Which topics, and whether to wait for a change. */
+/** Selects topics and optionally waits for a metadata change. */
 export interface DescribeTopicsRequest {
-  /** Names of the topics wanted. Empty with all = false: none. */
+  /** The topics to describe. If empty and `all` is false, no topics are returned. */
   topics: string[];
-  /** True: every topic, names are ignored. */
+  /** Describe all topics and ignore `topics`. */
   all: boolean;
-  /** With max_wait_ms: answer only once the metadata is newer than this version. */
+  /** With `max_wait_ms`, wait until the metadata is newer than this version. */
   afterVersion: number;
-  /** Longest time to park, in milliseconds. 0: answer at once. */
+  /** Maximum wait in milliseconds. 0 returns immediately. */
   maxWaitMs: number;
-  /** Those of the names that are created when they do not exist, where nodes do so (auto_create_topics). */
+  /** The names among `topics` to create if they are missing. Requires `auto_create_topics`. */
   create: string[];
-  /** True: with everything that was decided before the request, or NOT_CONTROLLER from a node that cannot find out. Otherwise as the node knows it. */
+  /**
+   * If true, the response includes all changes committed before the request, or fails with NOT_CONTROLLER if the node cannot confirm that.
+   * If false, the response may be stale.
+   */
   current: boolean;
-  /** With `create`: topics that were deleted after this metadata version are not brought back. */
+  /** With `create`: topics deleted after this metadata version are not recreated. */
   asOfVersion?: number | undefined;
 }
 
 /** Topics, and the nodes a client needs to reach their leaders. */
 export interface DescribeTopicsResponse {
   metadataVersion: number;
-  /** In the order of the request, or by name. */
+  /** In request order, or sorted by name with `all`. */
   topics: TopicDescription[];
   /** Every node that leads one of the partitions. */
   nodes: NodeDescription[];
 }
 
-/** One topic; with an error only the name and the error are set. */
+/** A topic. On error, only `name` and `error` are set. */
 export interface TopicDescription {
   name: string;
   /** Absent on success. */
@@ -167,11 +173,11 @@ export interface TopicDescription {
     | undefined;
   /** 16 bytes. */
   topicId: Buffer;
-  /** Kept by tidemark itself. */
+  /** True for topics that tidemark manages itself. */
   internal: boolean;
-  /** By number, without gaps. */
+  /** Ordered by partition number, without gaps. */
   partitions: PartitionDescription[];
-  /** How a key picks its partition: murmur3 or murmur2. */
+  /** The hash that maps keys to partitions: murmur3 or murmur2. */
   partitioner: string;
   replicas: number;
   /** The topic's max.message.bytes, which producers need to split batches. */
@@ -185,29 +191,29 @@ export interface TopicDescription_ConfigsEntry {
   value: string;
 }
 
-/** Who leads a partition and who keeps copies of it. */
+/** The leader and replicas of a partition. */
 export interface PartitionDescription {
   partition: number;
-  /** -1 while there is none. */
+  /** -1 if the partition has no leader. */
   leader: number;
   leaderEpoch: number;
   replicas: number[];
-  /** The replicas that are in sync. */
+  /** The in-sync replicas. */
   isr: number[];
   partitionEpoch: number;
-  /** Not in sync any more, but complete: may lead when no replica in sync is left. */
+  /** Eligible leader replicas: out of the ISR, but with all committed records. One can become leader if the ISR is empty. */
   eligible: number[];
-  /** Replicas that a reassignment brings and takes away; among `replicas`. */
+  /** The replicas that a reassignment is adding and removing. Both are subsets of `replicas`. */
   adding: number[];
   removing: number[];
 }
 
-/** Topics to create. Each succeeds or fails on its own. */
+/** Topics to create. Each succeeds or fails independently. */
 export interface CreateTopicsRequest {
   topics: CreateTopic[];
-  /** True: check everything, create nothing. */
+  /** Validate the request without creating anything. */
   validateOnly: boolean;
-  /** As in DeleteTopicsRequest: a topic that was deleted after this version is not brought back. */
+  /** See DeleteTopicsRequest. A topic deleted after this version is not recreated. */
   asOfVersion?: number | undefined;
 }
 
@@ -219,7 +225,10 @@ export interface CreateTopic {
   /** 0: the cluster's default. */
   replicas: number;
   configs: { [key: string]: string };
-  /** Where the replicas of each partition shall be. Empty: the controller chooses. Otherwise partitions and replicas follow from it. */
+  /**
+   * Explicit replica assignment, one entry per partition, which also determines `partitions` and `replicas`. If empty, the controller
+   * chooses.
+   */
   places: ReplicaPlaces[];
 }
 
@@ -228,7 +237,7 @@ export interface CreateTopic_ConfigsEntry {
   value: string;
 }
 
-/** The nodes for the replicas of one partition, the preferred leader first. */
+/** The nodes that hold a partition's replicas. The first is the preferred leader. */
 export interface ReplicaPlaces {
   nodeIds: number[];
 }
@@ -238,7 +247,7 @@ export interface CreateTopicsResponse {
   topics: CreateTopicResult[];
 }
 
-/** The outcome for one topic, with what was chosen where the request left it open. */
+/** The result for one topic, with the effective partition count and replication factor. */
 export interface CreateTopicResult {
   name: string;
   /** Absent on success. */
@@ -251,12 +260,12 @@ export interface CreateTopicResult {
   replicas: number;
 }
 
-/** Topics to delete, by name. Each succeeds or fails on its own. */
+/** Topics to delete, by name. Each succeeds or fails independently. */
 export interface DeleteTopicsRequest {
   names: string[];
   /**
-   * 0: topics as they are. Otherwise those that were changed after this metadata version are refused with INVALID_UPDATE_VERSION: a request
-   * that was given up may arrive after others, and then does nothing.
+   * Optional precondition; 0 disables it. Topics changed after this metadata version fail with INVALID_UPDATE_VERSION, so an abandoned
+   * request that arrives late has no effect.
    */
   asOfVersion: number;
 }
@@ -273,10 +282,10 @@ export interface TopicResult {
   error: ErrorDetail | undefined;
 }
 
-/** Topics to grow. Each succeeds or fails on its own. */
+/** Topics to add partitions to. Each succeeds or fails independently. */
 export interface GrowTopicsRequest {
   topics: GrowTopic[];
-  /** True: check everything, change nothing. */
+  /** Validate the request without changing anything. */
   validateOnly: boolean;
   /** As in DeleteTopicsRequest. */
   asOfVersion: number;
@@ -285,9 +294,9 @@ export interface GrowTopicsRequest {
 /** One topic and its new number of partitions. */
 export interface GrowTopic {
   name: string;
-  /** The number of partitions wanted in all, more than now. */
+  /** The new total, which must exceed the current partition count. */
   partitions: number;
-  /** Where the replicas of each new partition shall be. Empty: the controller chooses. */
+  /** Explicit replica assignment, one entry per new partition. If empty, the controller chooses. */
   places: ReplicaPlaces[];
 }
 
@@ -296,12 +305,12 @@ export interface GrowTopicsResponse {
   topics: TopicResult[];
 }
 
-/** Whose settings to describe. */
+/** The resources whose settings to describe. */
 export interface DescribeConfigsRequest {
   resources: ConfigResource[];
 }
 
-/** What owns settings: a topic, a node or a group. */
+/** A resource with settings: a topic, node, group or the cluster. */
 export interface ConfigResource {
   scope: ConfigScope;
   name: string;
@@ -323,36 +332,36 @@ export interface ConfigDescription {
   entries: ConfigEntry[];
 }
 
-/** One setting: its value and what there is to know of it. */
+/** A setting with its value, source and documentation. */
 export interface ConfigEntry {
   key: string;
   value: string;
   defaultValue: string;
   /** topic, group, node, cluster, flag, environment, file or default. */
   source: string;
-  /** What it does, with unit and range. */
+  /** Description of the setting, including its unit and range. */
   text: string;
   /** bytes, duration, integer, choice, list, boolean or string. */
   type: string;
 }
 
-/** Settings to change. Each resource succeeds or fails on its own. */
+/** Settings to change. Each resource succeeds or fails independently. */
 export interface AlterConfigsRequest {
   resources: AlterConfig[];
-  /** True: check everything, change nothing. */
+  /** Validate the request without changing anything. */
   validateOnly: boolean;
   /** As in DeleteTopicsRequest. */
   asOfVersion: number;
 }
 
-/** The changes of one resource; all of them are made or none. */
+/** The changes to one resource, applied atomically. */
 export interface AlterConfig {
   resource:
     | ConfigResource
     | undefined;
   /** Settings to change. */
   set: { [key: string]: string };
-  /** Settings that go back to their default. */
+  /** Settings to reset to their defaults. */
   reset: string[];
 }
 
@@ -376,39 +385,39 @@ export interface AlterConfigResult {
   error: ErrorDetail | undefined;
 }
 
-/** Asks for a new producer identity. */
+/** Requests a new producer id. */
 export interface InitProducerRequest {
 }
 
-/** The identity an idempotent producer puts into its batches. */
+/** The id and epoch that an idempotent producer writes into its batches. */
 export interface InitProducerResponse {
   producerId: number;
   producerEpoch: number;
 }
 
-/** Partitions of topics, by number. */
+/** Selected partitions of a topic. */
 export interface TopicPartitions {
   topic: string;
-  /** Empty: all of them. */
+  /** If empty, all partitions. */
   partitions: number[];
 }
 
-/** Partitions that shall have another leader. */
+/** Partitions to elect leaders for. */
 export interface ElectLeadersRequest {
   type: ElectionType;
-  /** Empty: every partition that needs it. */
+  /** If empty, all partitions that need an election. */
   topics: TopicPartitions[];
   /** As in DeleteTopicsRequest, for each partition. */
   asOfVersion?: number | undefined;
 }
 
-/** What became of the elections. */
+/** The election results. */
 export interface ElectLeadersResponse {
-  /** Partitions whose leader changed, and those that were named and whose leader could not change. */
+  /** Partitions whose leader changed, and explicitly requested partitions whose leader could not be changed. */
   partitions: ElectLeaderResult[];
 }
 
-/** What became of one election. */
+/** The election result for one partition. */
 export interface ElectLeaderResult {
   topic: string;
   partition: number;
@@ -416,45 +425,48 @@ export interface ElectLeaderResult {
   leader: number;
 }
 
-/** Where partitions shall have their replicas. */
+/** Partition reassignments to start or cancel. */
 export interface ReassignRequest {
   partitions: ReassignPartition[];
   /** As in DeleteTopicsRequest, for each partition. */
   asOfVersion?: number | undefined;
 }
 
-/** Where one partition shall have its replicas. */
+/** The target replicas of one partition. */
 export interface ReassignPartition {
   topic: string;
   partition: number;
-  /** The preferred leader first. Empty: gives up the move under way and goes back to where the replicas were. */
+  /** The first is the preferred leader. An empty list cancels the reassignment in progress and restores the original replicas. */
   replicas: number[];
-  /** Limits the copying of the new replicas, until the move ends. 0 removes the limit. Unset: a move in progress keeps its limit. */
+  /**
+   * Throttles replication to the new replicas until the reassignment ends. 0 removes the throttle. If unset, a reassignment in progress
+   * keeps its throttle.
+   */
   throttleBytesPerSecond?: number | undefined;
 }
 
-/** Whether each move has begun. */
+/** One result per partition. */
 export interface ReassignResponse {
   partitions: ReassignResult[];
 }
 
-/** Whether the move of one partition has begun. */
+/** Whether the reassignment of one partition has started. */
 export interface ReassignResult {
   topic: string;
   partition: number;
   error: ErrorDetail | undefined;
 }
 
-/** Asks for all of them. */
+/** The request has no parameters. */
 export interface ListReassignmentsRequest {
 }
 
-/** The moves under way. */
+/** The reassignments in progress. */
 export interface ListReassignmentsResponse {
   partitions: Reassignment[];
 }
 
-/** One move under way. */
+/** A reassignment in progress. */
 export interface Reassignment {
   topic: string;
   partition: number;
@@ -462,49 +474,52 @@ export interface Reassignment {
   adding: number[];
   removing: number[];
   isr: number[];
-  /** The lowest throttle on a replica that is still being copied, whether it was set for the move, a node or the topic. Unset: none. */
+  /**
+   * The lowest throttle on a replica that is still being copied, whether set on the reassignment, a node or the topic. Unset if there is
+   * none.
+   */
   throttleBytesPerSecond?: number | undefined;
 }
 
-/** Nodes to empty, to fill again or to remove. */
+/** Nodes to drain, undrain or remove. */
 export interface AlterNodesRequest {
   nodes: AlterNode[];
   /** As in DeleteTopicsRequest, for each node. */
   asOfVersion?: number | undefined;
 }
 
-/** What shall become of one node. */
+/** The action for one node. */
 export interface AlterNode {
   nodeId: number;
   action: NodeAction;
-  /** Limits the moves that drain the node or fill it again. 0 removes the limit. Unset: a repeated action keeps its limit. */
+  /** Throttles the reassignments that drain or refill the node. 0 removes the throttle. If unset, repeating an action keeps its throttle. */
   throttleBytesPerSecond?: number | undefined;
 }
 
-/** What became of each. */
+/** One result per node. */
 export interface AlterNodesResponse {
   nodes: AlterNodeResult[];
 }
 
-/** What became of one node. */
+/** The result for one node. */
 export interface AlterNodeResult {
   nodeId: number;
   error: ErrorDetail | undefined;
 }
 
-/** Asks nothing in particular. */
+/** The request has no parameters. */
 export interface DescribeQuorumRequest {
 }
 
-/** The quorum as the answering node knows it. */
+/** The quorum according to the responding node. */
 export interface DescribeQuorumResponse {
-  /** -1: none at the moment. */
+  /** -1 if there is no leader. */
   leaderId: number;
   term: number;
   /** Raft index up to which entries are committed. */
   committedIndex: number;
   members: QuorumMember[];
-  /** Nodes that follow the metadata log without being members. Empty unless the active controller answers. */
+  /** Nodes that follow the metadata log without being members. Empty unless the active controller responds. */
   observers: QuorumObserver[];
 }
 
@@ -519,23 +534,29 @@ export interface QuorumObserver {
   caughtUpAgeMs?: number | undefined;
 }
 
-/** A controller of the quorum. */
+/** A controller in the quorum. */
 export interface QuorumMember {
   nodeId: number;
   directoryId: string;
   host: string;
   port: number;
-  /** False: it learns, and does not vote. */
+  /** False for a learner, which replicates the log but does not vote. */
   voter: boolean;
-  /** Entries it has durably, as the leader knows; 0 when another node answers. */
+  /** The highest Raft index that the leader knows to be durable on the member. 0 if the responding node is not the leader. */
   matchIndex: number;
-  /** False: the leader has not heard of it for an election timeout. */
+  /** False if the leader has had no contact with the member for an election timeout. */
   alive: boolean;
-  /** Time since the leader last heard from the member. Unset: not in this term, or another node answers. */
+  /**
+   * Time since the leader's last contact with the member. Unset if there was none in this term, or if the responding node is not the
+   * leader.
+   */
   contactAgeMs?:
     | number
     | undefined;
-  /** Time since the member last had the leader's whole log. Unset: not in this term, or another node answers. */
+  /**
+   * Time since the member last had the leader's whole log. Unset if it has not caught up in this term, or if the responding node is not the
+   * leader.
+   */
   caughtUpAgeMs?: number | undefined;
 }
 
@@ -543,18 +564,18 @@ export interface QuorumMember {
 export interface AlterQuorumRequest {
   action: QuorumAction;
   nodeId: number;
-  /** For ADD: of the disk that shall vote, and where it is reached. */
+  /** For ADD: the controller's data directory id and address. */
   directoryId: string;
   host: string;
   port: number;
   /**
-   * The committed_index of the quorum as it is known. Absent: the quorum as it is. Otherwise refused with INVALID_UPDATE_VERSION when its members were
-   * changed after it.
+   * Optional precondition: the `committed_index` last seen by the caller. The request fails with INVALID_UPDATE_VERSION if the membership
+   * changed after that index.
    */
   asOfIndex?: number | undefined;
 }
 
-/** Whether it was done. */
+/** The result. `error` is absent on success. */
 export interface AlterQuorumResponse {
   error: ErrorDetail | undefined;
 }
@@ -5097,10 +5118,10 @@ export const AlterQuorumResponse: MessageFns<AlterQuorumResponse> = {
   },
 };
 
-/** Topics, settings and routing. Any node answers. */
+/** Cluster metadata and administration: topics, settings, nodes and the controller quorum. Any node can serve these calls. */
 export type ClusterService = typeof ClusterService;
 export const ClusterService = {
-  /** The nodes and the identity of the cluster. */
+  /** Returns the cluster id and the nodes. */
   describeCluster: {
     path: "/tidemark.v1.Cluster/DescribeCluster" as const,
     requestStream: false as const,
@@ -5112,7 +5133,7 @@ export const ClusterService = {
       Buffer.from(DescribeClusterResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DescribeClusterResponse => DescribeClusterResponse.decode(value),
   },
-  /** Topics with their partitions, leaders and epochs; also "tell me when it changes" as a long poll. */
+  /** Returns topics with their partitions, leaders and epochs. Can long-poll for a metadata change. */
   describeTopics: {
     path: "/tidemark.v1.Cluster/DescribeTopics" as const,
     requestStream: false as const,
@@ -5124,7 +5145,7 @@ export const ClusterService = {
       Buffer.from(DescribeTopicsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DescribeTopicsResponse => DescribeTopicsResponse.decode(value),
   },
-  /** Creates topics, each with all of its partitions or not at all. */
+  /** Creates topics. Each topic is created atomically with all its partitions. */
   createTopics: {
     path: "/tidemark.v1.Cluster/CreateTopics" as const,
     requestStream: false as const,
@@ -5135,7 +5156,7 @@ export const ClusterService = {
       Buffer.from(CreateTopicsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateTopicsResponse => CreateTopicsResponse.decode(value),
   },
-  /** Removes topics with all their records. There is no way back. */
+  /** Deletes topics and all their records. This cannot be undone. */
   deleteTopics: {
     path: "/tidemark.v1.Cluster/DeleteTopics" as const,
     requestStream: false as const,
@@ -5146,7 +5167,7 @@ export const ClusterService = {
       Buffer.from(DeleteTopicsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeleteTopicsResponse => DeleteTopicsResponse.decode(value),
   },
-  /** Adds partitions. Keys may move to other partitions from then on. */
+  /** Adds partitions to topics. Existing keys may then map to different partitions. */
   growTopics: {
     path: "/tidemark.v1.Cluster/GrowTopics" as const,
     requestStream: false as const,
@@ -5156,7 +5177,7 @@ export const ClusterService = {
     responseSerialize: (value: GrowTopicsResponse): Buffer => Buffer.from(GrowTopicsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): GrowTopicsResponse => GrowTopicsResponse.decode(value),
   },
-  /** Settings of topics or nodes: value, default, where the value comes from. */
+  /** Returns the value, default and source of each setting of a topic, node, group or the cluster. */
   describeConfigs: {
     path: "/tidemark.v1.Cluster/DescribeConfigs" as const,
     requestStream: false as const,
@@ -5168,7 +5189,7 @@ export const ClusterService = {
       Buffer.from(DescribeConfigsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DescribeConfigsResponse => DescribeConfigsResponse.decode(value),
   },
-  /** Changes settings of topics. */
+  /** Changes the settings of topics, groups or the cluster. */
   alterConfigs: {
     path: "/tidemark.v1.Cluster/AlterConfigs" as const,
     requestStream: false as const,
@@ -5179,7 +5200,7 @@ export const ClusterService = {
       Buffer.from(AlterConfigsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterConfigsResponse => AlterConfigsResponse.decode(value),
   },
-  /** Hands out a producer id that was never used before. */
+  /** Issues a new, unique producer id for an idempotent producer. */
   initProducer: {
     path: "/tidemark.v1.Cluster/InitProducer" as const,
     requestStream: false as const,
@@ -5190,7 +5211,7 @@ export const ClusterService = {
       Buffer.from(InitProducerResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): InitProducerResponse => InitProducerResponse.decode(value),
   },
-  /** Gives partitions another leader: the preferred one, or, where none is left that has everything, one that may have lost records. */
+  /** Runs preferred or unclean leader elections. An unclean election can lose records. */
   electLeaders: {
     path: "/tidemark.v1.Cluster/ElectLeaders" as const,
     requestStream: false as const,
@@ -5201,7 +5222,7 @@ export const ClusterService = {
       Buffer.from(ElectLeadersResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ElectLeadersResponse => ElectLeadersResponse.decode(value),
   },
-  /** Moves replicas to other nodes, or gives up doing so. Answered when the move has begun. */
+  /** Starts or cancels partition reassignments. Returns once they have started. */
   reassign: {
     path: "/tidemark.v1.Cluster/Reassign" as const,
     requestStream: false as const,
@@ -5211,7 +5232,7 @@ export const ClusterService = {
     responseSerialize: (value: ReassignResponse): Buffer => Buffer.from(ReassignResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ReassignResponse => ReassignResponse.decode(value),
   },
-  /** The moves under way. */
+  /** Lists the reassignments in progress. */
   listReassignments: {
     path: "/tidemark.v1.Cluster/ListReassignments" as const,
     requestStream: false as const,
@@ -5223,7 +5244,7 @@ export const ClusterService = {
       Buffer.from(ListReassignmentsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListReassignmentsResponse => ListReassignmentsResponse.decode(value),
   },
-  /** Empties nodes (drain), lets them be filled again, or removes emptied ones from the cluster. */
+  /** Drains, undrains or removes nodes. */
   alterNodes: {
     path: "/tidemark.v1.Cluster/AlterNodes" as const,
     requestStream: false as const,
@@ -5233,7 +5254,7 @@ export const ClusterService = {
     responseSerialize: (value: AlterNodesResponse): Buffer => Buffer.from(AlterNodesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterNodesResponse => AlterNodesResponse.decode(value),
   },
-  /** The quorum of controllers: who leads it, how far each voter is. */
+  /** Returns the leader of the controller quorum and the replication progress of each member. */
   describeQuorum: {
     path: "/tidemark.v1.Cluster/DescribeQuorum" as const,
     requestStream: false as const,
@@ -5245,7 +5266,7 @@ export const ClusterService = {
       Buffer.from(DescribeQuorumResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DescribeQuorumResponse => DescribeQuorumResponse.decode(value),
   },
-  /** Adds a controller to the quorum, or removes one. Answered when the change is committed. */
+  /** Adds a controller to the quorum or removes one. Returns once the change is committed. */
   alterQuorum: {
     path: "/tidemark.v1.Cluster/AlterQuorum" as const,
     requestStream: false as const,
@@ -5258,33 +5279,33 @@ export const ClusterService = {
 } as const;
 
 export interface ClusterServer extends UntypedServiceImplementation {
-  /** The nodes and the identity of the cluster. */
+  /** Returns the cluster id and the nodes. */
   describeCluster: handleUnaryCall<DescribeClusterRequest, DescribeClusterResponse>;
-  /** Topics with their partitions, leaders and epochs; also "tell me when it changes" as a long poll. */
+  /** Returns topics with their partitions, leaders and epochs. Can long-poll for a metadata change. */
   describeTopics: handleUnaryCall<DescribeTopicsRequest, DescribeTopicsResponse>;
-  /** Creates topics, each with all of its partitions or not at all. */
+  /** Creates topics. Each topic is created atomically with all its partitions. */
   createTopics: handleUnaryCall<CreateTopicsRequest, CreateTopicsResponse>;
-  /** Removes topics with all their records. There is no way back. */
+  /** Deletes topics and all their records. This cannot be undone. */
   deleteTopics: handleUnaryCall<DeleteTopicsRequest, DeleteTopicsResponse>;
-  /** Adds partitions. Keys may move to other partitions from then on. */
+  /** Adds partitions to topics. Existing keys may then map to different partitions. */
   growTopics: handleUnaryCall<GrowTopicsRequest, GrowTopicsResponse>;
-  /** Settings of topics or nodes: value, default, where the value comes from. */
+  /** Returns the value, default and source of each setting of a topic, node, group or the cluster. */
   describeConfigs: handleUnaryCall<DescribeConfigsRequest, DescribeConfigsResponse>;
-  /** Changes settings of topics. */
+  /** Changes the settings of topics, groups or the cluster. */
   alterConfigs: handleUnaryCall<AlterConfigsRequest, AlterConfigsResponse>;
-  /** Hands out a producer id that was never used before. */
+  /** Issues a new, unique producer id for an idempotent producer. */
   initProducer: handleUnaryCall<InitProducerRequest, InitProducerResponse>;
-  /** Gives partitions another leader: the preferred one, or, where none is left that has everything, one that may have lost records. */
+  /** Runs preferred or unclean leader elections. An unclean election can lose records. */
   electLeaders: handleUnaryCall<ElectLeadersRequest, ElectLeadersResponse>;
-  /** Moves replicas to other nodes, or gives up doing so. Answered when the move has begun. */
+  /** Starts or cancels partition reassignments. Returns once they have started. */
   reassign: handleUnaryCall<ReassignRequest, ReassignResponse>;
-  /** The moves under way. */
+  /** Lists the reassignments in progress. */
   listReassignments: handleUnaryCall<ListReassignmentsRequest, ListReassignmentsResponse>;
-  /** Empties nodes (drain), lets them be filled again, or removes emptied ones from the cluster. */
+  /** Drains, undrains or removes nodes. */
   alterNodes: handleUnaryCall<AlterNodesRequest, AlterNodesResponse>;
-  /** The quorum of controllers: who leads it, how far each voter is. */
+  /** Returns the leader of the controller quorum and the replication progress of each member. */
   describeQuorum: handleUnaryCall<DescribeQuorumRequest, DescribeQuorumResponse>;
-  /** Adds a controller to the quorum, or removes one. Answered when the change is committed. */
+  /** Adds a controller to the quorum or removes one. Returns once the change is committed. */
   alterQuorum: handleUnaryCall<AlterQuorumRequest, AlterQuorumResponse>;
 }
 

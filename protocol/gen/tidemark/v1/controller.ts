@@ -11,7 +11,7 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/controller.proto";
 
-/** The level that the cluster needs. If it has this level or a higher one, nothing changes. */
+/** The required feature level. Nothing changes if the cluster already has this level or a higher one. */
 export interface RaiseFeatureLevelRequest {
   level: number;
 }
@@ -20,92 +20,95 @@ export interface RaiseFeatureLevelRequest {
 export interface RaiseFeatureLevelResponse {
 }
 
-/** Asks the active controller, which makes sure with a majority that it still is. */
+/** Sent to the active controller, which confirms its leadership with a majority before it responds. */
 export interface ReadMetadataVersionRequest {
 }
 
-/** The number of metadata batches that are committed, at the least. */
+/** A lower bound on the number of committed metadata batches. */
 export interface ReadMetadataVersionResponse {
   metadataVersion: number;
 }
 
-/** Who comes up, where, and on which disk. */
+/** A starting node's identity, addresses and data directory. */
 export interface RegisterNodeRequest {
-  /** Empty: the node has not been in a cluster yet. Another than ours: INCONSISTENT_CLUSTER_ID. */
+  /** Empty if the node has not joined a cluster yet. The id of a different cluster fails with INCONSISTENT_CLUSTER_ID. */
   clusterId: string;
   nodeId: number;
-  /** One per start of the process. Another process with this node id whose session lasts: DUPLICATE_NODE. */
+  /** Unique per process start. Fails with DUPLICATE_NODE while a process with the same node id and another directory has a live session. */
   incarnationId: string;
-  /** One per data directory. */
+  /** Unique per data directory. */
   directoryId: string;
   host: string;
   port: number;
   rack: string;
-  /** The release, followed by the node's feature level as in `0.1.0+level.2`. A level below the cluster's: DATA_DIR_INVALID. */
+  /** The release, followed by the node's feature level as in `0.1.0+level.2`. A level below the cluster's fails with DATA_DIR_INVALID. */
   version: string;
   roles: string[];
   /**
-   * The node epoch under which the data directory was closed cleanly; 0 after an unclean stop: then the
-   * node leaves every ELR, because records it had in its page cache may be gone.
+   * The node epoch at the last clean shutdown, or 0 after an unclean shutdown. After an unclean shutdown the node leaves the ELR of
+   * partitions that may have lost records in the page cache, unless it has their last complete replica.
    */
   cleanShutdownEpoch: number;
-  /** Where the node is reached from elsewhere, as host:port. */
+  /** Additional advertised addresses, as host:port. */
   alternatives: string[];
-  /** How often the data directory was started, this time included. No more often than is known of it: DATA_DIR_OUTDATED. 0: not counted. */
+  /**
+   * The data directory's start count, including this start, or 0 if not tracked. A count that is not above the registered one fails with
+   * DATA_DIR_OUTDATED.
+   */
   starts: number;
-  /** The directory that this one was an older image of, before it became a directory of its own; empty: none. */
+  /** The previous directory id, if this directory was found to be an outdated copy and got a new id. Otherwise empty. */
   imageOf: string;
 }
 
-/** The epoch of this run. */
+/** The node epoch of this incarnation. */
 export interface RegisterNodeResponse {
   error: ErrorDetail | undefined;
   clusterId: string;
   nodeEpoch: number;
 }
 
-/** How far the node is and what it wants. */
+/** A node's metadata progress and requested state. */
 export interface NodeHeartbeatRequest {
   clusterId: string;
   nodeId: number;
   nodeEpoch: number;
-  /** How far the node has applied the metadata. It is unfenced once its own registration is among it. */
+  /** The metadata version that the node has applied. The node is unfenced once this includes its own registration. */
   metadataVersion: number;
-  /** The node's partitions could not be opened yet, or its disk failed: it asks to be or to stay fenced. */
+  /** Requests fencing, because the node's partitions are not open yet or its disk has failed. */
   wantFence: boolean;
-  /** The node wants to stop: move its leaderships away. */
+  /** Requests a controlled shutdown, which transfers the node's leaderships. */
   wantShutdown: boolean;
-  /** What its full disk lacks for the node to take records again. Unset: there is room. */
+  /** Bytes that must be freed before the node accepts appends again. Unset if its disk is not full. */
   diskMissingBytes?:
     | number
     | undefined;
-  /** The node's wall clock as it sends this, in milliseconds since 1970. Nodes of older versions do not say. */
+  /** The node's wall-clock time when sending, in milliseconds since the Unix epoch. Older versions do not set it. */
   clockMs?: number | undefined;
 }
 
-/** What the controller makes of the node. */
+/** The node's state according to the controller. */
 export interface NodeHeartbeatResponse {
   error: ErrorDetail | undefined;
   fenced: boolean;
-  /** The node leads nothing any more and all others know it: it may stop. */
+  /** The node may stop: it no longer leads any partition, and all other unfenced nodes have applied that change. */
   mayShutDown: boolean;
-  /** Of the controller when it answered. A node that has applied less may have been deposed without knowing it. */
+  /** The controller's metadata version when it responded. A node with an older version may have lost leaderships without noticing. */
   metadataVersion: number;
-  /** Unset while the controller does not know it. */
+  /** Unset until a majority of nodes have reported their clocks. */
   time: ClusterTime | undefined;
 }
 
-/** What time it is by the clocks of more than half of the nodes: no single one that is wrong moves it. In milliseconds since 1970. */
+/** The median of a majority of the nodes' clocks, in milliseconds since the Unix epoch. One wrong clock does not affect it. */
 export interface ClusterTime {
-  /** It is as late as that: nothing is deleted for its age that is younger by this. */
+  /** The lower bound. Age-based deletion uses this value. */
   atLeastMs: number;
-  /** It is not later. Another time than the first only where an even number of clocks disagree. */
+  /** The upper bound. It differs from at_least_ms only if the number of clocks is even and the middle two differ. */
   atMostMs: number;
-  /** So many nodes have told theirs. */
+  /** The number of nodes that have reported their clocks. */
   clockCount: number;
 }
 
-/** What a leader wants changed of partitions it leads. One request at a time. */
+/** A leader's proposed ISR changes. A leader sends one request at a time. */
 export interface AlterPartitionsRequest {
   clusterId: string;
   nodeId: number;
@@ -113,38 +116,38 @@ export interface AlterPartitionsRequest {
   partitions: AlterPartition[];
 }
 
-/** The replicas in sync of one partition, as its leader sees them. */
+/** The proposed ISR of one partition. */
 export interface AlterPartition {
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition: number;
   leaderEpoch: number;
   partitionEpoch: number;
-  /** The in-sync replicas the leader wants, itself among them. */
+  /** The proposed ISR, including the leader. */
   isr: ReplicaState[];
 }
 
-/** A replica in sync. */
+/** A member of the proposed ISR. */
 export interface ReplicaState {
   nodeId: number;
   /**
-   * The epoch with which the replica fetches: a node that came back since is not what the leader took it for. 0: not checked
-   * (the replica was in sync already and only stays).
+   * The node epoch with which the replica fetched. A node that has restarted since is rejected. 0 skips the check, for a replica that is
+   * already in the ISR.
    */
   nodeEpoch: number;
 }
 
-/** What became of each partition. */
+/** The result for each partition. */
 export interface AlterPartitionsResponse {
-  /** FENCED_NODE_EPOCH, NOT_CONTROLLER: nothing was changed. */
+  /** FENCED_NODE_EPOCH or NOT_CONTROLLER. If set, nothing was changed. */
   error:
     | ErrorDetail
     | undefined;
-  /** In the order of the request. */
+  /** In request order. */
   partitions: AlterPartitionResult[];
 }
 
-/** What became of one partition. */
+/** The result for one partition. */
 export interface AlterPartitionResult {
   topicId: string;
   partition: number;
@@ -152,52 +155,55 @@ export interface AlterPartitionResult {
   error:
     | ErrorDetail
     | undefined;
-  /** As it is now committed; unset with an error. */
+  /** The committed partition state. Unset on error. */
   state: PartitionRecord | undefined;
 }
 
 /**
- * Copies that are not what the cluster takes them for. They leave ISR and ELR, and do not lead; by catching up with the leader they
- * come into sync again.
+ * Reports replicas that are corrupt or have lost records. They leave the ISR and ELR and cannot lead until they have caught up with the
+ * leader and rejoined the ISR.
  */
 export interface DistrustReplicasRequest {
   clusterId: string;
-  /** Who has found out. */
+  /** The reporting node. */
   nodeId: number;
   nodeEpoch: number;
   replicas: DistrustedReplica[];
 }
 
-/** One copy of a partition. */
+/** One replica of a partition. */
 export interface DistrustedReplica {
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition: number;
-  /** The node that has the copy: the sender, or another whose leader the sender is. */
+  /** The node that hosts the replica: the sender itself, or a follower of the sender. */
   replicaId: number;
-  /** The epoch in which the sender leads. Of its own copies: the latest it knows; a later one begins, if it has not yet. */
+  /**
+   * The sender's leader epoch. For the sender's own replica, the latest leader epoch that it has seen; the controller starts a later one if
+   * there is none yet.
+   */
   leaderEpoch: number;
 }
 
-/** What became of each copy. */
+/** The result for each replica. */
 export interface DistrustReplicasResponse {
-  /** FENCED_NODE_EPOCH, NOT_CONTROLLER: nothing was changed. */
+  /** FENCED_NODE_EPOCH or NOT_CONTROLLER. If set, nothing was changed. */
   error:
     | ErrorDetail
     | undefined;
-  /** In the order of the request. */
+  /** In request order. */
   replicas: DistrustReplicaResult[];
 }
 
-/** What became of one copy. */
+/** The result for one replica. */
 export interface DistrustReplicaResult {
   topicId: string;
   partition: number;
-  /** ELIGIBLE_LEADERS_NOT_AVAILABLE: no other node that is alive has everything. Then it stays as it was. */
+  /** ELIGIBLE_LEADERS_NOT_AVAILABLE if no other live node has a complete replica. The partition is then unchanged. */
   error: ErrorDetail | undefined;
 }
 
-/** Asks for a block of producer ids. */
+/** Requests a block of producer ids. */
 export interface AllocateProducerIdsRequest {
   clusterId: string;
   nodeId: number;
@@ -208,44 +214,44 @@ export interface AllocateProducerIdsRequest {
 export interface AllocateProducerIdsResponse {
   error: ErrorDetail | undefined;
   firstProducerId: number;
-  /** One past the last. */
+  /** One past the last id of the block. */
   nextProducerId: number;
 }
 
-/** What changes, as it shall be stored. */
+/** The access records to store. */
 export interface AlterAccessRequest {
   records: AccessRecord[];
-  /** Users of whom nothing stays: credentials, tokens, rules, quotas. */
+  /** Users to delete, with all their credentials, tokens, ACLs and quotas. */
   removedUsers: string[];
 }
 
-/** Whether it was done. */
+/** The result of AlterAccess. */
 export interface AlterAccessResponse {
   error: ErrorDetail | undefined;
 }
 
-/** A subscription before and after the change. */
+/** A webhook's state before and after the change. */
 export interface AlterPushRequest {
   name: string;
-  /** What the change was worked out from: refused with INVALID_UPDATE_VERSION when it is another by now. Absent: there was none. */
+  /** The expected current state, or unset if the webhook must not exist yet. A mismatch fails with INVALID_UPDATE_VERSION. */
   before:
     | StoredSubscription
     | undefined;
-  /** Absent: it is removed. */
+  /** The new state, or unset to delete the webhook. */
   after: StoredSubscription | undefined;
 }
 
-/** Whether it was done. */
+/** The result of AlterPush. */
 export interface AlterPushResponse {
   error: ErrorDetail | undefined;
 }
 
-/** From where on the metadata log is wanted. */
+/** Requests the metadata log from an offset. */
 export interface FetchMetadataRequest {
-  /** Empty: not known yet. */
+  /** Empty if not yet known. */
   clusterId: string;
   nodeId: number;
-  /** Offset of the first batch wanted: the number of batches the node has. */
+  /** The offset of the first requested batch, which equals the node's metadata version. */
   fromOffset: number;
   maxWaitMs: number;
 }
@@ -254,22 +260,22 @@ export interface FetchMetadataRequest {
 export interface FetchMetadataResponse {
   error: ErrorDetail | undefined;
   clusterId: string;
-  /** -1: not known. */
+  /** The active controller's node id, or -1 if unknown. */
   controllerId: number;
-  /** Set when from_offset is below what the log still has: replaces everything before. */
+  /** Set if from_offset has been compacted. It replaces all of the node's metadata. */
   snapshot:
     | MetadataSnapshot
     | undefined;
-  /** From the snapshot's version on, or from from_offset on. Some of what there is when there is much. */
+  /** The batches from the snapshot's version, or from from_offset if there is no snapshot. A long log takes several responses. */
   batches: MetadataBatch[];
-  /** Where the voters of the quorum can be reached. */
+  /** The addresses of the quorum members. */
   voters: VoterDescription[];
 }
 
 /** One voter or learner of the controller quorum. */
 export interface VoterDescription {
   nodeId: number;
-  /** Empty: not known yet. */
+  /** Empty if not yet known. */
   directoryId: string;
   host: string;
   port: number;
@@ -2582,12 +2588,12 @@ export const VoterDescription: MessageFns<VoterDescription> = {
 };
 
 /**
- * What nodes ask of the controller. For nodes only. Every node answers FetchMetadata; the other calls are answered by
- * the active controller, any other node refuses them with NOT_CONTROLLER and, where it knows it, the active one's id as hint.
+ * The controller's API for nodes; clients do not use it. Any node serves FetchMetadata. Only the active controller serves the other calls.
+ * Other nodes reject them with NOT_CONTROLLER, and include the active controller's id if it is known.
  */
 export type ControllerService = typeof ControllerService;
 export const ControllerService = {
-  /** A node came up. Answered with its node epoch, which stands for this run of the process in every later call. */
+  /** Registers a starting node. Returns the node epoch, which identifies this incarnation in all later calls. */
   registerNode: {
     path: "/tidemark.v1.Controller/RegisterNode" as const,
     requestStream: false as const,
@@ -2598,7 +2604,7 @@ export const ControllerService = {
       Buffer.from(RegisterNodeResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RegisterNodeResponse => RegisterNodeResponse.decode(value),
   },
-  /** Sign of life; a node that is silent for the session timeout is fenced. */
+  /** Renews a node's session. A node is fenced if it sends no heartbeat within the session timeout. */
   heartbeat: {
     path: "/tidemark.v1.Controller/Heartbeat" as const,
     requestStream: false as const,
@@ -2609,7 +2615,7 @@ export const ControllerService = {
       Buffer.from(NodeHeartbeatResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): NodeHeartbeatResponse => NodeHeartbeatResponse.decode(value),
   },
-  /** Leaders change the in-sync replicas of their partitions. */
+  /** Changes the ISRs of partitions, at their leader's request. */
   alterPartitions: {
     path: "/tidemark.v1.Controller/AlterPartitions" as const,
     requestStream: false as const,
@@ -2621,7 +2627,7 @@ export const ControllerService = {
       Buffer.from(AlterPartitionsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterPartitionsResponse => AlterPartitionsResponse.decode(value),
   },
-  /** Copies of a partition that are damaged or lack records: nobody counts on them any more. */
+  /** Removes corrupt or incomplete replicas from the ISR and ELR. */
   distrustReplicas: {
     path: "/tidemark.v1.Controller/DistrustReplicas" as const,
     requestStream: false as const,
@@ -2633,7 +2639,7 @@ export const ControllerService = {
       Buffer.from(DistrustReplicasResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DistrustReplicasResponse => DistrustReplicasResponse.decode(value),
   },
-  /** Producer ids that nobody had before. */
+  /** Allocates a block of unused producer ids. */
   allocateProducerIds: {
     path: "/tidemark.v1.Controller/AllocateProducerIds" as const,
     requestStream: false as const,
@@ -2645,7 +2651,7 @@ export const ControllerService = {
       Buffer.from(AllocateProducerIdsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AllocateProducerIdsResponse => AllocateProducerIdsResponse.decode(value),
   },
-  /** How far the metadata is committed: a node that has applied that much knows everything that was decided before it asked. */
+  /** Returns a metadata version that includes every change committed before the call. */
   readMetadataVersion: {
     path: "/tidemark.v1.Controller/ReadMetadataVersion" as const,
     requestStream: false as const,
@@ -2657,7 +2663,7 @@ export const ControllerService = {
       Buffer.from(ReadMetadataVersionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ReadMetadataVersionResponse => ReadMetadataVersionResponse.decode(value),
   },
-  /** Changes who may come in and what they may do: all of it or nothing. */
+  /** Atomically changes credentials, tokens, ACLs and quotas. */
   alterAccess: {
     path: "/tidemark.v1.Controller/AlterAccess" as const,
     requestStream: false as const,
@@ -2667,7 +2673,7 @@ export const ControllerService = {
     responseSerialize: (value: AlterAccessResponse): Buffer => Buffer.from(AlterAccessResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): AlterAccessResponse => AlterAccessResponse.decode(value),
   },
-  /** Makes, changes or removes a push subscription. */
+  /** Creates, updates or deletes a webhook. */
   alterPush: {
     path: "/tidemark.v1.Controller/AlterPush" as const,
     requestStream: false as const,
@@ -2689,7 +2695,7 @@ export const ControllerService = {
       Buffer.from(RaiseFeatureLevelResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): RaiseFeatureLevelResponse => RaiseFeatureLevelResponse.decode(value),
   },
-  /** The committed metadata log, from an offset on; a long poll at its end. */
+  /** Reads the committed metadata log from an offset. Long polls at the end of the log. */
   fetchMetadata: {
     path: "/tidemark.v1.Controller/FetchMetadata" as const,
     requestStream: false as const,
@@ -2703,25 +2709,25 @@ export const ControllerService = {
 } as const;
 
 export interface ControllerServer extends UntypedServiceImplementation {
-  /** A node came up. Answered with its node epoch, which stands for this run of the process in every later call. */
+  /** Registers a starting node. Returns the node epoch, which identifies this incarnation in all later calls. */
   registerNode: handleUnaryCall<RegisterNodeRequest, RegisterNodeResponse>;
-  /** Sign of life; a node that is silent for the session timeout is fenced. */
+  /** Renews a node's session. A node is fenced if it sends no heartbeat within the session timeout. */
   heartbeat: handleUnaryCall<NodeHeartbeatRequest, NodeHeartbeatResponse>;
-  /** Leaders change the in-sync replicas of their partitions. */
+  /** Changes the ISRs of partitions, at their leader's request. */
   alterPartitions: handleUnaryCall<AlterPartitionsRequest, AlterPartitionsResponse>;
-  /** Copies of a partition that are damaged or lack records: nobody counts on them any more. */
+  /** Removes corrupt or incomplete replicas from the ISR and ELR. */
   distrustReplicas: handleUnaryCall<DistrustReplicasRequest, DistrustReplicasResponse>;
-  /** Producer ids that nobody had before. */
+  /** Allocates a block of unused producer ids. */
   allocateProducerIds: handleUnaryCall<AllocateProducerIdsRequest, AllocateProducerIdsResponse>;
-  /** How far the metadata is committed: a node that has applied that much knows everything that was decided before it asked. */
+  /** Returns a metadata version that includes every change committed before the call. */
   readMetadataVersion: handleUnaryCall<ReadMetadataVersionRequest, ReadMetadataVersionResponse>;
-  /** Changes who may come in and what they may do: all of it or nothing. */
+  /** Atomically changes credentials, tokens, ACLs and quotas. */
   alterAccess: handleUnaryCall<AlterAccessRequest, AlterAccessResponse>;
-  /** Makes, changes or removes a push subscription. */
+  /** Creates, updates or deletes a webhook. */
   alterPush: handleUnaryCall<AlterPushRequest, AlterPushResponse>;
   /** Raises the feature level of the cluster. Fails with UPGRADE_REQUIRED unless every registered node supports the level. */
   raiseFeatureLevel: handleUnaryCall<RaiseFeatureLevelRequest, RaiseFeatureLevelResponse>;
-  /** The committed metadata log, from an offset on; a long poll at its end. */
+  /** Reads the committed metadata log from an offset. Long polls at the end of the log. */
   fetchMetadata: handleUnaryCall<FetchMetadataRequest, FetchMetadataResponse>;
 }
 

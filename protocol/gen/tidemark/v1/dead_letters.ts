@@ -30,7 +30,7 @@ export interface ListDeadLettersRequest {
   group: string;
   filter: DeadLetterFilter | undefined;
   pageToken: string;
-  /** Maximum number of letters in the page. 0, or more than 1000: 1000. */
+  /** Maximum number of letters in the page. Defaults to 1000 if 0, and is capped at 1000. */
   pageSize: number;
   /** Return only count and reasons. */
   countOnly: boolean;
@@ -43,9 +43,9 @@ export interface ListDeadLettersResponse {
   letters: DeadLetter[];
   /** Number of letters in the page. */
   count: number;
-  /** The letters of the page by failure reason. */
+  /** The number of letters in the page for each failure reason. */
   reasons: DeadLetterReasonCount[];
-  /** Empty: this was the last page. */
+  /** Empty on the last page. */
   nextPageToken: string;
 }
 
@@ -56,7 +56,7 @@ export interface RedriveDeadLettersRequest {
   group: string;
   filter: DeadLetterFilter | undefined;
   pageToken: string;
-  /** Maximum number of letters to redrive. 0, or more than 1000: 1000. */
+  /** Maximum number of letters to redrive. Defaults to 1000 if 0, and is capped at 1000. */
   pageSize: number;
   /** Change nothing, and report what would be redriven. */
   dryRun: boolean;
@@ -76,9 +76,9 @@ export interface RedriveDeadLettersResponse {
   /** Number of letters that were redriven. */
   count: number;
   skipped: SkippedDeadLetter[];
-  /** Empty: this was the last page. */
+  /** Empty on the last page. */
   nextPageToken: string;
-  /** A page_token for this page that covers no other letters. Use it to carry out a dry run. */
+  /** A page_token that covers only the letters of this page. Use it to apply the result of a dry run. */
   samePageToken: string;
 }
 
@@ -101,9 +101,9 @@ export interface DropDeadLettersResponse {
   /** Number of letters that were dropped. */
   count: number;
   skipped: SkippedDeadLetter[];
-  /** Empty: this was the last page. */
+  /** Empty on the last page. */
   nextPageToken: string;
-  /** A page_token for this page that covers no other letters. Use it to carry out a dry run. */
+  /** A page_token that covers only the letters of this page. Use it to apply the result of a dry run. */
   samePageToken: string;
 }
 
@@ -113,7 +113,7 @@ export interface DeadLetter {
   topic: string;
   partition: number;
   offset: number;
-  /** Its timestamp is the time at which it was dead-lettered. */
+  /** The timestamp of the record is the time at which it was dead-lettered. */
   record:
     | Record
     | undefined;
@@ -124,11 +124,11 @@ export interface DeadLetter {
   attempts: number;
   /** The last failure. */
   reason: string;
-  /** How often the record was redriven before. */
+  /** How many times the record has been redriven. */
   redriven: number;
 }
 
-/** How many letters have a failure reason. */
+/** The number of letters with one failure reason. */
 export interface DeadLetterReasonCount {
   reason: string;
   count: number;

@@ -9,31 +9,31 @@ export const protobufPackage = "tidemark.v1";
 export const protobufFileName = "tidemark/v1/errors.proto";
 
 /**
- * An error a client acts on. It stands beside the topic or partition it concerns
- * or, when a whole call failed, in the binary trailer `tidemark-error-bin`.
+ * A structured error. It appears in the result for the affected topic or partition or, if the whole call failed, in the binary trailer
+ * `tidemark-error-bin`.
  */
 export interface ErrorDetail {
   /** Stable name, such as UNKNOWN_TOPIC. docs/errors.md lists them all. */
   code: string;
-  /** What happened, for people. */
+  /** Human-readable description. */
   message: string;
-  /** Whether the same request may succeed later without anyone changing it. */
+  /** Whether retrying the same request may succeed. */
   retriable: boolean;
-  /** How long to wait before a retry, in milliseconds. 0: the client's own backoff. */
+  /** How long to wait before retrying, in milliseconds. If 0, the client uses its own backoff. */
   retryAfterMs: number;
-  /** Where the leader is, when the node that answers knows better than the client. */
+  /** The current leader, if the responding node has newer metadata than the client. */
   leader: LeaderHint | undefined;
 }
 
-/** The leader of a partition and where to reach it. */
+/** The leader of a partition and its address. */
 export interface LeaderHint {
-  /** The node that leads. */
+  /** The leader's node id. */
   nodeId: number;
-  /** The epoch in which it leads. */
+  /** The current leader epoch. */
   leaderEpoch: number;
-  /** Host name or address to dial. */
+  /** The leader's host name or IP address. */
   host: string;
-  /** TCP port to dial. */
+  /** The leader's TCP port. */
   port: number;
 }
 

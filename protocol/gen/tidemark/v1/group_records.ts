@@ -8,38 +8,38 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/group_records.proto";
 
-/** What a record is about. */
+/** The key of every group record. */
 export interface GroupRecordKey {
   group: string;
   subject:
     | //
-    /** The group itself. True, always. */
+    /** The group record. Always true. */
     { $case: "whole"; value: boolean }
     | //
-    /** One member, by its id. */
+    /** The record of the member with this id. */
     { $case: "memberId"; value: string }
     | //
-    /** How far the group has come in one partition. */
+    /** The committed offset of one partition. */
     { $case: "offset"; value: OffsetKey }
     | undefined;
 }
 
-/** A partition of a topic that may be gone by now. */
+/** A partition. Its topic may have been deleted since. */
 export interface OffsetKey {
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition: number;
 }
 
-/** The group itself. */
+/** The state of the group as a whole. */
 export interface GroupRecordValue {
-  /** Grows with every change of members and assignment. */
+  /** The group epoch. It increases whenever the members or their assignments change. */
   epoch: number;
-  /** When its last member left; milliseconds since 1970. 0: it has members. */
+  /** When the last member left, in milliseconds since the Unix epoch. 0 if the group has members. */
   emptySinceMs: number;
   /**
-   * Members that speak Kafka's classic protocol, of which the epoch is the generation. Absent: there are none. Version 0.1 leaves it out of
-   * account: to it the group has no members since `empty_since_ms`, and what it writes over this ends their generation.
+   * The current generation of Kafka's classic protocol; `epoch` is its generation id. Absent if there are no classic members. Version 0.1
+   * ignores this field: it treats the group as empty since `empty_since_ms`, and ends the generation when it overwrites the record.
    */
   classic:
     | ClassicGeneration
@@ -48,15 +48,15 @@ export interface GroupRecordValue {
   hadConsumerProtocol?: boolean | undefined;
 }
 
-/** Members that were given their assignment together. */
+/** One generation of a classic group: the members of a completed rebalance and their assignments. */
 export interface ClassicGeneration {
-  /** What the members use the group for; `consumer` where they read topics. */
+  /** The protocol type of JoinGroup; `consumer` for consumers. */
   protocolType: string;
-  /** Chosen by the members; for consumers it names the assignor. */
+  /** The protocol that the members selected. For consumers, the name of the assignor. */
   protocol: string;
-  /** The member that made the assignment. */
+  /** The group leader, which computed the assignment. */
   leaderId: string;
-  /** In the order in which they joined. */
+  /** In join order. */
   members: ClassicMember[];
 }
 
@@ -65,17 +65,17 @@ export interface ClassicMember {
   memberId: string;
   instanceId: string;
   clientId: string;
-  /** The other end of its connection. */
+  /** The remote address of the member's connection. */
   peer: string;
   sessionTimeoutMs: number;
   rebalanceTimeoutMs: number;
-  /** What the member says of itself in the chosen protocol. Members alone have to understand it. */
+  /** The member's metadata for the selected protocol. The coordinator accepts any bytes. */
   metadata: Buffer;
-  /** What the leader gave it. Members alone have to understand it. */
+  /** The assignment that the leader computed for the member. The coordinator accepts any bytes. */
   assignment: Buffer;
 }
 
-/** One member: what it wants, what it is meant to have, what it has. */
+/** One member: its subscription, its target assignment and the partitions it owns. */
 export interface MemberRecordValue {
   epoch: number;
   instanceId: string;
@@ -85,15 +85,15 @@ export interface MemberRecordValue {
   assignor: string;
   sessionTimeoutMs: number;
   rebalanceTimeoutMs: number;
-  /** What it is meant to have; the epochs are 0. */
+  /** The target assignment. Its epochs are 0. */
   target: HeldPartitions[];
-  /** What it has, and what it was told to let go of and has not yet. */
+  /** The partitions that the member owns, including revoked ones that it has not released yet. */
   held: HeldPartitions[];
-  /** A static member that has left for a while. */
+  /** A static member that has left temporarily. */
   away: boolean;
-  /** It speaks Kafka's consumer protocol. Version 0.1 takes it for one of tidemark's own. */
+  /** The member uses Kafka's consumer protocol (KIP-848). Version 0.1 treats it as a native member. */
   kafka: boolean;
-  /** Where such a member runs, as it says; empty: it does not say. */
+  /** The rack that a Kafka consumer reported. Empty if none. */
   rackId: string;
   /** The principal whose ACLs limit the topics that `topic_pattern` matches. Absent: no pattern, or no authentication. */
   principal?:
@@ -103,29 +103,29 @@ export interface MemberRecordValue {
   host?: string | undefined;
 }
 
-/** Partitions of one topic that were given at the same moment. */
+/** Partitions of one topic with the same epochs. */
 export interface HeldPartitions {
   /** 22 characters of URL-safe base64. */
   topicId: string;
-  /** The epoch of the member in which it was given them. */
+  /** The member epoch in which the partitions were assigned. */
   assignedEpoch: number;
-  /** The epoch of the member in which it was told to let go of them; 0: it was not. */
+  /** The member epoch in which the partitions were revoked, or 0. */
   revokedEpoch: number;
   partitions: number[];
 }
 
-/** How far a group has come in one partition. */
+/** The committed offset of one partition. */
 export interface OffsetRecordValue {
   offset: number;
   leaderEpochPlusOne: number;
   metadata: string;
-  /** Milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   commitTimeMs: number;
-  /** When the offset last moved; milliseconds since 1970. */
+  /** When the offset last changed, in milliseconds since the Unix epoch. */
   progressTimeMs: number;
-  /** Of the metadata in which the committer knew the topic: who has applied as much and does not find the topic knows that it was deleted. */
+  /** The metadata version at the time of the commit. If a node has applied this version and does not find the topic, the topic was deleted. */
   metadataVersion: number;
-  /** Of the topic, for people. */
+  /** The topic name, for display. */
   topic: string;
 }
 

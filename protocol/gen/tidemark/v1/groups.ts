@@ -11,15 +11,15 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/groups.proto";
 
-/** What a heartbeat says beside "I am alive". */
+/** Whether a heartbeat keeps or ends the membership. */
 export const HeartbeatIntent = {
-  /** STAY - Joins (with member_epoch 0) or stays. */
+  /** STAY - Joins the group (with member_epoch 0) or stays in it. */
   STAY: 0,
-  /** LEAVE - Leaves for good: what the member held goes to others at once. It must hold nothing any more when it says so. */
+  /** LEAVE - Leaves the group. The member's partitions are reassigned immediately, so it must have stopped processing them. */
   LEAVE: 1,
   /**
-   * LEAVE_FOR_A_WHILE - Of a member with an instance_id: leaves for a while, in order to restart. Its partitions wait for a member with the same
-   * instance_id until the session ends. It must hold nothing any more when it says so.
+   * LEAVE_FOR_A_WHILE - Leaves temporarily, for a restart. Requires an instance_id. The partitions are reserved for a member with the same instance_id until
+   * the session expires. The member must have stopped processing them.
    */
   LEAVE_FOR_A_WHILE: 2,
 } as const;
@@ -32,13 +32,13 @@ export namespace HeartbeatIntent {
   export type LEAVE_FOR_A_WHILE = typeof HeartbeatIntent.LEAVE_FOR_A_WHILE;
 }
 
-/** What a group is doing. */
+/** The state of a group. */
 export const GroupState = {
-  /** EMPTY - It has no members. */
+  /** EMPTY - The group has no members. */
   EMPTY: 0,
-  /** STABLE - Every member holds what it is meant to. */
+  /** STABLE - Every member owns its target assignment. */
   STABLE: 1,
-  /** RECONCILING - Partitions are on their way from one member to another. */
+  /** RECONCILING - A rebalance is in progress. */
   RECONCILING: 2,
 } as const;
 
@@ -50,7 +50,7 @@ export namespace GroupState {
   export type RECONCILING = typeof GroupState.RECONCILING;
 }
 
-/** Groups whose coordinators are wanted. */
+/** The groups to look up. */
 export interface FindCoordinatorsRequest {
   /** At most 1000. */
   groups: string[];
@@ -65,157 +65,174 @@ export interface FindCoordinatorsResponse {
 /** The node that coordinates a group. */
 export interface GroupCoordinator {
   group: string;
-  /** Absent on success. COORDINATOR_NOT_AVAILABLE: no leader at the moment, or `__consumer_offsets` cannot be made yet. INVALID_GROUP_ID. */
+  /**
+   * Absent on success. INVALID_GROUP_ID, or COORDINATOR_NOT_AVAILABLE if the partition has no leader or `__consumer_offsets` cannot be
+   * created yet.
+   */
   error:
     | ErrorDetail
     | undefined;
   /** The partition of `__consumer_offsets` that the group belongs to. */
   partition: number;
   nodeId: number;
-  /** Where to reach it, by the way the asker came. */
+  /** The coordinator's address for the route by which the caller reached this node. */
   host: string;
   port: number;
 }
 
 /**
- * A sign of life, and all that the member wants and holds. Every heartbeat is complete: nothing depends on an earlier one having arrived.
+ * Renews the member's session, and reports its subscription and the partitions it owns. Every heartbeat carries the complete state, so a
+ * lost heartbeat does no harm.
  *
- * A member sends one at a time, the next within heartbeat_interval_ms after the answer, and at once when it has let go of partitions it was
- * told to give up. It holds what the last answer says, no more: it takes what is new, and lets go of what is missing (finishes or drops what it
- * has in hand, commits, then leaves the partition out of `owned`). Only the answer to the heartbeat it sent last counts.
+ * A member sends one heartbeat at a time. It sends the next one within heartbeat_interval_ms of the response, and immediately after
+ * releasing revoked partitions. It uses only the response to its latest heartbeat. That response is its complete assignment: the member
+ * starts the partitions that are new, and releases those that are missing. To release a partition, it finishes or abandons in-flight
+ * records, commits, and then omits the partition from `owned`.
  *
- * It drops everything it holds, without committing, and may join again with member_epoch 0
- * - when it is refused with UNKNOWN_MEMBER_ID or FENCED_MEMBER_EPOCH: it is not part of the group any more;
- * - when session_timeout_ms have passed since it sent the last heartbeat that was answered;
- * - when rebalance_timeout_ms have passed since the answer that told it to let go of a partition it still holds.
- * Others are given its partitions after that, by the coordinator's clock, and not before.
+ * In these cases a member must drop all its partitions without committing, and may rejoin with member_epoch 0:
+ *
+ * - a heartbeat fails with UNKNOWN_MEMBER_ID or FENCED_MEMBER_EPOCH, which means that it is no longer in the group;
+ * - session_timeout_ms has passed since it sent the last heartbeat that got a response;
+ * - rebalance_timeout_ms has passed since the response that revoked a partition which it still owns.
+ *
+ * The coordinator reassigns the partitions only after the same timeouts have expired on its own clock.
  */
 export interface HeartbeatRequest {
   /** 1 to 249 characters. */
   group: string;
   /**
-   * Made by the client, once per process and group, never used by another: 16 random bytes as 22 characters of URL-safe base64, or
-   * anything else of 1 to 64 characters.
+   * Generated by the client, and unique to this process and group. Use 16 random bytes as 22 characters of URL-safe base64, or any other
+   * string of 1 to 64 characters.
    */
   memberId: string;
-  /** That of the last answer; 0: joins, and knows nothing. */
+  /** The epoch from the last response, or 0 to join. */
   memberEpoch: number;
   intent: HeartbeatIntent;
   /**
-   * Static membership: a name of the process that outlives a restart, unique in the group, up to 64 characters. Empty: none. While a member with
-   * the same instance_id is alive, a second one is refused with UNRELEASED_INSTANCE_ID; it gets the first one's partitions when that has left or its
-   * session has ended. A member whose place was taken is refused with FENCED_INSTANCE_ID.
+   * Enables static membership: an id of up to 64 characters that is unique in the group and stays the same across restarts. Empty for a
+   * dynamic member. While a member with this id is alive, a second one fails with UNRELEASED_INSTANCE_ID. The second one takes over the
+   * partitions when the first has left or its session has expired. A member that was replaced fails with FENCED_INSTANCE_ID.
    */
   instanceId: string;
-  /** For people who look at the group, up to 255 characters. */
+  /** Shown in group descriptions. Up to 255 characters. */
   clientId: string;
-  /** Topics by name, at most 1000. One that does not exist is joined as soon as it does. */
+  /** Topics to subscribe to by name, at most 1000. A topic that does not exist is assigned as soon as it is created. */
   topics: string[];
   /**
-   * Topics by regular expression (RE2 syntax, the whole name has to match), up to 256 characters, beside `topics`. Empty: none. Internal topics
-   * never match. INVALID_REGULAR_EXPRESSION.
+   * Subscribes to matching topics in addition to `topics`. RE2 syntax, up to 256 characters; the whole name must match. Empty for none.
+   * Internal topics never match. An invalid pattern fails with INVALID_REGULAR_EXPRESSION.
    */
   topicPattern: string;
   /**
-   * uniform (default: balanced, moves as little as possible) or range (the same numbers of all topics to one member). The one that most
-   * members name counts for the group. UNSUPPORTED_ASSIGNOR.
+   * `uniform` (default) balances partitions and moves as few as possible. `range` assigns partitions with the same number in all topics to
+   * the same member. The group uses the assignor that most members request. Other names fail with UNSUPPORTED_ASSIGNOR.
    */
   assignor: string;
   /**
-   * How long the member may be silent before it is taken out, in milliseconds. 0: the node's default; INVALID_SESSION_TIMEOUT outside the
-   * node's bounds.
+   * The member is removed if it sends no heartbeat for this long. 0 selects the node's default. A value outside the node's limits fails
+   * with INVALID_SESSION_TIMEOUT.
    */
   sessionTimeoutMs: number;
   /**
-   * How long it may take to let go of partitions before it is taken out, in milliseconds. 0: the node's default; INVALID_SESSION_TIMEOUT outside the
-   * node's bounds.
+   * The member is removed if it takes longer than this to release a revoked partition. 0 selects the node's default. A value outside the
+   * node's limits fails with INVALID_SESSION_TIMEOUT.
    */
   rebalanceTimeoutMs: number;
-  /** What the member holds now: what it reads, or has records of in hand. Empty when it joins. */
+  /** The partitions that the member is reading or has in-flight records of. Empty when it joins. */
   owned: OwnedPartitions[];
   /**
-   * Longest time to park until something changes for this member, in milliseconds, at most the heartbeat interval. 0: answered at once. A
-   * later heartbeat of the member answers the parked one.
+   * Long poll: the maximum time to wait for a change that affects this member, capped at the heartbeat interval. 0 responds immediately. A
+   * later heartbeat from the same member completes a parked one.
    */
   maxWaitMs: number;
-  /** `paused` of the last answer: a heartbeat is not parked while that is out of date. Absent: the member does not heed it. */
+  /**
+   * The value of `paused` in the last response. The heartbeat is not parked if that value is out of date. Absent if the client does not
+   * support pausing.
+   */
   paused?: boolean | undefined;
 }
 
-/** Partitions of one topic that a member holds. */
+/** Partitions of one topic that a member owns. */
 export interface OwnedPartitions {
   /** 16 bytes. */
   topicId: Buffer;
   partitions: number[];
 }
 
-/** What the member shall hold, and how to go on. */
+/** The member's assignment and timeouts. */
 export interface HeartbeatResponse {
-  /** For the next heartbeat. Grows with every change of the assignment. */
+  /** The epoch to send in the next heartbeat. It increases whenever the assignment changes. */
   memberEpoch: number;
-  /** Send the next heartbeat no later than this after the answer, in milliseconds. */
+  /** Send the next heartbeat within this time of receiving the response. */
   heartbeatIntervalMs: number;
-  /** How long the member may be silent, in milliseconds, as it counts for it. */
+  /** The effective session timeout of this member. */
   sessionTimeoutMs: number;
-  /** All that the member shall hold. */
+  /** The member's complete assignment. */
   assignment: AssignedPartitions[];
-  /** No partition is meant for this member: there are more members than partitions, and it waits in reserve (or none of its topics exists). */
+  /** The member's target assignment is empty: the group has more members than partitions, or none of the member's topics exists. */
   idle: boolean;
-  /** Partitions meant for this member that others have not let go of yet. */
+  /** The number of partitions in the member's target assignment that other members have not released yet. */
   pendingPartitions: number;
-  /** Topics subscribed to by name that do not exist (yet). */
+  /** Topics subscribed to by name that do not exist. */
   unknownTopics: string[];
-  /** How long the member may take to let go of partitions, in milliseconds, as it counts for it. */
+  /** The effective rebalance timeout of this member. */
   rebalanceTimeoutMs: number;
   /**
-   * An operator has paused the group. The member keeps its partitions and begins no more records of them until an answer says otherwise. What it has
-   * in hand it may finish and commit.
+   * The group is paused. The member keeps its partitions and may finish and commit in-flight records, but starts no new records until a
+   * response clears this flag.
    */
   paused: boolean;
 }
 
-/** Partitions of one topic that a member was given at the same moment. */
+/** Partitions of one topic that were assigned to a member in the same epoch. */
 export interface AssignedPartitions {
   topic: string;
   /** 16 bytes. */
   topicId: Buffer;
   /**
-   * The member epoch with which the member was given them; every commit carries it. Where it differs from that of a partition the member holds, the
-   * partition was taken away and given back, or its offset was reset: begin again at the committed offset. Commits from before are refused.
+   * The member epoch in which the partitions were assigned. Every commit carries it. If it changes for a partition that the member owns,
+   * the partition was revoked and reassigned, or its offset was reset. The member must then restart at the committed offset; commits with
+   * the old epoch are rejected.
    */
   assignedEpoch: number;
   partitions: number[];
 }
 
-/** How far the group has come. All of it is recorded or none, save for partitions with an error of their own. */
+/** Offsets to commit. The commit is atomic, except for partitions that fail with their own error. */
 export interface CommitOffsetsRequest {
   group: string;
-  /** Empty: no member commits. Only for groups without members. UNKNOWN_MEMBER_ID: the group has members, or none with this id. */
+  /**
+   * Empty for a commit by a non-member, which is allowed only while the group is empty. Fails with UNKNOWN_MEMBER_ID if the id is unknown,
+   * or if it is empty and the group has members.
+   */
   memberId: string;
-  /** Of a static member; else empty. FENCED_INSTANCE_ID when another has taken its place. */
+  /** Empty unless the member is static. Fails with FENCED_INSTANCE_ID if another member has replaced it. */
   instanceId: string;
-  /** At most 10000, each once. */
+  /** At most 10000, without duplicates. */
   partitions: CommitPartition[];
-  /** Offsets may go back. Without it an offset below the one committed changes nothing and is no error: it is a late repetition. */
+  /**
+   * Allows offsets to move backwards. Otherwise an offset below the committed one is treated as a delayed retry: it succeeds and changes
+   * nothing.
+   */
   rewind: boolean;
 }
 
-/** An offset to record. */
+/** An offset to commit. */
 export interface CommitPartition {
   topic: string;
-  /** 16 bytes. Optional: the topic that has the name now. A topic that was created again inherits no offsets. */
+  /** 16 bytes. If empty, the topic is looked up by name. A re-created topic does not inherit offsets. */
   topicId: Buffer;
   partition: number;
   /**
-   * For a member: the assigned_epoch with which it was given the partition. A commit that comes late, when the partition has been taken away, given to
-   * somebody else or reset, is refused with STALE_MEMBER_EPOCH. 0 where no member commits.
+   * The assigned_epoch from the member's assignment, or 0 for a non-member. The commit fails with STALE_MEMBER_EPOCH if the partition has
+   * since been taken from the member, reassigned or reset.
    */
   assignedEpoch: number;
-  /** The next offset to read: one past the last record handled. */
+  /** The next offset to read: the offset of the last processed record plus one. */
   offset: number;
-  /** Leader epoch of the last record handled, plus one. 0: not known. */
+  /** The leader epoch of the last processed record plus one, or 0 if unknown. */
   leaderEpochPlusOne: number;
-  /** Whatever the application wants to keep beside it; up to 4096 bytes. OFFSET_METADATA_TOO_LARGE. */
+  /** Application data to store with the offset. More than 4096 bytes fails with OFFSET_METADATA_TOO_LARGE. */
   metadata: string;
 }
 
@@ -225,7 +242,7 @@ export interface CommitOffsetsResponse {
   partitions: CommitPartitionResult[];
 }
 
-/** What became of one offset. */
+/** The result of committing one offset. */
 export interface CommitPartitionResult {
   topic: string;
   partition: number;
@@ -233,44 +250,44 @@ export interface CommitPartitionResult {
   error:
     | ErrorDetail
     | undefined;
-  /** The committed offset as it is now. */
+  /** The committed offset after this request. */
   offset: number;
 }
 
-/** Which offsets are wanted. */
+/** The committed offsets to fetch. */
 export interface FetchOffsetsRequest {
   group: string;
-  /** At most 10000. Empty: every partition the group has an offset of. */
+  /** At most 10000. Empty selects every partition with a committed offset. */
   partitions: PartitionOfGroup[];
   /**
-   * A member that asks where to begin. Empty: whoever wants to know; then the answer may be as old as a change of the coordinator that the asked node
-   * has yet to hear of. UNKNOWN_MEMBER_ID.
+   * Set by a member that is looking up its start offsets; an unknown id fails with UNKNOWN_MEMBER_ID. If empty, the response may be stale,
+   * because the node may not have learned yet that it is no longer the coordinator.
    */
   memberId: string;
 }
 
-/** A partition, as a group names it. */
+/** A partition whose committed offset is requested. */
 export interface PartitionOfGroup {
   topic: string;
   /** 16 bytes. Optional, as in CommitPartition. */
   topicId: Buffer;
   partition: number;
   /**
-   * For a member: the assigned_epoch with which it was given the partition. STALE_MEMBER_EPOCH where the coordinator knows another: the member is
-   * behind, or the coordinator was deposed and does not know it.
+   * For a member, the assigned_epoch from its assignment. Fails with STALE_MEMBER_EPOCH if the coordinator has a different epoch: either
+   * the member is out of date, or the node has been replaced as coordinator.
    */
   assignedEpoch: number;
 }
 
-/** Offsets of a group. A group that does not exist has none, which is no error. */
+/** Committed offsets. A group that does not exist has none, which is not an error. */
 export interface FetchOffsetsResponse {
-  /** In the order of the request, or by topic and partition. */
+  /** In request order, or sorted by topic and partition if the request listed none. */
   partitions: CommittedOffset[];
-  /** Of the group, for requests that change it. It grows with every change but what members commit. */
+  /** The group version, for `as_of_version`. It increases with every change except commits by members. */
   version?: number | undefined;
 }
 
-/** How far a group has come in one partition. */
+/** The committed offset of one partition. */
 export interface CommittedOffset {
   topic: string;
   /** 16 bytes. */
@@ -280,47 +297,47 @@ export interface CommittedOffset {
   error:
     | ErrorDetail
     | undefined;
-  /** Absent: nothing was committed. */
+  /** Absent if no offset is committed. */
   offset?: number | undefined;
   leaderEpochPlusOne: number;
   metadata: string;
-  /** When it was committed; milliseconds since 1970. */
+  /** Milliseconds since the Unix epoch. */
   commitTimeMs: number;
 }
 
-/** Which groups are wanted. */
+/** A filter for the groups to list. */
 export interface ListGroupsRequest {
-  /** Empty: groups in any state. */
+  /** Empty selects all states. */
   states: GroupState[];
 }
 
-/** Groups by id. */
+/** Groups sorted by id. */
 export interface ListGroupsResponse {
   groups: GroupSummary[];
-  /** Partitions of `__consumer_offsets` that this node leads and is still reading: their groups are missing above. */
+  /** Partitions of `__consumer_offsets` that this node leads and is still loading. Their groups are missing from `groups`. */
   loadingPartitions: number[];
 }
 
-/** A group in one line. */
+/** A summary of one group. */
 export interface GroupSummary {
   group: string;
   state: GroupState;
   memberCount: number;
-  /** Partitions it has committed offsets of. */
+  /** The number of partitions with a committed offset. */
   offsetCount: number;
-  /** Members without a partition. */
+  /** The number of members without partitions. */
   idleMemberCount: number;
-  /** Topics it reads or has offsets of, by name. */
+  /** The names of the topics that the group subscribes to or has offsets for. */
   topics: string[];
-  /** An operator has paused it: it stands still on purpose. */
+  /** The group is paused. */
   paused: boolean;
 }
 
-/** Which groups to describe. */
+/** The groups to describe. */
 export interface DescribeGroupsRequest {
   /** At most 1000. */
   groups: string[];
-  /** Leaves out lag and log offsets, for which other nodes have to be asked. */
+  /** Omits lag and log offsets, which require requests to the partition leaders. */
   withoutLag: boolean;
 }
 
@@ -330,25 +347,25 @@ export interface DescribeGroupsResponse {
   groups: GroupDescription[];
 }
 
-/** A group with everything there is to know of it. */
+/** The full description of one group. */
 export interface GroupDescription {
   group: string;
   /** Absent on success. GROUP_ID_NOT_FOUND, NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS. */
   error: ErrorDetail | undefined;
   state: GroupState;
-  /** uniform or range; empty without members. */
+  /** `uniform` or `range`. Empty if the group has no members. */
   assignor: string;
-  /** Grows with every change of members and assignment. */
+  /** Increases whenever the members or their assignments change. */
   groupEpoch: number;
-  /** By instance and member id. */
+  /** Sorted by instance id and member id. */
   members: MemberDescription[];
-  /** Partitions that are assigned or have an offset, by topic and number. */
+  /** Partitions that are assigned or have a committed offset, sorted by topic and partition. */
   partitions: GroupPartition[];
-  /** Since when it has no members; milliseconds since 1970. 0: it has some, or never had any. */
+  /** When the last member left, in milliseconds since the Unix epoch. 0 if the group has members or never had any. */
   emptySinceMs: number;
-  /** The node that answers. */
+  /** The id of the responding node. */
   coordinatorId: number;
-  /** An operator has paused it: it stands still on purpose, but for its Kafka consumers. */
+  /** The group is paused. Kafka consumers ignore this. */
   paused: boolean;
 }
 
@@ -357,93 +374,96 @@ export interface MemberDescription {
   memberId: string;
   instanceId: string;
   clientId: string;
-  /** The other end of its connection, as the coordinator saw it last; empty if it has not heard of it since it took over. */
+  /** The last remote address of the member's connection. Empty if this coordinator has not received a heartbeat from it yet. */
   peer: string;
   memberEpoch: number;
   topics: string[];
   topicPattern: string;
   assignor: string;
-  /** What it has. */
+  /** The partitions assigned to the member. */
   assignment: AssignedPartitions[];
-  /** What it was told to let go of and has not yet. */
+  /** Revoked partitions that the member has not released yet. */
   revoking: AssignedPartitions[];
-  /** Partitions meant for it that others have not let go of yet. */
+  /** The number of partitions in the member's target assignment that other members have not released yet. */
   pendingPartitions: number;
-  /** More members than partitions, and it has none. */
+  /** The member has no partitions because the group has more members than partitions. */
   idle: boolean;
-  /** A static member that has left for a while. */
+  /** A static member that has left temporarily. */
   away: boolean;
-  /** Milliseconds since its last heartbeat. */
+  /** Milliseconds since the member's last heartbeat. */
   silentMs: number;
   sessionTimeoutMs: number;
   rebalanceTimeoutMs: number;
-  /** A Kafka consumer: it cannot be told that the group is paused, and reads on. */
+  /** The member is a Kafka consumer. It keeps reading while the group is paused. */
   kafka: boolean;
 }
 
-/** How a group is doing in one partition. */
+/** The committed offset and lag of a group in one partition. */
 export interface GroupPartition {
   topic: string;
   /** 16 bytes. */
   topicId: Buffer;
   partition: number;
-  /** The member that has it; empty: none. */
+  /** The member that owns the partition. Empty if it is unassigned. */
   memberId: string;
-  /** Absent: nothing was committed, and lag counts from the log start. */
+  /** Absent if no offset is committed. Lag then counts from the log start offset. */
   committedOffset?: number | undefined;
   leaderEpochPlusOne: number;
   metadata: string;
-  /** When it was committed; milliseconds since 1970. 0: never. */
+  /** Milliseconds since the Unix epoch, or 0 if no offset is committed. */
   commitTimeMs: number;
-  /** Why the leader of the partition could not be asked; then the fields below are absent. */
+  /** Set if the request to the partition leader failed. The fields below are then absent. */
   error: ErrorDetail | undefined;
   logStartOffset?: number | undefined;
   highWatermark?:
     | number
     | undefined;
-  /** Records still to be read: from the committed offset, or the log start if that is larger, to the high watermark. */
+  /** The number of records from the committed offset (or the log start offset, if higher) to the high watermark. */
   lagRecords?:
     | number
     | undefined;
-  /** Age of the oldest of them by its timestamp, in milliseconds. 0 at the end of the partition. */
+  /** The age of the oldest unread record according to its timestamp. 0 if there is no lag. */
   lagMs?:
     | number
     | undefined;
-  /** For how long there was something to read and the committed offset did not move, in milliseconds. 0 at the end of the partition. */
+  /** How long the committed offset has not advanced while there were records to read. 0 if there is no lag. */
   noProgressMs?:
     | number
     | undefined;
-  /** When the committed offset last moved; milliseconds since 1970. 0: not known. */
+  /** When the committed offset last changed, in milliseconds since the Unix epoch. 0 if unknown. */
   lastProgressMs: number;
 }
 
-/** Where a group shall go on, in which partitions. */
+/** The partitions to reset, and their new offsets. */
 export interface ResetOffsetsRequest {
   group: string;
-  /** Partitions to reset. Empty: all that the group has offsets of or is assigned. */
+  /** The partitions to reset. Empty selects all that are assigned or have a committed offset. */
   topics: TopicSelection[];
-  /** Works everything out and changes nothing. */
+  /** Computes the new offsets without applying them. */
   dryRun: boolean;
   target:
     | //
-    /** Earliest or latest. (The record with the largest timestamp is no target.) */
+    /** Earliest or latest. The position of the largest timestamp is not supported. */
     { $case: "position"; value: OffsetPosition }
     | //
-    /** The first record whose timestamp is this or later, the end where there is none; milliseconds since 1970. */
+    /** The first record with this timestamp or a later one, or the end of the partition if there is none. Milliseconds since the Unix epoch. */
     { $case: "timestampMs"; value: number }
     | //
-    /** So many records forward, or back when negative, from what is committed; from the log start where nothing is. */
+    /** Moves the committed offset by this many records, backwards if negative. Without a committed offset, counts from the log start offset. */
     { $case: "shift"; value: number }
     | //
-    /** The offsets named; `topics` is not looked at. */
+    /** Explicit offsets. `topics` is ignored. */
     { $case: "offsets"; value: ExplicitOffsets }
     | //
-    /** What another group has committed; partitions it has nothing of stay as they are, with OFFSET_OUT_OF_RANGE. */
+    /**
+     * Copies the committed offsets of another group. A partition for which that group has no offset is unchanged and fails with
+     * OFFSET_OUT_OF_RANGE.
+     */
     { $case: "fromGroup"; value: string }
     | undefined;
   /**
-   * The version of the group as it is known, from FetchOffsetsResponse. Absent: the group as it is. Otherwise refused with INVALID_UPDATE_VERSION when it
-   * was changed since: a request that was given up may arrive after others, and then does nothing.
+   * The group version from FetchOffsetsResponse. If set, the request fails with INVALID_UPDATE_VERSION when the group has changed since.
+   * This prevents a request that timed out and arrives late from overwriting a newer change.
    */
   asOfVersion?: number | undefined;
 }
@@ -451,11 +471,11 @@ export interface ResetOffsetsRequest {
 /** Partitions of a topic. */
 export interface TopicSelection {
   topic: string;
-  /** Empty: all of them. */
+  /** Empty selects all partitions. */
   partitions: number[];
 }
 
-/** An offset for each of some partitions. */
+/** Explicit target offsets. */
 export interface ExplicitOffsets {
   partitions: ExplicitOffset[];
 }
@@ -467,39 +487,45 @@ export interface ExplicitOffset {
   offset: number;
 }
 
-/** What was changed, or would be. */
+/** The new offsets; for a dry run, the offsets that would be set. */
 export interface ResetOffsetsResponse {
-  /** By topic and partition. */
+  /** Sorted by topic and partition. */
   partitions: ResetPartitionResult[];
 }
 
-/** What became of one partition. */
+/** The result of resetting one partition. */
 export interface ResetPartitionResult {
   topic: string;
   /** 16 bytes. */
   topicId: Buffer;
   partition: number;
-  /** Absent on success: UNKNOWN_TOPIC, UNKNOWN_PARTITION, or why its leader could not be asked. The others are reset all the same. */
+  /**
+   * Absent on success. UNKNOWN_TOPIC, UNKNOWN_PARTITION, or the error of the request to the partition leader. The other partitions are
+   * still reset.
+   */
   error:
     | ErrorDetail
     | undefined;
-  /** What was committed before; absent: nothing. To undo a reset, reset to these offsets, and delete those that were absent. */
+  /**
+   * The previous committed offset, absent if there was none. To undo a reset, reset to the previous offsets and delete the offsets that
+   * were absent.
+   */
   previousOffset?:
     | number
     | undefined;
-  /** Where the group goes on. */
+  /** The new committed offset. */
   offset: number;
-  /** The target lay outside the log, and the offset is the log's start or end instead. */
+  /** The target was outside the log, so `offset` is the start or the end of the log. */
   clamped: boolean;
-  /** The member that was fenced; empty: nobody had the partition. */
+  /** The member that was fenced. Empty if the partition was unassigned. */
   memberId: string;
 }
 
-/** Groups to remove. */
+/** The groups to delete. */
 export interface DeleteGroupsRequest {
   /** At most 1000. */
   groups: string[];
-  /** As in ResetOffsetsRequest, for each group in this order; empty: the groups as they are. */
+  /** One version per group, in the same order; see `as_of_version` in ResetOffsetsRequest. Empty skips the check. */
   asOfVersions: number[];
 }
 
@@ -509,37 +535,37 @@ export interface DeleteGroupsResponse {
   groups: GroupResult[];
 }
 
-/** What became of one group. */
+/** The result of deleting one group. */
 export interface GroupResult {
   group: string;
   /** Absent on success. NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND, NOT_COORDINATOR. */
   error: ErrorDetail | undefined;
 }
 
-/** Offsets to remove. */
+/** The offsets to delete. */
 export interface DeleteOffsetsRequest {
   group: string;
-  /** With no partitions named, all of a topic. */
+  /** A topic without partitions selects all its partitions. */
   topics: TopicSelection[];
   /** As in ResetOffsetsRequest. */
   asOfVersion?: number | undefined;
 }
 
-/** One result per offset that was there, and per topic that could not be worked on. */
+/** One result per committed offset that was selected, and one per topic that failed as a whole. */
 export interface DeleteOffsetsResponse {
   partitions: DeletedOffset[];
 }
 
-/** What became of one offset. */
+/** The result of deleting one offset. */
 export interface DeletedOffset {
   topic: string;
-  /** -1: the whole topic. */
+  /** -1 if the result applies to the whole topic. */
   partition: number;
   /** Absent on success. GROUP_SUBSCRIBED_TO_TOPIC, UNKNOWN_TOPIC. */
   error:
     | ErrorDetail
     | undefined;
-  /** What was committed. */
+  /** The offset that was committed. */
   offset: number;
 }
 
@@ -4230,20 +4256,22 @@ export const DeletedOffset: MessageFns<DeletedOffset> = {
 };
 
 /**
- * Consumer groups: who of a group's members reads which partition, and how far the group has come.
+ * Consumer groups: partition assignment and committed offsets.
  *
- * Every group has one coordinator: the leader of partition `p` of the internal topic `__consumer_offsets`, where
- * p = (MurmurHash3 x86 32, seed 0, of the UTF-8 bytes of the group id, without its sign bit) modulo the number of its partitions,
- * as with a key of any topic whose partitioner is murmur3. Whoever knows the metadata of that topic can work it out;
- * FindCoordinators does so too, and makes the topic when it is not there yet. A call to another node is refused with NOT_COORDINATOR and the
- * coordinator as hint, with COORDINATOR_LOAD_IN_PROGRESS while a new coordinator reads its log, with COORDINATOR_NOT_AVAILABLE while there is none:
- * all retriable. Nothing is answered before it is committed: on the disks of as many replicas as `__consumer_offsets` asks for.
+ * The coordinator of a group is the leader of partition `p` of the internal topic `__consumer_offsets`, where p = (MurmurHash3 x86 32, seed
+ * 0, of the UTF-8 bytes of the group id, without its sign bit) modulo the partition count. This is the same mapping as for record keys with
+ * the murmur3 partitioner. A client can compute it from the topic's metadata, or call FindCoordinators, which also creates the topic if
+ * needed.
  *
- * Every part of the protocol that changes something may be repeated: a request that was carried out already is answered as it was the first time.
+ * A call to the wrong node fails with NOT_COORDINATOR and a hint to the coordinator. A call fails with COORDINATOR_LOAD_IN_PROGRESS while a
+ * new coordinator replays its log, and with COORDINATOR_NOT_AVAILABLE while there is no coordinator. All three are retriable. A response is
+ * sent only after the state that it reports is committed: on disk on as many replicas as `__consumer_offsets` requires.
+ *
+ * Requests that change state are safe to retry: a request that was already applied gets the same response again.
  */
 export type GroupsService = typeof GroupsService;
 export const GroupsService = {
-  /** Which node coordinates each group. Any node answers. */
+  /** Returns the coordinator of each group. Any node accepts this call. */
   findCoordinators: {
     path: "/tidemark.v1.Groups/FindCoordinators" as const,
     requestStream: false as const,
@@ -4255,7 +4283,10 @@ export const GroupsService = {
       Buffer.from(FindCoordinatorsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): FindCoordinatorsResponse => FindCoordinatorsResponse.decode(value),
   },
-  /** Joins, stays, leaves; says what the member holds and answers what it shall hold. Can be a long poll. */
+  /**
+   * Joins a group, stays in it or leaves it. The request lists the partitions that the member owns, and the response has its assignment.
+   * Supports long polling.
+   */
   heartbeat: {
     path: "/tidemark.v1.Groups/Heartbeat" as const,
     requestStream: false as const,
@@ -4265,7 +4296,7 @@ export const GroupsService = {
     responseSerialize: (value: HeartbeatResponse): Buffer => Buffer.from(HeartbeatResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): HeartbeatResponse => HeartbeatResponse.decode(value),
   },
-  /** Records how far the group has come. */
+  /** Commits offsets. */
   commitOffsets: {
     path: "/tidemark.v1.Groups/CommitOffsets" as const,
     requestStream: false as const,
@@ -4276,7 +4307,7 @@ export const GroupsService = {
       Buffer.from(CommitOffsetsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CommitOffsetsResponse => CommitOffsetsResponse.decode(value),
   },
-  /** How far the group has come, where it has committed anything. */
+  /** Returns committed offsets. */
   fetchOffsets: {
     path: "/tidemark.v1.Groups/FetchOffsets" as const,
     requestStream: false as const,
@@ -4287,7 +4318,7 @@ export const GroupsService = {
       Buffer.from(FetchOffsetsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): FetchOffsetsResponse => FetchOffsetsResponse.decode(value),
   },
-  /** The groups that the answering node coordinates. Who wants all of a cluster asks every leader of `__consumer_offsets`. */
+  /** Lists the groups that this node coordinates. To list all groups of a cluster, call every leader of `__consumer_offsets`. */
   listGroups: {
     path: "/tidemark.v1.Groups/ListGroups" as const,
     requestStream: false as const,
@@ -4297,7 +4328,7 @@ export const GroupsService = {
     responseSerialize: (value: ListGroupsResponse): Buffer => Buffer.from(ListGroupsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListGroupsResponse => ListGroupsResponse.decode(value),
   },
-  /** Members, assignment, offsets and lag of groups. */
+  /** Returns the members, assignments, committed offsets and lag of groups. */
   describeGroups: {
     path: "/tidemark.v1.Groups/DescribeGroups" as const,
     requestStream: false as const,
@@ -4309,7 +4340,7 @@ export const GroupsService = {
       Buffer.from(DescribeGroupsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DescribeGroupsResponse => DescribeGroupsResponse.decode(value),
   },
-  /** Sets offsets of a group to other places, also while it is at work: its members are fenced and go on from there. */
+  /** Resets committed offsets. The group may be active: its members are fenced and restart at the new offsets. */
   resetOffsets: {
     path: "/tidemark.v1.Groups/ResetOffsets" as const,
     requestStream: false as const,
@@ -4320,7 +4351,7 @@ export const GroupsService = {
       Buffer.from(ResetOffsetsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ResetOffsetsResponse => ResetOffsetsResponse.decode(value),
   },
-  /** Removes groups that have no members, with all their offsets. */
+  /** Deletes empty groups and their offsets. */
   deleteGroups: {
     path: "/tidemark.v1.Groups/DeleteGroups" as const,
     requestStream: false as const,
@@ -4331,7 +4362,7 @@ export const GroupsService = {
       Buffer.from(DeleteGroupsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeleteGroupsResponse => DeleteGroupsResponse.decode(value),
   },
-  /** Removes offsets of a group, of topics that none of its members subscribes to. */
+  /** Deletes a group's offsets for topics that none of its members subscribes to. */
   deleteOffsets: {
     path: "/tidemark.v1.Groups/DeleteOffsets" as const,
     requestStream: false as const,
@@ -4345,23 +4376,26 @@ export const GroupsService = {
 } as const;
 
 export interface GroupsServer extends UntypedServiceImplementation {
-  /** Which node coordinates each group. Any node answers. */
+  /** Returns the coordinator of each group. Any node accepts this call. */
   findCoordinators: handleUnaryCall<FindCoordinatorsRequest, FindCoordinatorsResponse>;
-  /** Joins, stays, leaves; says what the member holds and answers what it shall hold. Can be a long poll. */
+  /**
+   * Joins a group, stays in it or leaves it. The request lists the partitions that the member owns, and the response has its assignment.
+   * Supports long polling.
+   */
   heartbeat: handleUnaryCall<HeartbeatRequest, HeartbeatResponse>;
-  /** Records how far the group has come. */
+  /** Commits offsets. */
   commitOffsets: handleUnaryCall<CommitOffsetsRequest, CommitOffsetsResponse>;
-  /** How far the group has come, where it has committed anything. */
+  /** Returns committed offsets. */
   fetchOffsets: handleUnaryCall<FetchOffsetsRequest, FetchOffsetsResponse>;
-  /** The groups that the answering node coordinates. Who wants all of a cluster asks every leader of `__consumer_offsets`. */
+  /** Lists the groups that this node coordinates. To list all groups of a cluster, call every leader of `__consumer_offsets`. */
   listGroups: handleUnaryCall<ListGroupsRequest, ListGroupsResponse>;
-  /** Members, assignment, offsets and lag of groups. */
+  /** Returns the members, assignments, committed offsets and lag of groups. */
   describeGroups: handleUnaryCall<DescribeGroupsRequest, DescribeGroupsResponse>;
-  /** Sets offsets of a group to other places, also while it is at work: its members are fenced and go on from there. */
+  /** Resets committed offsets. The group may be active: its members are fenced and restart at the new offsets. */
   resetOffsets: handleUnaryCall<ResetOffsetsRequest, ResetOffsetsResponse>;
-  /** Removes groups that have no members, with all their offsets. */
+  /** Deletes empty groups and their offsets. */
   deleteGroups: handleUnaryCall<DeleteGroupsRequest, DeleteGroupsResponse>;
-  /** Removes offsets of a group, of topics that none of its members subscribes to. */
+  /** Deletes a group's offsets for topics that none of its members subscribes to. */
   deleteOffsets: handleUnaryCall<DeleteOffsetsRequest, DeleteOffsetsResponse>;
 }
 

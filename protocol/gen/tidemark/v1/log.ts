@@ -10,16 +10,13 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/log.proto";
 
-/** When a produce request is answered. */
+/** When a produce request is acknowledged. */
 export const Acks = {
-  /**
-   * ALL - When every replica that counts has the records, as durable as the topic's durability
-   * setting says. The default.
-   */
+  /** ALL - After all in-sync replicas have stored the records according to the topic's durability setting. This is the default. */
   ALL: 0,
-  /** LEADER - When the leader has them, as durable as the topic's durability setting says. */
+  /** LEADER - After the leader has stored the records according to the topic's durability setting. */
   LEADER: 1,
-  /** NONE - At once, before anything is written. Failures are not reported. */
+  /** NONE - Immediately, before the records are written. Failures are not reported. */
   NONE: 2,
 } as const;
 
@@ -31,7 +28,7 @@ export namespace Acks {
   export type NONE = typeof Acks.NONE;
 }
 
-/** A place in a log that needs no number. */
+/** A symbolic position in a log. */
 export const OffsetPosition = {
   /** EARLIEST - The log start offset. */
   EARLIEST: 0,
@@ -50,27 +47,26 @@ export namespace OffsetPosition {
 }
 
 /**
- * Opens a direct stream: the messages of ProduceStream or FetchStream on a TCP connection of
- * their own, to the same port, without HTTP/2. The connection begins with the four bytes TDMK.
- * Then both sides send messages as gRPC frames them: a byte 0, the length in four bytes, and
- * the message. This is the first. An empty message answers it, and any other empty one: a sign
- * of life. A byte 128 comes before an ErrorDetail, with which the node ends the stream.
- * The tidemark client uses this where it can; whoever else likes may stay with gRPC.
+ * The first message of a direct stream, which carries ProduceStream or FetchStream messages over a dedicated TCP connection to the same
+ * port, without HTTP/2. The connection starts with the four bytes TDMK. Both sides then use gRPC framing: a zero byte, a four-byte length
+ * and the message. The node responds to OpenStream, and to any later empty message (a keepalive), with an empty message. A frame whose
+ * first byte is 128 contains an ErrorDetail and ends the stream. The tidemark client uses direct streams where possible; they are optional
+ * for other clients.
  */
 export interface OpenStream {
   /** ProduceStream or FetchStream. */
   method: string;
-  /** The name of the application, for logs. */
+  /** The application name, for logs. */
   clientId: string;
-  /** The address that the client dialled, as host:port. */
+  /** The address that the client connected to, as host:port. */
   address: string;
-  /** What a call would show in its header `authorization`. Empty: nothing. */
+  /** The value that a gRPC call would send in its `authorization` header. Empty if there is none. */
   authorization: string;
 }
 
 /** Batches for any number of partitions that this node leads. */
 export interface ProduceRequest {
-  /** Chosen by the sender, echoed in the answer. Only streams need it. */
+  /** Chosen by the client and echoed in the response. Needed only on streams. */
   correlationId: number;
   acks: Acks;
   /** How long the leader waits for the replicas, in milliseconds. 0: the node's default (30 s). */
@@ -82,14 +78,14 @@ export interface ProduceRequest {
 /** One batch for one partition. */
 export interface PartitionProduce {
   topic: string;
-  /** The topic id, 16 bytes. Optional; when given, a topic re-created under the same name is refused with UNKNOWN_TOPIC_ID. */
+  /** The optional 16-byte topic id. If set, and the topic was recreated under the same name, the request fails with UNKNOWN_TOPIC_ID. */
   topicId: Buffer;
   partition: number;
-  /** The leader epoch the sender knows, plus one. 0: unknown, not checked. */
+  /** The client's known leader epoch plus one. 0 skips the check. */
   leaderEpochPlusOne: number;
   /** Exactly one record batch v2, base offset 0. At most the topic's max.message.bytes. */
   batch: Buffer;
-  /** Writes only if the first record gets this offset, or refuses with UNEXPECTED_OFFSET. Absent: whichever it gets. */
+  /** Conditional append: fails with UNEXPECTED_OFFSET unless the first record would get this offset. If absent, the append is unconditional. */
   expectedOffset?: number | undefined;
 }
 
@@ -112,32 +108,32 @@ export interface PartitionProduceResult {
   baseOffset: number;
   /** The oldest offset that can still be read. */
   logStartOffset: number;
-  /** Milliseconds since 1970 that the node stamped on the records; 0 unless the topic's timestamp type is log append time. */
+  /** The timestamp assigned by the node, in Unix milliseconds. 0 unless the topic uses log append time. */
   logAppendTimeMs: number;
-  /** How many partitions the topic has, so that a producer hears of new ones. 0: the node does not say. */
+  /** The topic's partition count, which lets a producer detect new partitions. 0 if not reported. */
   partitionCount: number;
-  /** With an error: true when certainly nothing of the batch was written by this request. */
+  /** With an error: true if this request definitely wrote no part of the batch. */
   notWritten?: boolean | undefined;
 }
 
-/** What to read, how much of it, and how long to wait for it. */
+/** The partitions to read, with size limits and long-poll settings. */
 export interface FetchRequest {
-  /** Chosen by the sender, echoed in the answer. Only streams need it. */
+  /** Chosen by the client and echoed in the response. Needed only on streams. */
   correlationId: number;
-  /** Longest time to park, in milliseconds, at most the node's fetch.max.wait.ms. 0: answer at once. */
+  /** Maximum wait in milliseconds, capped by the node's `limits.fetch_max_wait`. 0 returns immediately. */
   maxWaitMs: number;
-  /** Answer as soon as this many bytes can be returned. 0 and 1: any record. */
+  /** Return as soon as this many bytes are available. With 0 or 1, any record suffices. */
   minBytes: number;
   /**
-   * Most bytes of batches in the answer; the first batch is returned whole even when larger. 0: 3 MiB, which
-   * a gRPC client takes that was not told its own limit (usually 4 MiB).
+   * Maximum bytes of batches in the response. The first batch is returned whole even if it is larger. 0 means 3 MiB, which fits the usual 4
+   * MiB default limit of gRPC clients.
    */
   maxBytes: number;
   /** Served in this order. */
   partitions: FetchPartition[];
 }
 
-/** Where to read in one partition. */
+/** The fetch position in one partition. */
 export interface FetchPartition {
   topic: string;
   /** See PartitionProduce. */
@@ -145,27 +141,27 @@ export interface FetchPartition {
   partition: number;
   /** See PartitionProduce. */
   leaderEpochPlusOne: number;
-  /** First offset wanted. The first batch returned may begin below it: skip those records. */
+  /** The first offset to read. The first batch may start earlier; the client must skip those records. */
   offset: number;
-  /** Most bytes for this partition. 0: no limit of its own. */
+  /** Maximum bytes for this partition. 0 means no per-partition limit. */
   maxBytes: number;
   /**
-   * The leader epoch of the batch read last, which ended just before offset, plus one. When the log has other records there by now:
-   * LOG_TRUNCATED. 0: unknown, not checked.
+   * The leader epoch, plus one, of the last batch read, which ended just before `offset`. The fetch fails with LOG_TRUNCATED if the log has
+   * since diverged there. 0 skips the check.
    */
   lastEpochPlusOne: number;
-  /** What came from this offset before was damaged: the leader reads it from its disk, and looks whether that is at fault. */
+  /** Set after receiving a corrupt batch at this offset. The leader then reads from disk and checks whether its stored copy is corrupt. */
   suspect: boolean;
 }
 
-/** What one fetch request read. */
+/** The results of one fetch request. */
 export interface FetchResponse {
   correlationId: number;
   /** In the order of the request. */
   partitions: PartitionFetchResult[];
 }
 
-/** What was read from one partition, or why nothing was. */
+/** The batches or the error for one partition. */
 export interface PartitionFetchResult {
   topic: string;
   partition: number;
@@ -186,7 +182,7 @@ export interface ListOffsetsRequest {
   partitions: ListOffsetsPartition[];
 }
 
-/** A partition and the place in it whose offset is wanted. */
+/** A partition and the position to look up. */
 export interface ListOffsetsPartition {
   topic: string;
   partition: number;
@@ -197,10 +193,10 @@ export interface ListOffsetsPartition {
     /** Earliest, latest, or the record with the largest timestamp. */
     { $case: "position"; value: OffsetPosition }
     | //
-    /** The first record whose timestamp is this or later; milliseconds since 1970. */
+    /** The first record with a timestamp at or after this one, in Unix milliseconds. */
     { $case: "timestampMs"; value: number }
     | //
-    /** The first record at this offset or behind it, for its timestamp. Not found at the high watermark. */
+    /** The first record at or after this offset, used to get its timestamp. Nothing is found at the high watermark. */
     { $case: "atOffset"; value: number }
     | undefined;
 }
@@ -219,7 +215,7 @@ export interface PartitionOffset {
   error:
     | ErrorDetail
     | undefined;
-  /** False when no record is as young as the timestamp asked for, or none at the offset asked for or behind it. */
+  /** False if there is no record at or after the requested timestamp or offset. */
   found: boolean;
   offset: number;
   /** Timestamp of that record; 0 for earliest and latest. */
@@ -227,24 +223,24 @@ export interface PartitionOffset {
   leaderEpoch: number;
 }
 
-/** Partitions to shorten at their beginning. Each succeeds or fails on its own. */
+/** Partitions to delete the oldest records from. Each succeeds or fails independently. */
 export interface DeleteRecordsRequest {
   partitions: DeleteRecordsPartition[];
 }
 
-/** One partition and how far to delete in it. */
+/** A partition and the offset to delete up to. */
 export interface DeleteRecordsPartition {
   topic: string;
   partition: number;
   target:
     | //
-    /** The new log start: records below it go. Not above the high watermark. */
+    /** The new log start offset; earlier records are deleted. Must not exceed the high watermark. */
     { $case: "beforeOffset"; value: number }
     | //
-    /** True: everything up to the high watermark, when the request has its turn. */
+    /** Delete all records up to the high watermark at the time the request is processed. */
     { $case: "all"; value: boolean }
     | undefined;
-  /** 16 bytes: the topic meant. Empty: whichever has the name. */
+  /** The optional 16-byte topic id. If empty, the topic is identified by name only. */
   topicId: Buffer;
 }
 
@@ -262,11 +258,11 @@ export interface DeleteRecordsResult {
   error:
     | ErrorDetail
     | undefined;
-  /** The log start offset now. */
+  /** The new log start offset. */
   logStartOffset: number;
 }
 
-/** Whose logs to describe. */
+/** The topics whose logs to describe. */
 export interface DescribeLogsRequest {
   /** Empty: every topic. */
   topics: string[];
@@ -274,7 +270,7 @@ export interface DescribeLogsRequest {
   diskUsageOnly?: boolean | undefined;
 }
 
-/** The logs this node holds of the topics asked for, by topic and partition. */
+/** This node's logs of the requested topics, ordered by topic and partition. */
 export interface DescribeLogsResponse {
   partitions: PartitionLogDescription[];
   /** Absent unless `disk_usage_only` was set. Older nodes ignore that field and return `partitions`. */
@@ -297,7 +293,10 @@ export interface DiskUsage {
 export interface PartitionLogDescription {
   topic: string;
   partition: number;
-  /** Absent where this node leads and knows what is committed. Otherwise why it is not sure; the rest is what this node has. */
+  /**
+   * Absent if this node is the leader and knows the high watermark. Otherwise the reason why it does not; the other fields then describe
+   * the local replica.
+   */
   error:
     | ErrorDetail
     | undefined;
@@ -2342,12 +2341,12 @@ export const PartitionLogDescription: MessageFns<PartitionLogDescription> = {
 };
 
 /**
- * Writing and reading records. Record batches cross as opaque bytes in the format
- * of Apache Kafka's record batch v2; a node checks them and never decodes the records.
+ * Produces and fetches records. Batches are transferred as opaque bytes in Apache Kafka's record batch v2 format. A node validates them but
+ * never decodes the records.
  */
 export type LogService = typeof LogService;
 export const LogService = {
-  /** Appends record batches. The answer has one result per partition of the request. */
+  /** Appends record batches. The response has one result per partition in the request. */
   produce: {
     path: "/tidemark.v1.Log/Produce" as const,
     requestStream: false as const,
@@ -2358,8 +2357,8 @@ export const LogService = {
     responseDeserialize: (value: Buffer): ProduceResponse => ProduceResponse.decode(value),
   },
   /**
-   * Reads record batches. A long poll: it answers when min_bytes are there, when a
-   * partition has an error, or after max_wait_ms.
+   * Reads record batches. This is a long poll: it returns when `min_bytes` are available, when a partition has an error, or after
+   * `max_wait_ms`.
    */
   fetch: {
     path: "/tidemark.v1.Log/Fetch" as const,
@@ -2371,9 +2370,8 @@ export const LogService = {
     responseDeserialize: (value: Buffer): FetchResponse => FetchResponse.decode(value),
   },
   /**
-   * Produce with many requests in flight. Answers may come in another order than the
-   * requests and carry the request's correlation_id; writes to one partition happen in
-   * the order of the requests.
+   * Pipelined Produce. Responses may arrive out of order and carry the request's `correlation_id`. Writes to one partition are applied in
+   * request order.
    */
   produceStream: {
     path: "/tidemark.v1.Log/ProduceStream" as const,
@@ -2384,7 +2382,7 @@ export const LogService = {
     responseSerialize: (value: ProduceResponse): Buffer => Buffer.from(ProduceResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ProduceResponse => ProduceResponse.decode(value),
   },
-  /** Fetch with many requests in flight; answers carry the request's correlation_id. */
+  /** Pipelined Fetch. Responses carry the request's `correlation_id`. */
   fetchStream: {
     path: "/tidemark.v1.Log/FetchStream" as const,
     requestStream: true as const,
@@ -2404,7 +2402,7 @@ export const LogService = {
     responseSerialize: (value: ListOffsetsResponse): Buffer => Buffer.from(ListOffsetsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListOffsetsResponse => ListOffsetsResponse.decode(value),
   },
-  /** Moves the log start of partitions forward; records below it can no longer be read. */
+  /** Advances the log start offset of partitions. Earlier records can no longer be read. */
   deleteRecords: {
     path: "/tidemark.v1.Log/DeleteRecords" as const,
     requestStream: false as const,
@@ -2415,7 +2413,7 @@ export const LogService = {
       Buffer.from(DeleteRecordsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DeleteRecordsResponse => DeleteRecordsResponse.decode(value),
   },
-  /** Offsets and sizes of the logs this node holds, or its disk usage. */
+  /** Returns the offsets and sizes of the logs on this node, or its disk usage. */
   describeLogs: {
     path: "/tidemark.v1.Log/DescribeLogs" as const,
     requestStream: false as const,
@@ -2429,26 +2427,25 @@ export const LogService = {
 } as const;
 
 export interface LogServer extends UntypedServiceImplementation {
-  /** Appends record batches. The answer has one result per partition of the request. */
+  /** Appends record batches. The response has one result per partition in the request. */
   produce: handleUnaryCall<ProduceRequest, ProduceResponse>;
   /**
-   * Reads record batches. A long poll: it answers when min_bytes are there, when a
-   * partition has an error, or after max_wait_ms.
+   * Reads record batches. This is a long poll: it returns when `min_bytes` are available, when a partition has an error, or after
+   * `max_wait_ms`.
    */
   fetch: handleUnaryCall<FetchRequest, FetchResponse>;
   /**
-   * Produce with many requests in flight. Answers may come in another order than the
-   * requests and carry the request's correlation_id; writes to one partition happen in
-   * the order of the requests.
+   * Pipelined Produce. Responses may arrive out of order and carry the request's `correlation_id`. Writes to one partition are applied in
+   * request order.
    */
   produceStream: handleBidiStreamingCall<ProduceRequest, ProduceResponse>;
-  /** Fetch with many requests in flight; answers carry the request's correlation_id. */
+  /** Pipelined Fetch. Responses carry the request's `correlation_id`. */
   fetchStream: handleBidiStreamingCall<FetchRequest, FetchResponse>;
   /** Finds offsets: earliest, latest, or by timestamp. */
   listOffsets: handleUnaryCall<ListOffsetsRequest, ListOffsetsResponse>;
-  /** Moves the log start of partitions forward; records below it can no longer be read. */
+  /** Advances the log start offset of partitions. Earlier records can no longer be read. */
   deleteRecords: handleUnaryCall<DeleteRecordsRequest, DeleteRecordsResponse>;
-  /** Offsets and sizes of the logs this node holds, or its disk usage. */
+  /** Returns the offsets and sizes of the logs on this node, or its disk usage. */
   describeLogs: handleUnaryCall<DescribeLogsRequest, DescribeLogsResponse>;
 }
 

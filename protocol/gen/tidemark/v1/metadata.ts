@@ -9,8 +9,8 @@ export const protobufPackage = "tidemark.v1";
 export const protobufFileName = "tidemark/v1/metadata.proto";
 
 /**
- * The records of the metadata log. Every node applies them in the same order and arrives
- * at the same image. A node that meets a record it does not know refuses to go on.
+ * A record of the metadata log. Every node applies the records in the same order and builds the same image. A node stops if it reads a
+ * record type that it does not recognize.
  */
 export interface MetadataRecord {
   record:
@@ -31,55 +31,55 @@ export interface MetadataRecord {
     | undefined;
 }
 
-/** The records of one proposal: applied together or not at all. */
+/** The records of one proposal, applied atomically. */
 export interface MetadataBatch {
   records: MetadataRecord[];
 }
 
-/** What all batches below `version` amount to, as records that make the same image from an empty one. */
+/** The state after all batches below `version`, as records that rebuild the image from an empty one. */
 export interface MetadataSnapshot {
-  /** Number of batches that it stands for. */
+  /** The number of batches that the snapshot covers. */
   version: number;
   records: MetadataRecord[];
-  /** Absent: whoever wrote the snapshot did not know. */
+  /** Unset in snapshots written by older versions. */
   removedTopics?:
     | RemovedTopics
     | undefined;
-  /** The metadata version in which a cluster-wide setting changed last. Absent: none has. */
+  /** The metadata version of the last change to a cluster-wide setting. Unset if there was none. */
   clusterConfigsVersion?: number | undefined;
 }
 
-/** Topics that were deleted lately: a request to create one of them that comes late does not bring it back. */
+/** Recently deleted topics, tracked so that a delayed create request does not recreate them. */
 export interface RemovedTopics {
-  /** Of deletions up to this metadata version nothing is known any more. */
+  /** Deletions up to this metadata version are no longer tracked. */
   forgottenVersion: number;
-  /** The oldest first. */
+  /** Oldest first. */
   topics: RemovedTopic[];
 }
 
-/** A topic that was deleted, and the metadata version since which it is gone. */
+/** A deleted topic and the metadata version of its deletion. */
 export interface RemovedTopic {
   name: string;
   version: number;
 }
 
-/** First record of a cluster's life. */
+/** The first record of a new cluster. */
 export interface ClusterRecord {
   clusterId: string;
   featureLevel: number;
 }
 
-/** Raises the feature level of the cluster. A node that supports only a lower level stops here. */
+/** Raises the cluster's feature level. A node that does not support the level stops at this record. */
 export interface FeatureLevelRecord {
   level: number;
 }
 
-/** A process of a node came up. */
+/** Registers a new incarnation of a node. */
 export interface RegisterNodeRecord {
   nodeId: number;
-  /** One per start of the process. */
+  /** Unique per process start. */
   incarnationId: string;
-  /** One per data directory; a wiped disk is another directory. */
+  /** Unique per data directory. A wiped disk gets a new id. */
   directoryId: string;
   host: string;
   port: number;
@@ -87,83 +87,89 @@ export interface RegisterNodeRecord {
   /** The release, followed by the node's feature level as in `0.1.0+level.2`. Without that suffix the level is 1. */
   version: string;
   roles: string[];
-  /** Stands for this run of the process; larger than that of every earlier registration: the version of the metadata with it. */
+  /** Identifies this incarnation. It is the metadata version that includes this record, so it is higher than every earlier node epoch. */
   nodeEpoch: number;
-  /** Where it is reached from elsewhere, as host:port: a client that came by the n-th of a node is told the n-th of every other. */
+  /**
+   * Additional advertised addresses, as host:port. A client that connects through a node's nth address receives the nth address of every
+   * other node.
+   */
   alternatives: string[];
-  /** How often the data directory had been started by then; 0: not counted. */
+  /** The data directory's start count at registration, or 0 if not tracked. */
   starts: number;
 }
 
-/** The state of a registered node. A registration begins fenced, not shutting down, not draining. */
+/** The state of a registered node. A node starts fenced and not shutting down after each registration. */
 export interface NodeStateRecord {
   nodeId: number;
   nodeEpoch: number;
-  /** Its session ran out, or it has not caught up yet: it leads nothing and is in no ISR. */
+  /** The node's session has expired or it has not caught up yet. It leads no partition and is in no ISR. */
   fenced: boolean;
-  /** It moves its leaderships away in order to stop: it gets none, and joins no ISR. */
+  /** The node is in controlled shutdown. It transfers its leaderships, gets no new ones and joins no ISR. */
   shuttingDown: boolean;
-  /** An operator empties it: it gets no new replicas. Outlives a restart of the node. */
+  /** An operator is draining the node, so it gets no new replicas. Persists across node restarts. */
   draining: boolean;
-  /** About what its full disk lacks: it gets no new replicas, and leads only where no replica in sync has room. Unset: there is room. */
+  /**
+   * If the node's disk is full, the approximate number of bytes that must be freed. Such a node gets no new replicas, and leads only where
+   * no in-sync replica has free space.
+   */
   diskMissingBytes?:
     | number
     | undefined;
-  /** In a snapshot: the metadata version since which the node is what it is. Absent in the log. */
+  /** The metadata version of the node's last change. Set only in snapshots. */
   changedVersion?:
     | number
     | undefined;
-  /** Limits the reassignments that drain or fill the node, in bytes per second. Unset: no limit. Outlives a restart of the node. */
+  /** Throttle for the reassignments that drain or fill the node, in bytes per second. Unset means unlimited. Persists across node restarts. */
   moveThrottle?: number | undefined;
 }
 
-/** A node is no longer part of the cluster. */
+/** Removes a node from the cluster. */
 export interface RemoveNodeRecord {
   nodeId: number;
 }
 
-/** A topic exists from here on. */
+/** Creates a topic. */
 export interface TopicRecord {
   name: string;
   /** 22 characters of URL-safe base64. */
   topicId: string;
   internal: boolean;
-  /** In a snapshot: the metadata version since which its settings and the number of its partitions are what they are. 0 in the log. */
+  /** The metadata version of the last change to the topic's settings or partition count. Set only in snapshots; 0 in the log. */
   changedVersion: number;
 }
 
-/** A partition is created or changed: the whole state of it. */
+/** The complete state of a created or changed partition. */
 export interface PartitionRecord {
   topicId: string;
   partition: number;
   replicas: number[];
   isr: number[];
-  /** -1: none. */
+  /** -1 if there is no leader. */
   leader: number;
   leaderEpoch: number;
   partitionEpoch: number;
-  /** Eligible leader replicas: not in sync any more, but complete, because the high watermark has not moved since they left. */
+  /** Eligible leader replicas. They have left the ISR but have all committed records, because the high watermark has not advanced since. */
   elr: number[];
-  /** Replicas that a reassignment brings; among `replicas`. */
+  /** The replicas that a reassignment adds. A subset of `replicas`. */
   addingReplicas: number[];
-  /** Replicas that go when it is done; among `replicas`. */
+  /** The replicas that a reassignment removes on completion. A subset of `replicas`. */
   removingReplicas: number[];
-  /** Who led last, while there is no leader; -1: not known. For an operator who accepts loss. */
+  /** The previous leader while the partition has none, used for unclean elections. Otherwise, or if unknown, -1. */
   lastKnownLeader: number;
-  /** In a snapshot: the metadata version since which the partition is what it is. Absent in the log. */
+  /** The metadata version of the partition's last change. Set only in snapshots. */
   changedVersion?:
     | number
     | undefined;
-  /** Limits the copying of adding_replicas, in bytes per second. Unset: no limit, or no reassignment in progress. */
+  /** Throttle for replication to adding_replicas, in bytes per second. Unset if unlimited or no reassignment is in progress. */
   moveThrottle?: number | undefined;
 }
 
-/** A topic with all its partitions and settings is gone. */
+/** Deletes a topic with all its partitions and settings. */
 export interface RemoveTopicRecord {
   topicId: string;
 }
 
-/** A setting of a topic. Without a value it goes back to its default. */
+/** Sets a topic setting, or resets it to its default if there is no value. */
 export interface TopicConfigRecord {
   topicId: string;
   key: string;
@@ -171,14 +177,14 @@ export interface TopicConfigRecord {
     | string
     | undefined;
   /**
-   * A setting of Kafka's that is kept without effect, in place of the two above. Nodes of 0.1.0 would stop at a key they do not know; this
-   * way they see that nothing is reset.
+   * A Kafka setting that is stored without effect, used instead of key and value. Nodes of version 0.1.0 stop at an unknown key, but treat
+   * this form as a no-op.
    */
   keptKey?: string | undefined;
   keptValue?:
     | string
     | undefined;
-  /** A setting that was added with feature level 2 or later, in place of the four fields above. Older nodes ignore the record. */
+  /** A setting added with feature level 2 or later, used instead of the four fields above. Older nodes ignore the record. */
   addedKey?: string | undefined;
   addedValue?:
     | string
@@ -197,10 +203,10 @@ export interface TopicConfigRecord {
 
 /** A cluster setting, or its override for one node. Requires feature level 3. */
 export interface NodeConfigRecord {
-  /** Absent: the cluster-wide value. */
+  /** Unset for the cluster-wide value. */
   nodeId?: number | undefined;
   key: string;
-  /** Absent: the setting is removed. */
+  /** Unset to remove the setting. */
   value?: string | undefined;
 }
 
@@ -208,18 +214,18 @@ export interface NodeConfigRecord {
 export interface GroupConfigRecord {
   group: string;
   key: string;
-  /** Absent: back to its default. */
+  /** Unset to reset the setting to its default. */
   value?: string | undefined;
 }
 
-/** A push subscription is made or changed. */
+/** Creates, updates or deletes a webhook. */
 export interface PushRecord {
   name: string;
-  /** Absent: it is gone. */
+  /** Unset to delete the webhook. */
   subscription: StoredSubscription | undefined;
 }
 
-/** A push subscription, with what nobody is told. */
+/** A stored webhook, including its secrets. */
 export interface StoredSubscription {
   name: string;
   topic: string;
@@ -230,15 +236,15 @@ export interface StoredSubscription {
   attemptsMax: number;
   timeoutMs: number;
   backoffMs: number;
-  /** By which requests are signed. */
+  /** The key for signing requests. */
   secret: Buffer;
-  /** The one before it, which counts as well until `former_until_ms`, in milliseconds since 1970. */
+  /** The previous key, which remains valid until `former_until_ms`, in milliseconds since the Unix epoch. */
   formerSecret: Buffer;
   formerUntilMs: number;
-  /** The principal with whose rights records are read, and the address that it came from. */
+  /** The principal whose permissions are used to read records, and that principal's client address. */
   owner: string;
   ownerHost: string;
-  /** When it was resumed last, in milliseconds since 1970: what went wrong before does not count any more. */
+  /** When the webhook was last resumed, in milliseconds since the Unix epoch. Earlier failures are disregarded. */
   resumedMs: number;
 }
 
@@ -247,16 +253,16 @@ export interface StoredSubscription_HeadersEntry {
   value: string;
 }
 
-/** Producer ids below next_producer_id are taken. */
+/** Allocates a block of producer ids. All ids below next_producer_id are then in use. */
 export interface ProducerIdBlockRecord {
-  /** The node that may hand out the block. */
+  /** The node that assigns the ids in the block. */
   nodeId: number;
   firstProducerId: number;
   /** One past the last id of the block. */
   nextProducerId: number;
 }
 
-/** One entry of who may come in and what they may do: set, or taken away. */
+/** Sets or removes one credential, token, ACL or quota. */
 export interface AccessRecord {
   entry:
     | { $case: "scram"; value: ScramCredential }
@@ -264,11 +270,11 @@ export interface AccessRecord {
     | { $case: "acl"; value: Acl }
     | { $case: "quota"; value: Quota }
     | undefined;
-  /** The entry is gone. What it is known by counts, the rest is empty. */
+  /** Removes the entry. Only its key fields are set. */
   removed: boolean;
 }
 
-/** What a node keeps of a password (RFC 5802): enough to know it, too little to log in with. Known by user and mechanism. */
+/** A SCRAM credential (RFC 5802), which can verify a password but cannot be used to authenticate. Keyed by user and mechanism. */
 export interface ScramCredential {
   user: string;
   /** SCRAM-SHA-256 or SCRAM-SHA-512. */
@@ -279,43 +285,43 @@ export interface ScramCredential {
   serverKey: Buffer;
 }
 
-/** A secret that a program shows instead of a password. Known by user and name. */
+/** An access token, which an application presents instead of a password. Keyed by user and name. */
 export interface AccessToken {
   user: string;
   name: string;
-  /** SHA-256 of the token: whoever reads the metadata cannot use it. */
+  /** The SHA-256 of the token, so that reading the metadata does not reveal the token. */
   digest: Buffer;
-  /** In milliseconds since 1970. */
+  /** In milliseconds since the Unix epoch. */
   createdMs: number;
-  /** 0: never. */
+  /** 0 if the token never expires. */
   expiresMs: number;
 }
 
-/** A rule of what a principal may do, or may not. Known by all of its fields. */
+/** An ACL that allows or denies an operation to a principal. Keyed by all of its fields. */
 export interface Acl {
-  /** As in `User:orders-service`; `User:*` stands for everybody. */
+  /** For example `User:orders-service`. `User:*` matches every principal. */
   principal: string;
-  /** The address that the principal comes from; `*`: any. */
+  /** The client address, or `*` for any. */
   host: string;
   /** read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs, idempotent-write or all. */
   operation: string;
   /** topic, group, cluster or transactional-id. */
   resourceType: string;
-  /** `*`: all of that type. */
+  /** `*` matches all resources of the type. */
   resourceName: string;
-  /** The name is the beginning of the names meant. */
+  /** Whether resource_name is a prefix. */
   prefixed: boolean;
   denied: boolean;
 }
 
-/** How much a user or a client may do in a second. Known by user and client. */
+/** Rate limits for a user, a client id or both. Keyed by user and client id. */
 export interface Quota {
-  /** Unset: any. Empty: each that has no quota of its own. */
+  /** Unset matches any user. An empty string is the default for users without their own quota. */
   user?: string | undefined;
   clientId?:
     | string
     | undefined;
-  /** Under Kafka's names: producer_byte_rate, consumer_byte_rate. */
+  /** Keyed by Kafka's names: producer_byte_rate and consumer_byte_rate. */
   limits: { [key: string]: number };
 }
 

@@ -9,29 +9,29 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/push.proto";
 
-/** What is sent where. */
+/** The settings of a webhook. */
 export interface PushSubscription {
-  /** Also the name of the group. */
+  /** Also the name of the queue's group. */
   name: string;
   topic: string;
-  /** By https, or as `push.allow` of the nodes has it. */
+  /** A public HTTPS URL, unless the nodes' `push.allow` setting lists its host or network. */
   url: string;
   /**
-   * Conditions that a record has to meet, such as `header.type=order.*`, `key=c1` or `value.customer.country=DE`. `*` stands for any text. Of
-   * several for one field one has to hold, and of several fields each. Other records are passed over.
+   * Conditions that a record must match, such as `header.type=order.*`, `key=c1` or `value.customer.country=DE`. `*` matches any text.
+   * Conditions on the same field are combined with OR, and different fields with AND. Other records are skipped.
    */
   filter: string[];
-  /** Headers that are added to each request. Answers have the names alone: the values may be secret. */
+  /** Headers that are added to each request. Responses contain only the names, because the values may be credentials. */
   headers: { [key: string]: string };
-  /** Requests under way at the same time, from each node that leads partitions of the topic. 0: 10. */
+  /** The maximum number of requests in flight from each node that leads partitions of the topic. 0 selects the default, 10. */
   concurrency: number;
-  /** How often a record is sent before it is a dead letter. 0: 10 times, which takes about 13 hours. */
+  /** The number of attempts before a record is dead-lettered. 0 selects the default, 10, which takes about 13 hours. */
   attemptsMax: number;
-  /** How long the address may take to answer, in milliseconds. 0: 15 seconds. */
+  /** The request timeout in milliseconds. 0 selects the default, 15 seconds. */
   timeoutMs: number;
   /**
-   * The pause before a record is sent for the second time, in milliseconds. Each further pause is three times as long, up to 8 hours.
-   * 0: 5 seconds.
+   * The delay before the first retry, in milliseconds. It triples with each further attempt, up to 8 hours. 0 selects the default, 5
+   * seconds.
    */
   backoffMs: number;
 }
@@ -41,37 +41,40 @@ export interface PushSubscription_HeadersEntry {
   value: string;
 }
 
-/** A subscription to make. */
+/** The webhook to create. */
 export interface CreateSubscriptionRequest {
   subscription:
     | PushSubscription
     | undefined;
-  /** By which requests are signed: `whsec_` and 24 to 64 bytes in base64. Empty: the node makes one. */
+  /** The signing secret: `whsec_` followed by 24 to 64 bytes in base64. If empty, the node generates one. */
   secret: string;
-  /** Also sends what was written before; where the group has worked on the topic already, what it has not done. */
+  /** Also deliver the existing records. If the group already has a queue on the topic, only its unfinished records are delivered. */
   fromStart: boolean;
 }
 
-/** The subscription is durable. */
+/** Returned when the webhook is durable. */
 export interface CreateSubscriptionResponse {
   subscription:
     | PushSubscription
     | undefined;
-  /** No other answer has it. Empty: there was the very same subscription already, with another secret than that of the request. */
+  /**
+   * The signing secret, which no other response contains. Empty if an identical webhook already existed and the request did not contain its
+   * secret.
+   */
   secret: string;
 }
 
-/** A change of one subscription. */
+/** The settings to change. Absent fields keep their values. */
 export interface UpdateSubscriptionRequest {
   name: string;
   url?:
     | string
     | undefined;
-  /** Absent: the conditions stay. */
+  /** Replaces the filter. If absent, the filter is unchanged. */
   filter:
     | PushFilter
     | undefined;
-  /** Headers to set, beside those that stay. An empty value takes one away. None stays when the address is on another host. */
+  /** Headers to add or replace. An empty value removes the header. If `url` has a different origin, all existing headers are discarded. */
   headers: { [key: string]: string };
   concurrency?: number | undefined;
   attemptsMax?: number | undefined;
@@ -79,7 +82,7 @@ export interface UpdateSubscriptionRequest {
   backoffMs?:
     | number
     | undefined;
-  /** Signs with this secret from now on, and for a day with the one before too. Empty: the secret stays. */
+  /** The new signing secret. For 24 hours, requests are also signed with the previous one. If empty, the secret is unchanged. */
   newSecret: string;
 }
 
@@ -88,110 +91,111 @@ export interface UpdateSubscriptionRequest_HeadersEntry {
   value: string;
 }
 
-/** Conditions, as a subscription has them. */
+/** The conditions of a filter; see PushSubscription.filter. */
 export interface PushFilter {
   conditions: string[];
 }
 
-/** The change is durable. */
+/** Returned when the change is durable. */
 export interface UpdateSubscriptionResponse {
   subscription: PushSubscription | undefined;
 }
 
-/** Which subscriptions are wanted. */
+/** Selects the webhooks to list. */
 export interface ListSubscriptionsRequest {
-  /** Empty: all. */
+  /** If empty, all webhooks are listed. */
   name: string;
 }
 
-/** The subscriptions that were found. */
+/** The matching webhooks. */
 export interface ListSubscriptionsResponse {
   subscriptions: PushDescription[];
 }
 
-/** A subscription, and how it gets on. */
+/** The settings and delivery status of a webhook. */
 export interface PushDescription {
   subscription:
     | PushSubscription
     | undefined;
-  /** Who made it, or changed it last. Records are sent as long as this user may read topic and group. */
+  /** The principal that created or last updated the webhook. Delivery requires its `read` permission on the topic and the group. */
   owner: string;
   paused: boolean;
-  /** Why nothing is sent at all. Empty: that is not so. */
+  /** The reason why delivery has stopped on all nodes. Empty if it has not. */
   trouble: string;
-  /** Of each node that sends for it. */
+  /** One entry for each node that delivers records for this webhook. */
   nodes: PushProgress[];
 }
 
-/** What one node has sent since it began to. */
+/** The delivery statistics of one node, since it began delivering for the webhook. */
 export interface PushProgress {
   nodeId: number;
-  /** Requests that were answered with success, and others. */
+  /** The number of successful requests. `failed` counts the others. */
   delivered: number;
   failed: number;
-  /** Records that did not meet the filter. */
+  /** The number of records that were skipped because they did not match the filter. */
   passedOver: number;
-  /** Records that were given up: they are dead letters. */
+  /** The number of records that exhausted their attempts and were dead-lettered. */
   givenUp: number;
+  /** The number of requests in flight. */
   underWay: number;
-  /** Why nothing is sent at the moment. Empty: that is not so. */
+  /** The reason why this node is not delivering. Empty if it is. */
   trouble: string;
-  /** Until when the address is left alone after it failed again and again, in milliseconds since 1970. 0: it is not. */
+  /** The end of the current backoff from a failing endpoint, in milliseconds since 1970. 0 if there is none. */
   heldUntilMs: number;
-  /** The latest requests, the newest first. */
+  /** The most recent requests, newest first. */
   attempts: PushAttempt[];
 }
 
-/** One request, and what became of it. */
+/** The result of one webhook request. */
 export interface PushAttempt {
-  /** When it was sent, in milliseconds since 1970. */
+  /** When the request was sent, in milliseconds since 1970. */
   timeMs: number;
   partition: number;
   offset: number;
-  /** Which one for this record: 1 for the first. */
+  /** The attempt number for this record, starting at 1. */
   attempt: number;
-  /** 0: there was no answer. */
+  /** The HTTP status. 0 if there was no response. */
   status: number;
   tookMs: number;
-  /** Why it failed, with the beginning of the answer. Empty: it did not. */
+  /** The reason for the failure, with the start of the response body. Empty if the request succeeded. */
   problem: string;
 }
 
-/** Which one to pause. */
+/** The webhook to pause. */
 export interface PauseSubscriptionRequest {
   name: string;
 }
 
-/** It is paused. */
+/** Returned when the webhook is paused. */
 export interface PauseSubscriptionResponse {
 }
 
-/** Which one to resume. */
+/** The webhook to resume. */
 export interface ResumeSubscriptionRequest {
   name: string;
 }
 
-/** It goes on. */
+/** Returned when the webhook is resumed. */
 export interface ResumeSubscriptionResponse {
 }
 
-/** Which one to test. */
+/** The webhook to test. */
 export interface TestSubscriptionRequest {
   name: string;
 }
 
-/** What the address has answered. */
+/** The result of the test request. */
 export interface TestSubscriptionResponse {
-  /** Without partition, offset and attempt. */
+  /** `partition`, `offset` and `attempt` are not set. */
   attempt: PushAttempt | undefined;
 }
 
-/** A subscription to delete. */
+/** The webhook to delete. */
 export interface DeleteSubscriptionRequest {
   name: string;
 }
 
-/** It is gone. */
+/** Returned when the webhook is deleted. */
 export interface DeleteSubscriptionResponse {
 }
 
@@ -1853,14 +1857,15 @@ export const DeleteSubscriptionResponse: MessageFns<DeleteSubscriptionResponse> 
 };
 
 /**
- * Push subscriptions, also called webhooks: the cluster sends the records of a topic to an address, by HTTP POST. Any node answers.
+ * Manages webhooks, which this API calls subscriptions. A webhook sends the records of a topic to a URL by HTTP POST. Any node accepts
+ * these calls.
  *
- * A subscription is a queue whose workers are the nodes: its name is the group, so that `Queues` tells how it gets on, and its dead
- * letters are those of the group. Each request is signed as https://www.standardwebhooks.com has it.
+ * A webhook is a queue whose workers are the nodes. Its name is the queue's group, so `Queues` reports its backlog, and its dead letters
+ * are those of the group. Requests are signed as specified by https://www.standardwebhooks.com.
  */
 export type PushService = typeof PushService;
 export const PushService = {
-  /** Makes a subscription. Records that are written from the answer on are sent. It is no error when there is the very same already. */
+  /** Creates a webhook, which delivers the records that are produced after the response. Succeeds if an identical webhook exists. */
   createSubscription: {
     path: "/tidemark.v1.Push/CreateSubscription" as const,
     requestStream: false as const,
@@ -1872,7 +1877,7 @@ export const PushService = {
       Buffer.from(CreateSubscriptionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateSubscriptionResponse => CreateSubscriptionResponse.decode(value),
   },
-  /** Changes what is named; all else stays. */
+  /** Changes the settings that are present in the request. */
   updateSubscription: {
     path: "/tidemark.v1.Push/UpdateSubscription" as const,
     requestStream: false as const,
@@ -1884,7 +1889,7 @@ export const PushService = {
       Buffer.from(UpdateSubscriptionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): UpdateSubscriptionResponse => UpdateSubscriptionResponse.decode(value),
   },
-  /** The subscriptions that the caller may see, by name, and how they get on. */
+  /** Lists the webhooks that the caller may describe, with their delivery status, sorted by name. */
   listSubscriptions: {
     path: "/tidemark.v1.Push/ListSubscriptions" as const,
     requestStream: false as const,
@@ -1896,7 +1901,7 @@ export const PushService = {
       Buffer.from(ListSubscriptionsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListSubscriptionsResponse => ListSubscriptionsResponse.decode(value),
   },
-  /** Nothing is sent until it is resumed. */
+  /** Pauses delivery. */
   pauseSubscription: {
     path: "/tidemark.v1.Push/PauseSubscription" as const,
     requestStream: false as const,
@@ -1908,7 +1913,7 @@ export const PushService = {
       Buffer.from(PauseSubscriptionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PauseSubscriptionResponse => PauseSubscriptionResponse.decode(value),
   },
-  /** Sends again, and at once: also what waits for its next attempt, and to an address that was left alone. */
+  /** Resumes delivery. Also cancels all backoffs, so that failed records are retried immediately. */
   resumeSubscription: {
     path: "/tidemark.v1.Push/ResumeSubscription" as const,
     requestStream: false as const,
@@ -1920,7 +1925,7 @@ export const PushService = {
       Buffer.from(ResumeSubscriptionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ResumeSubscriptionResponse => ResumeSubscriptionResponse.decode(value),
   },
-  /** Sends a request without a record, and answers what became of it. */
+  /** Sends a test request without a record, and returns the result. */
   testSubscription: {
     path: "/tidemark.v1.Push/TestSubscription" as const,
     requestStream: false as const,
@@ -1932,7 +1937,7 @@ export const PushService = {
       Buffer.from(TestSubscriptionResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): TestSubscriptionResponse => TestSubscriptionResponse.decode(value),
   },
-  /** Nothing is sent any more. */
+  /** Deletes a webhook. */
   deleteSubscription: {
     path: "/tidemark.v1.Push/DeleteSubscription" as const,
     requestStream: false as const,
@@ -1947,19 +1952,19 @@ export const PushService = {
 } as const;
 
 export interface PushServer extends UntypedServiceImplementation {
-  /** Makes a subscription. Records that are written from the answer on are sent. It is no error when there is the very same already. */
+  /** Creates a webhook, which delivers the records that are produced after the response. Succeeds if an identical webhook exists. */
   createSubscription: handleUnaryCall<CreateSubscriptionRequest, CreateSubscriptionResponse>;
-  /** Changes what is named; all else stays. */
+  /** Changes the settings that are present in the request. */
   updateSubscription: handleUnaryCall<UpdateSubscriptionRequest, UpdateSubscriptionResponse>;
-  /** The subscriptions that the caller may see, by name, and how they get on. */
+  /** Lists the webhooks that the caller may describe, with their delivery status, sorted by name. */
   listSubscriptions: handleUnaryCall<ListSubscriptionsRequest, ListSubscriptionsResponse>;
-  /** Nothing is sent until it is resumed. */
+  /** Pauses delivery. */
   pauseSubscription: handleUnaryCall<PauseSubscriptionRequest, PauseSubscriptionResponse>;
-  /** Sends again, and at once: also what waits for its next attempt, and to an address that was left alone. */
+  /** Resumes delivery. Also cancels all backoffs, so that failed records are retried immediately. */
   resumeSubscription: handleUnaryCall<ResumeSubscriptionRequest, ResumeSubscriptionResponse>;
-  /** Sends a request without a record, and answers what became of it. */
+  /** Sends a test request without a record, and returns the result. */
   testSubscription: handleUnaryCall<TestSubscriptionRequest, TestSubscriptionResponse>;
-  /** Nothing is sent any more. */
+  /** Deletes a webhook. */
   deleteSubscription: handleUnaryCall<DeleteSubscriptionRequest, DeleteSubscriptionResponse>;
 }
 

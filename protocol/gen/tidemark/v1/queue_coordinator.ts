@@ -11,36 +11,33 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/queue_coordinator.proto";
 
-/** What workers want, and what the partition has. */
+/** One round: the requests of the workers, and the records that the leader has scanned. */
 export interface DecideJobsRequest {
   group: string;
   topic: string;
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition: number;
-  /** All that have asked by now: they share one commit. */
+  /** The worker requests of this round. They share one commit. */
   calls: WorkerCall[];
-  /** The records from seen_from to seen_up_to, the latter excluded: each offset that is there, and a hash of its key where order matters. */
+  /** The scanned range, from seen_from to seen_up_to (exclusive). `offsets` lists the records that exist in it. */
   seenFrom: number;
   seenUpTo: number;
   offsets: number[];
-  /** Empty: order does not matter. */
+  /** The key hash of each record in `offsets`. Empty if jobs are not ordered by key. */
   keys: number[];
   logStartOffset: number;
-  /** In which the node that asks leads the partition. Absent: it only settles, or is of an earlier version. */
+  /** The leader epoch of the caller. Absent if the request only settles jobs, or comes from an earlier version. */
   leaderEpoch?:
     | number
     | undefined;
   /**
-   * The log of the node is the one that the leader of this earlier epoch had, up to `inherited_up_to`. Absent: it does not know yet of which
-   * epoch the coordinator was told last.
+   * The caller's log matches the log of this earlier leader epoch up to `inherited_up_to`. Absent until the caller has learned which epoch
+   * the coordinator has stored.
    */
   inheritedEpoch?: number | undefined;
   inheritedUpTo: number;
-  /**
-   * Stands for this request. Whoever gets no answer asks the same again with the same id, and nothing is decided twice. Absent: as often as
-   * it is asked.
-   */
+  /** Idempotency key: a retry with the same id gets the same response and is not applied twice. If absent, every request is applied. */
   round?:
     | number
     | undefined;
@@ -50,7 +47,7 @@ export interface DecideJobsRequest {
     | undefined;
   /** The workers disagree on whether jobs are ordered by key. */
   hasMixedOrdering: boolean;
-  /** Whether a worker asks to start at the latest offset. Stored if the request creates the queue. */
+  /** Whether a worker requests to start at the latest offset. Stored if the request creates the queue. */
   fromEnd?: boolean | undefined;
 }
 
@@ -63,7 +60,7 @@ export interface RescannedRange {
   keys: number[];
 }
 
-/** What one worker wants. */
+/** The request of one worker. */
 export interface WorkerCall {
   worker: string;
   settlements: Settlement[];
@@ -74,45 +71,48 @@ export interface WorkerCall {
   reportsStart: boolean;
 }
 
-/** What was decided, once it is committed. */
+/** The result of a round, sent once it is committed. */
 export interface DecideJobsResponse {
   /** One for each call, in order. */
   answers: WorkerAnswer[];
-  /** Where the records begin that nobody has looked at. */
+  /** The first offset that has not been scanned. */
   nextOffset: number;
-  /** Jobs that wait, also those that come after another one of their key. */
+  /** Waiting jobs, including those blocked by an earlier job with the same key. */
   ready: number;
-  /** More can be handed out at once. */
+  /** More jobs can be leased immediately. */
   hasMore: boolean;
-  /** How long until more may come by itself, as when a lease or a pause is over; absent: that is not so. */
+  /**
+   * Time until more jobs may become available without a request, for example because a lease or backoff expires. Absent if no such event is
+   * pending.
+   */
   nextChangeMs?:
     | number
     | undefined;
-  /** Workers have as many as they may: they have to settle some before there are more. */
+  /** The lease limit is reached: workers must settle jobs before more can be leased. */
   isFull: boolean;
-  /** Of the leader that told of the records below `next_offset`. When that is not the node that asks, nothing was handed out. */
+  /** The epoch of the leader that reported the records below `next_offset`. If it is not the caller's epoch, no jobs were leased. */
   leaderEpoch?:
     | number
     | undefined;
   /** Some keys have a backlog, so the leader must report the key of every record. */
   hasBacklogs: boolean;
-  /** Where to scan the log again for a key whose backlog is needed. Absent: nowhere. */
+  /** The offset from which the leader must rescan the log to refill a key backlog. Absent if no rescan is needed. */
   rescanOffset?: number | undefined;
 }
 
-/** What one worker gets. */
+/** The result for one worker. */
 export interface WorkerAnswer {
-  /** Settlements without effect, by their place in the call. */
+  /** Indexes, within the call, of the settlements that had no effect. */
   lost: number[];
   leases: DecidedLease[];
 }
 
-/** A job that was handed out. */
+/** A job that was leased. */
 export interface DecidedLease {
   offset: number;
   attempt: number;
   leaseMs: number;
-  /** It may be what crashes its workers, and is the only job of its worker in this response. */
+  /** The job may be crashing its workers. It is the only job for its worker in this response. */
   isSuspect: boolean;
   /** A retry would dead-letter the job. Absent in the responses of earlier versions. */
   isLast?: boolean | undefined;
@@ -120,12 +120,12 @@ export interface DecidedLease {
 
 /** Which queues to list. */
 export interface ListQueueStatesRequest {
-  /** Empty: all. */
+  /** An empty filter matches all queues. */
   group: string;
   topicId: string;
 }
 
-/** The queues of which the node keeps the state. */
+/** The queues that the node coordinates. */
 export interface ListQueueStatesResponse {
   queues: QueueSummary[];
   /** Absent in the responses of earlier versions. */
@@ -137,7 +137,7 @@ export interface LoadedPartitions {
   partitions: number[];
 }
 
-/** How far a group has come with a partition. */
+/** The progress of a group in one partition. */
 export interface QueueSummary {
   group: string;
   topicId: string;
@@ -154,11 +154,11 @@ export interface QueueSummary {
   initialPartitionCount?:
     | number
     | undefined;
-  /** Whether the worker that created the queue asked to start at the latest offset. Absent: unknown. */
+  /** Whether the worker that created the queue requested to start at the latest offset. Absent: unknown. */
   fromEnd?: boolean | undefined;
 }
 
-/** Whose jobs to show. */
+/** The queue to peek at. */
 export interface PeekQueueStateRequest {
   group: string;
   topicId: string;
@@ -166,10 +166,10 @@ export interface PeekQueueStateRequest {
   maxJobs: number;
 }
 
-/** Unfinished jobs, the oldest first. */
+/** Unfinished jobs, oldest first. */
 export interface PeekQueueStateResponse {
   jobs: KeptJob[];
-  /** Where the records begin that nobody has looked at; absent: nobody has begun. */
+  /** The first offset that has not been scanned. Absent if the queue does not exist yet. */
   nextOffset?:
     | number
     | undefined;
@@ -187,18 +187,18 @@ export interface KeptJob {
   reason: string;
 }
 
-/** Whose jobs to make an end of. */
+/** The queue to purge. */
 export interface PurgeQueueStateRequest {
   group: string;
   topic: string;
   topicId: string;
   partition: number;
-  /** The end of the log. */
+  /** The end of the log (exclusive). */
   upTo: number;
   logStartOffset: number;
 }
 
-/** What became of it. */
+/** The number of discarded jobs. */
 export interface PurgeQueueStateResponse {
   purged: number;
 }
@@ -225,17 +225,17 @@ export interface ReportRetentionRequest {
   logStartOffset: number;
   /** Retention will soon delete the records below this offset. */
   atRiskOffset: number;
-  /** For how long that holds unless it is reported again. */
+  /** How long `at_risk_offset` stays valid unless it is reported again. */
   validMs: number;
   /** If no worker has reached the partition yet, its queue is created at this offset. Absent: it is not created. */
   createAtOffset?: number | undefined;
 }
 
-/** Expired jobs are counted. */
+/** Confirms that the expired jobs were counted. */
 export interface ReportRetentionResponse {
 }
 
-/** Whose cached position to drop. */
+/** The queue whose cached position to drop. */
 export interface RefreshQueueRequest {
   group: string;
   topic: string;
@@ -245,7 +245,7 @@ export interface RefreshQueueRequest {
 
 /** The position is dropped. */
 export interface RefreshQueueResponse {
-  /** Requests of workers that are waiting for jobs. */
+  /** The number of worker requests that are waiting for jobs. */
   waitingCount: number;
 }
 
@@ -2468,10 +2468,10 @@ export const RefreshQueueResponse: MessageFns<RefreshQueueResponse> = {
   },
 };
 
-/** Between nodes: the leader of a partition asks the node that keeps the state of the queue. For nodes only. */
+/** Inter-node service. A partition leader calls it on the queue's coordinator, the node that stores the queue state. */
 export type QueueCoordinatorService = typeof QueueCoordinatorService;
 export const QueueCoordinatorService = {
-  /** Settles jobs and hands out others. */
+  /** Runs one round: settles jobs and leases others. */
   decide: {
     path: "/tidemark.v1.QueueCoordinator/Decide" as const,
     requestStream: false as const,
@@ -2481,7 +2481,7 @@ export const QueueCoordinatorService = {
     responseSerialize: (value: DecideJobsResponse): Buffer => Buffer.from(DecideJobsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DecideJobsResponse => DecideJobsResponse.decode(value),
   },
-  /** What the node keeps of queues. */
+  /** Lists the queues that the node coordinates. */
   list: {
     path: "/tidemark.v1.QueueCoordinator/List" as const,
     requestStream: false as const,
@@ -2493,7 +2493,7 @@ export const QueueCoordinatorService = {
       Buffer.from(ListQueueStatesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ListQueueStatesResponse => ListQueueStatesResponse.decode(value),
   },
-  /** The oldest unfinished jobs that somebody has looked at. */
+  /** Returns the oldest tracked jobs. */
   peek: {
     path: "/tidemark.v1.QueueCoordinator/Peek" as const,
     requestStream: false as const,
@@ -2505,7 +2505,7 @@ export const QueueCoordinatorService = {
       Buffer.from(PeekQueueStateResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PeekQueueStateResponse => PeekQueueStateResponse.decode(value),
   },
-  /** Makes an end of all jobs below an offset that wait. */
+  /** Discards all waiting jobs below an offset. */
   purge: {
     path: "/tidemark.v1.QueueCoordinator/Purge" as const,
     requestStream: false as const,
@@ -2555,13 +2555,13 @@ export const QueueCoordinatorService = {
 } as const;
 
 export interface QueueCoordinatorServer extends UntypedServiceImplementation {
-  /** Settles jobs and hands out others. */
+  /** Runs one round: settles jobs and leases others. */
   decide: handleUnaryCall<DecideJobsRequest, DecideJobsResponse>;
-  /** What the node keeps of queues. */
+  /** Lists the queues that the node coordinates. */
   list: handleUnaryCall<ListQueueStatesRequest, ListQueueStatesResponse>;
-  /** The oldest unfinished jobs that somebody has looked at. */
+  /** Returns the oldest tracked jobs. */
   peek: handleUnaryCall<PeekQueueStateRequest, PeekQueueStateResponse>;
-  /** Makes an end of all jobs below an offset that wait. */
+  /** Discards all waiting jobs below an offset. */
   purge: handleUnaryCall<PurgeQueueStateRequest, PurgeQueueStateResponse>;
   /** Restarts a queue at an offset, or deletes it. */
   reset: handleUnaryCall<ResetQueueStateRequest, ResetQueueStateResponse>;

@@ -8,14 +8,14 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/queue_records.proto";
 
-/** What becomes of a record in a queue. */
+/** The state of an unfinished job. */
 export const QueueRecordState = {
   UNSPECIFIED: 0,
-  /** READY - Waits for a worker. */
+  /** READY - Waiting for a worker. */
   READY: 1,
-  /** LEASED - A worker has it. */
+  /** LEASED - Leased to a worker. */
   LEASED: 2,
-  /** DEAD - Given up, and not set aside yet. */
+  /** DEAD - Rejected or out of attempts, and not yet copied to the dead-letter topic. */
   DEAD: 3,
 } as const;
 
@@ -28,7 +28,7 @@ export namespace QueueRecordState {
   export type DEAD = typeof QueueRecordState.DEAD;
 }
 
-/** What a record is about: a group's work on one partition, or a part of it. */
+/** Identifies the progress of a queue in one partition, or one of its blocks. */
 export interface QueueRecordKey {
   group: string;
   /** 22 characters of URL-safe base64. */
@@ -36,34 +36,34 @@ export interface QueueRecordKey {
   partition: number;
   subject:
     | //
-    /** How far the work has come. True, always. */
+    /** The value is the progress of the queue. Always true. */
     { $case: "whole"; value: boolean }
     | //
-    /** The records of the partition in one block, by the number of the block. */
+    /** The value is the block with this number. */
     { $case: "block"; value: number }
     | undefined;
 }
 
-/** How far the work on a partition has come. */
+/** The progress of a queue in one partition. */
 export interface QueueProgressValue {
-  /** Every record below is done. */
+  /** All records below this offset are finished. */
   startOffset: number;
-  /** No record from here on was handed out or looked at. */
+  /** No record from this offset on has been scanned or leased. */
   nextOffset: number;
-  /** In which the leader of the partition led it that told of `next_offset`. Absent: not known, as of earlier versions. */
+  /** The epoch of the partition leader that reported `next_offset`. Absent if unknown, as in records of earlier versions. */
   leaderEpoch?:
     | number
     | undefined;
-  /** What the leader of the partition was answered last, in case that it did not hear it. Absent: nothing that matters. */
+  /** The result of the last round, kept in case the response was lost and the leader retries. Absent if there is nothing to replay. */
   round:
     | QueueRound
     | undefined;
-  /** Absent in the records of versions that do not count. */
+  /** Absent in the records of versions that keep no totals. */
   totals: QueueTotals | undefined;
   backlogs: QueueKeyBacklog[];
   /**
-   * Present if there are backlogs: the end of the scanned records. `next_offset` is then the lowest offset of a backlog, so that a version
-   * that does not know backlogs loses none of their jobs.
+   * The end of the scanned records; present only if there are backlogs. `next_offset` is then the lowest backlog offset, so that a version
+   * without backlog support loses none of their jobs.
    */
   scannedOffset?:
     | number
@@ -72,22 +72,22 @@ export interface QueueProgressValue {
   initialPartitionCount?:
     | number
     | undefined;
-  /** A redrive that was begun and has to be completed after a failover. */
+  /** A redrive that has started and must be completed after a failover. */
   intent?:
     | Buffer
     | undefined;
-  /** Whether the worker that created the queue asked to start at the latest offset. Absent: unknown. */
+  /** Whether the worker that created the queue requested to start at the latest offset. Absent: unknown. */
   fromEnd?: boolean | undefined;
 }
 
-/** What has become of the jobs of a queue since its creation or its last reset. */
+/** Job outcomes since the creation or the last reset of the queue. */
 export interface QueueTotals {
   completed: number;
   deadLettered: number;
   expired: number;
   compacted: number;
   purged: number;
-  /** Attempts, not jobs. */
+  /** Counts attempts, not jobs. */
   failed: number;
   /** This and the next two: in milliseconds since 1970; 0: never. */
   lastCompletedMs: number;
@@ -105,46 +105,46 @@ export interface QueueKeyBacklog {
   isTrimmed: boolean;
 }
 
-/** A decision about what several workers asked for. */
+/** The result of one round of worker requests. */
 export interface QueueRound {
-  /** Chosen by who asked. */
+  /** The idempotency key that the partition leader chose. */
   id: number;
-  /** One for each worker that asked, in order. */
+  /** One for each worker request, in order. */
   answers: QueueRoundAnswer[];
 }
 
-/** What was decided for one worker. */
+/** The result for one worker. */
 export interface QueueRoundAnswer {
-  /** Settlements without effect, by their place in the call. */
+  /** Indexes, within the call, of the settlements that had no effect. */
   lost: number[];
-  /** Offsets of the records that were handed out. */
+  /** Offsets of the jobs that were leased. */
   leased: number[];
 }
 
-/** What becomes of the records of one block. The n-th entry of each list belongs to the n-th offset. */
+/** The jobs of one block, as parallel lists: the n-th entry of each list belongs to the n-th entry of `offsets`. */
 export interface QueueBlockValue {
-  /**
-   * Below the first offset of `offsets` and between them: done.
-   * From the start of the block.
-   */
+  /** The offsets of the unfinished jobs, relative to the start of the block. Scanned records that are not listed are finished. */
   offsets: number[];
   states: QueueRecordState[];
-  /** How often it was handed out. */
+  /** The delivery count. */
   attempts: number[];
-  /** READY: not before. LEASED: until then. DEAD: since. In milliseconds since 1970; 0: no such time. */
+  /**
+   * READY: the end of the backoff. LEASED: the lease expiry. DEAD: when the job became dead. In milliseconds since 1970; 0 if not
+   * applicable.
+   */
   timesMs: number[];
-  /** Hashes of the keys, where records of one key are handled in order; 0: it has none. Empty: order does not matter. */
+  /** Key hashes for ordering by key; 0 for a record without a key. Empty if jobs are not ordered by key. */
   keys: number[];
-  /** Who has it, as a place in `workers`; 0 for none. */
+  /** The lease holder, as a 1-based index into `workers`; 0 if the job is not leased. */
   workerPlaces: number[];
-  /** How often it may be handed out before it is dead. */
+  /** The number of failed attempts after which the job is dead-lettered. */
   attemptsMax: number[];
   workers: string[];
-  /** Why a record is dead, by its place in `offsets`. */
+  /** The failure reasons of dead jobs, by index into `offsets`. */
   reasons: { [key: number]: string };
-  /** For how long a worker has it. Empty: nobody has anything. */
+  /** The lease duration. Empty if no job is leased. */
   leasesMs: number[];
-  /** Absent in most blocks: it would have only zeros. */
+  /** Omitted if it would contain only zeros, as in most blocks. */
   extras: QueueBlockExtras | undefined;
 }
 
@@ -157,7 +157,7 @@ export interface QueueBlockValue_ReasonsEntry {
 export interface QueueBlockExtras {
   /** Leases that expired while the worker may have had other jobs. */
   excusedCounts: number[];
-  /** 1: the job is delivered alone. 2: its worker has not started it yet. 4: an expiry of the lease counts against it. */
+  /** Bit flags. 1: the job is delivered alone. 2: its worker has not started it yet. 4: an expiry of the lease counts against it. */
   flags: number[];
   /** Offsets, from the start of the block, of records that were finished before they were scanned. */
   finished: number[];

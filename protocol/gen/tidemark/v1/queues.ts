@@ -10,11 +10,11 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/queues.proto";
 
-/** In which order jobs are handed out. */
+/** The order in which jobs are delivered. */
 export const JobOrder = {
-  /** NONE - The oldest first, whatever becomes of it. */
+  /** NONE - Oldest first, without waiting for earlier jobs to finish. */
   NONE: 0,
-  /** KEY - Of one key only the oldest unfinished job, also while it waits to be tried again. */
+  /** KEY - Only the oldest unfinished job of each key is delivered. It also blocks its key while it waits for a retry. */
   KEY: 1,
 } as const;
 
@@ -25,17 +25,17 @@ export namespace JobOrder {
   export type KEY = typeof JobOrder.KEY;
 }
 
-/** What a worker has made of a job. */
+/** How a worker settles a job. */
 export const JobOutcome = {
   UNSPECIFIED: 0,
   DONE: 1,
-  /** RETRY - Again, by whoever is free then. */
+  /** RETRY - Redeliver the job to any worker after `after_ms`. */
   RETRY: 2,
-  /** REJECT - Never again: it is set aside. */
+  /** REJECT - Dead-letter the job without a retry. */
   REJECT: 3,
-  /** RETURN - It was not begun, and does not count as an attempt. */
+  /** RETURN - Release a job that was not started. This does not count as an attempt. */
   RETURN: 4,
-  /** EXTEND - The worker is still at it. */
+  /** EXTEND - Extend the lease. */
   EXTEND: 5,
 } as const;
 
@@ -50,50 +50,50 @@ export namespace JobOutcome {
   export type EXTEND = typeof JobOutcome.EXTEND;
 }
 
-/** What a worker wants of one partition. */
+/** A worker's request for one partition. */
 export interface WorkRequest {
-  /** In a stream: comes back with the answer. */
+  /** On a stream, echoed in the response. */
   correlationId: number;
   group: string;
   topic: string;
   partition: number;
-  /** Who has the jobs: an id of its own for each process, of at most 64 characters. */
+  /** The id of the lease holder: unique for each process, at most 64 characters. */
   worker: string;
-  /** Jobs that it has done or gives back; at most 1000. */
+  /** The jobs to acknowledge, retry, reject, release or extend; at most 1000. */
   settlements: Settlement[];
-  /** How many jobs it takes at most, up to 1000; 0: none. */
+  /** Maximum number of jobs to lease, up to 1000. 0 leases none. */
   maxJobs: number;
-  /** And how many bytes of them; one job may always be larger. 0: no bound of the worker's. */
+  /** Maximum total size of the jobs. A single job may exceed it. 0: the worker sets no limit. */
   maxBytes: number;
-  /** How long it has them before others get them, from 1 second to 12 hours; 0: 30 seconds. */
+  /** The lease duration, from 1 second to 12 hours. 0 means 30 seconds. */
   leaseMs: number;
-  /** How often a job is handed out before it is dead; 0: five times. */
+  /** The number of failed attempts after which a job is dead-lettered. 0 means 5. */
   attemptsMax: number;
-  /** How long to wait while there are none. 0: not at all. */
+  /** Maximum time to wait for jobs. 0 returns immediately. */
   maxWaitMs: number;
   order: JobOrder;
-  /** For the first worker of a group: true leaves out what was written before. */
+  /** If this request creates the queue, skip the existing records. */
   fromEnd: boolean;
-  /** Jobs that wait to be tried again can be taken at once, by whoever asks: what kept them from being done is mended. */
+  /** Ends the backoff of all delayed jobs, so that any worker can lease them immediately. */
   retryNow: boolean;
   /**
    * The worker runs a job that is marked `suspect` alone, and first extends its lease with `start`. Until then an expiry of that lease is
    * not an attempt. False: a suspect counts as started when it is delivered.
    */
   reportsStart: boolean;
-  /** The worker is stopping: its requests that wait for jobs of this partition are answered first, without any. */
+  /** The worker is stopping. Its waiting requests for this partition are completed first, without jobs. */
   leaving: boolean;
 }
 
-/** What became of a job. */
+/** Reports the outcome of a leased job. */
 export interface Settlement {
   offset: number;
-  /** As it was handed out: the worker may have the job again by now. */
+  /** The attempt number that the job was delivered with. It identifies the lease, because the worker may have leased the job again since. */
   attempt: number;
   outcome: JobOutcome;
-  /** RETRY: the pause before. EXTEND: how long from now on. */
+  /** RETRY: the delay before redelivery. EXTEND: the new lease duration, from now. */
   afterMs: number;
-  /** RETRY, REJECT: why, for people. */
+  /** RETRY, REJECT: a human-readable failure reason. */
   reason: string;
   /** EXTEND: the worker is about to run this suspect, and runs no other job. */
   start: boolean;
@@ -101,17 +101,17 @@ export interface Settlement {
   recordGone: boolean;
 }
 
-/** Jobs, and what became of the settlements. */
+/** The leased jobs, and the settlements that had no effect. */
 export interface WorkResponse {
   correlationId: number;
-  /** Absent on success. Otherwise no job was taken, and nothing was settled unless the outcome is unknown. */
+  /** Absent on success. On error no job was leased, and no settlement was applied unless the outcome is indeterminate. */
   error: ErrorDetail | undefined;
   jobs: LeasedJob[];
-  /** Settlements that came too late: the job is not the worker's any more. So ends also what is sent again after it was done. */
+  /** Settlements that had no effect because the worker no longer holds the lease. This includes a repeated settlement of a finished job. */
   lost: LostJob[];
   /**
-   * How long after the request came it was answered. A worker that counts its leases from then on, by its own clock, is never wrong about
-   * them, however long the answer was on its way.
+   * Time between the arrival of the request and this response. A worker should count its leases from its own send time plus this value,
+   * which is safe however long the response was in transit.
    */
   waitedMs: number;
   /** A problem with the configuration of the workers, for the application's log. Empty: none. */
@@ -121,14 +121,14 @@ export interface WorkResponse {
 /** One job, with its record. */
 export interface LeasedJob {
   offset: number;
-  /** Which time it is handed out: 1 for the first. */
+  /** The delivery count: 1 for the first delivery. */
   attempt: number;
-  /** How long the worker has it from now on. */
+  /** The time left on the lease when the response was sent. */
   leaseMs: number;
   record:
     | Record
     | undefined;
-  /** Its leases keep expiring, so it may be what crashes its workers. It is the only job in the response, and should be run alone. */
+  /** The job's leases keep expiring, so it may be crashing its workers. It is the only job in the response, and should be run alone. */
   suspect: boolean;
   /** A node wrote the record, so its dead-letter headers can be trusted. */
   fromNode: boolean;
@@ -151,7 +151,7 @@ export interface RecordHeader {
   value?: Buffer | undefined;
 }
 
-/** A settlement without effect. */
+/** A settlement that had no effect. */
 export interface LostJob {
   offset: number;
   attempt: number;
@@ -159,7 +159,7 @@ export interface LostJob {
 
 /** Which queues to describe. */
 export interface DescribeQueuesRequest {
-  /** Empty: all that the caller may see. */
+  /** An empty filter matches all queues that the caller is authorized to describe. */
   group: string;
   topic: string;
 }
@@ -169,7 +169,7 @@ export interface DescribeQueuesResponse {
   queues: QueueDescription[];
 }
 
-/** How a group is doing with one partition. */
+/** The state of a queue in one partition. */
 export interface QueueDescription {
   group: string;
   topic: string;
@@ -177,17 +177,17 @@ export interface QueueDescription {
   error:
     | ErrorDetail
     | undefined;
-  /** Jobs that can be taken now. */
+  /** Jobs that can be delivered, or are blocked by an earlier job with the same key. */
   ready: number;
-  /** Jobs that wait to be tried again. */
+  /** Jobs that are waiting for a retry. */
   delayed: number;
-  /** Jobs that workers have. */
+  /** Jobs that are leased to workers. */
   leased: number;
-  /** Jobs that were given up, and are about to be set aside. */
+  /** Jobs that are being copied to the dead-letter topic. */
   dead: number;
-  /** Every record below is done. */
+  /** All records below this offset are finished. */
   startOffset: number;
-  /** How long ago the oldest unfinished job was written; 0: there is none. */
+  /** The age of the oldest unfinished job, or 0 if there is none. */
   oldestAgeMs: number;
   /** An operator has paused the group: its workers get no jobs. */
   paused: boolean;
@@ -219,7 +219,7 @@ export interface QueueWarning {
   message: string;
 }
 
-/** Whose next jobs to show. */
+/** The queue and partition to peek at. */
 export interface PeekJobsRequest {
   group: string;
   topic: string;
@@ -239,18 +239,18 @@ export interface PeekedJob {
   attempts: number;
   /** ready, delayed, leased or dead. */
   state: string;
-  /** Who has it. */
+  /** The worker that holds the lease, if any. */
   worker: string;
-  /** Why it is dead. */
+  /** The failure reason of a dead job. */
   reason: string;
   record: Record | undefined;
 }
 
-/** Whose jobs to make an end of. */
+/** The queue to purge. */
 export interface PurgeQueuesRequest {
   group: string;
   topic: string;
-  /** Empty: all. */
+  /** Empty means all partitions. */
   partitions: number[];
 }
 
@@ -259,13 +259,13 @@ export interface PurgeQueuesResponse {
   partitions: PurgeResult[];
 }
 
-/** What became of one partition. */
+/** The result for one partition. */
 export interface PurgeResult {
   partition: number;
   error:
     | ErrorDetail
     | undefined;
-  /** Jobs that counted as done with this. */
+  /** The number of discarded jobs. */
   purged: number;
 }
 
@@ -273,7 +273,7 @@ export interface PurgeResult {
 export interface ResetQueueRequest {
   group: string;
   topic: string;
-  /** Empty: all. */
+  /** Empty means all partitions. */
   partitions: number[];
   target:
     | //
@@ -289,7 +289,7 @@ export interface ResetQueueRequest {
     /** Must be within the log. */
     { $case: "offset"; value: number }
     | undefined;
-  /** Only returns the offsets. */
+  /** Return the offsets without changing the queue. */
   dryRun: boolean;
 }
 
@@ -2575,14 +2575,14 @@ export const DeleteQueueResponse: MessageFns<DeleteQueueResponse> = {
 };
 
 /**
- * A topic read as a queue: its records are jobs, each with one worker of a group at a time. The leader of a partition answers for it; any other
- * node refuses with NOT_LEADER and, where it knows, who leads.
+ * Reads a topic as a queue: each record is a job that is leased to one worker of a group at a time. Send requests for a partition to its
+ * leader. Other nodes return NOT_LEADER, with the current leader if they know it.
  */
 export type QueuesService = typeof QueuesService;
 export const QueuesService = {
   /**
-   * Settles jobs of one partition and takes others. Waits while there are none, unless something was settled: that is answered as soon as it
-   * is durable.
+   * Settles jobs of one partition and leases new ones. A request without settlements long-polls until jobs are available. A request with
+   * settlements returns as soon as they are durable.
    */
   work: {
     path: "/tidemark.v1.Queues/Work" as const,
@@ -2594,9 +2594,9 @@ export const QueuesService = {
     responseDeserialize: (value: Buffer): WorkResponse => WorkResponse.decode(value),
   },
   /**
-   * The same on a stream: a worker has one for all partitions that a node leads. Answers come as they are ready; correlation_id says to what.
-   * A request whose stream breaks takes no jobs. Those that were sent stay with the worker until their lease ends, and can be settled on any
-   * other stream.
+   * The streaming form of Work. One stream serves all partitions that a node leads. Responses may arrive out of order; match them by
+   * correlation_id. If the stream breaks, its pending requests lease no jobs. Jobs that were already sent stay leased until they expire,
+   * and can be settled on another stream.
    */
   workStream: {
     path: "/tidemark.v1.Queues/WorkStream" as const,
@@ -2607,7 +2607,7 @@ export const QueuesService = {
     responseSerialize: (value: WorkResponse): Buffer => Buffer.from(WorkResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): WorkResponse => WorkResponse.decode(value),
   },
-  /** How much waits, is at work and was given up. Any node answers. */
+  /** Returns job counts, totals and warnings. Any node serves this call. */
   describeQueues: {
     path: "/tidemark.v1.Queues/DescribeQueues" as const,
     requestStream: false as const,
@@ -2619,7 +2619,7 @@ export const QueuesService = {
       Buffer.from(DescribeQueuesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DescribeQueuesResponse => DescribeQueuesResponse.decode(value),
   },
-  /** Shows the next jobs without taking them, at most 1000. */
+  /** Returns the next jobs, at most 1000, without leasing them. */
   peekJobs: {
     path: "/tidemark.v1.Queues/PeekJobs" as const,
     requestStream: false as const,
@@ -2629,7 +2629,7 @@ export const QueuesService = {
     responseSerialize: (value: PeekJobsResponse): Buffer => Buffer.from(PeekJobsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PeekJobsResponse => PeekJobsResponse.decode(value),
   },
-  /** Makes an end of all jobs that wait: they count as done. Those that workers have are not touched. Any node answers. */
+  /** Discards all waiting jobs, which then count as finished. Leased jobs are not affected. Any node serves this call. */
   purgeQueues: {
     path: "/tidemark.v1.Queues/PurgeQueues" as const,
     requestStream: false as const,
@@ -2639,7 +2639,7 @@ export const QueuesService = {
     responseSerialize: (value: PurgeQueuesResponse): Buffer => Buffer.from(PurgeQueuesResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): PurgeQueuesResponse => PurgeQueuesResponse.decode(value),
   },
-  /** Restarts a queue at another position: every record from there on is a new job. Refused while jobs are leased. Any node answers. */
+  /** Restarts a queue at another position: every record from there on is a new job. Fails while jobs are leased. Any node serves this call. */
   resetQueue: {
     path: "/tidemark.v1.Queues/ResetQueue" as const,
     requestStream: false as const,
@@ -2649,7 +2649,7 @@ export const QueuesService = {
     responseSerialize: (value: ResetQueueResponse): Buffer => Buffer.from(ResetQueueResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ResetQueueResponse => ResetQueueResponse.decode(value),
   },
-  /** Deletes the state of a queue, but not its records or dead letters. Refused while it has workers. Any node answers. */
+  /** Deletes the state of a queue, but not its records or dead letters. Fails while it has workers. Any node serves this call. */
   deleteQueue: {
     path: "/tidemark.v1.Queues/DeleteQueue" as const,
     requestStream: false as const,
@@ -2663,25 +2663,25 @@ export const QueuesService = {
 
 export interface QueuesServer extends UntypedServiceImplementation {
   /**
-   * Settles jobs of one partition and takes others. Waits while there are none, unless something was settled: that is answered as soon as it
-   * is durable.
+   * Settles jobs of one partition and leases new ones. A request without settlements long-polls until jobs are available. A request with
+   * settlements returns as soon as they are durable.
    */
   work: handleUnaryCall<WorkRequest, WorkResponse>;
   /**
-   * The same on a stream: a worker has one for all partitions that a node leads. Answers come as they are ready; correlation_id says to what.
-   * A request whose stream breaks takes no jobs. Those that were sent stay with the worker until their lease ends, and can be settled on any
-   * other stream.
+   * The streaming form of Work. One stream serves all partitions that a node leads. Responses may arrive out of order; match them by
+   * correlation_id. If the stream breaks, its pending requests lease no jobs. Jobs that were already sent stay leased until they expire,
+   * and can be settled on another stream.
    */
   workStream: handleBidiStreamingCall<WorkRequest, WorkResponse>;
-  /** How much waits, is at work and was given up. Any node answers. */
+  /** Returns job counts, totals and warnings. Any node serves this call. */
   describeQueues: handleUnaryCall<DescribeQueuesRequest, DescribeQueuesResponse>;
-  /** Shows the next jobs without taking them, at most 1000. */
+  /** Returns the next jobs, at most 1000, without leasing them. */
   peekJobs: handleUnaryCall<PeekJobsRequest, PeekJobsResponse>;
-  /** Makes an end of all jobs that wait: they count as done. Those that workers have are not touched. Any node answers. */
+  /** Discards all waiting jobs, which then count as finished. Leased jobs are not affected. Any node serves this call. */
   purgeQueues: handleUnaryCall<PurgeQueuesRequest, PurgeQueuesResponse>;
-  /** Restarts a queue at another position: every record from there on is a new job. Refused while jobs are leased. Any node answers. */
+  /** Restarts a queue at another position: every record from there on is a new job. Fails while jobs are leased. Any node serves this call. */
   resetQueue: handleUnaryCall<ResetQueueRequest, ResetQueueResponse>;
-  /** Deletes the state of a queue, but not its records or dead letters. Refused while it has workers. Any node answers. */
+  /** Deletes the state of a queue, but not its records or dead letters. Fails while it has workers. Any node serves this call. */
   deleteQueue: handleUnaryCall<DeleteQueueRequest, DeleteQueueResponse>;
 }
 

@@ -11,7 +11,7 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/quorum.proto";
 
-/** What a Raft message is for. */
+/** The type of a Raft message. */
 export const QuorumMessageType = {
   UNSPECIFIED: 0,
   VOTE: 1,
@@ -48,7 +48,7 @@ export namespace QuorumMessageType {
   export type READ_INDEX_RESPONSE = typeof QuorumMessageType.READ_INDEX_RESPONSE;
 }
 
-/** How the quorum changes. */
+/** The type of a membership change. */
 export const QuorumChangeType = { UNSPECIFIED: 0, ADD_VOTER: 1, ADD_LEARNER: 2, REMOVE: 3 } as const;
 
 export type QuorumChangeType = typeof QuorumChangeType[keyof typeof QuorumChangeType];
@@ -66,9 +66,9 @@ export interface QuorumSendResponse {
 
 /** One Raft message. Fields not used by a type are zero. */
 export interface QuorumMessage {
-  /** Empty while the cluster has no name yet. */
+  /** Empty until the cluster id has been assigned. */
   clusterId: string;
-  /** Of the sender's disk: a voter that lost its disk is not the one that voted. */
+  /** The sender's directory id. A voter that has lost its disk counts as a different voter. */
   directoryId: string;
   type: QuorumMessageType;
   from: number;
@@ -81,21 +81,21 @@ export interface QuorumMessage {
   reject: boolean;
   rejectHint: number;
   /**
-   * A piece of an encoded QuorumSnapshot. One that is larger than a piece comes as messages one after the other that are alike but for
-   * this field, until snapshot_bytes of it have come.
+   * A chunk of an encoded QuorumSnapshot. A large snapshot is sent as consecutive messages that differ only in this field, until
+   * snapshot_bytes have been sent.
    */
   snapshot: Buffer;
   context: string;
   snapshotBytes: number;
-  /** The disk that the sender believes the receiver votes with; empty: not known. */
+  /** The directory id that the sender expects the receiver to have. Empty if unknown. */
   toDirectoryId: string;
-  /** How often the sender's data directory was started, and by which run of the process: an earlier image of it has forgotten what it promised. */
+  /** The start count of the sender's data directory. Together with incarnation_id, it reveals an outdated copy of the directory. */
   starts: number;
   incarnationId: string;
-  /** Where the sender is reached: the receiver's log may not say so yet. Empty: it does not know itself. */
+  /** The sender's address, which the receiver's log may not contain yet. Empty if the sender does not know it. */
   host: string;
   port: number;
-  /** How often the quorum was made anew from one controller that was left. Whoever is of an earlier one is turned away. */
+  /** The number of times the quorum has been recovered from a single controller. Messages from an earlier generation are rejected. */
   generation: number;
 }
 
@@ -105,19 +105,19 @@ export interface QuorumEntry {
   term: number;
   payload:
     | //
-    /** A metadata batch; empty: the first entry of a new leader. */
+    /** An encoded MetadataBatch. Empty for a new leader's first entry. */
     { $case: "data"; value: Buffer }
     | { $case: "change"; value: QuorumChange }
     | undefined;
 }
 
-/** A change of the voters, one node at a time. */
+/** A membership change of one node. */
 export interface QuorumChange {
   type: QuorumChangeType;
   voter: VoterDescription | undefined;
 }
 
-/** The state at an entry, in place of all entries up to it. */
+/** The state at an entry, which replaces all entries up to that one. */
 export interface QuorumSnapshot {
   index: number;
   term: number;
@@ -765,10 +765,13 @@ export const QuorumSnapshot: MessageFns<QuorumSnapshot> = {
   },
 };
 
-/** Raft among the controllers. For nodes only. */
+/** Carries Raft messages between controllers; clients do not use it. */
 export type QuorumService = typeof QuorumService;
 export const QuorumService = {
-  /** One stream per direction: the caller sends, the callee only closes. Messages may be lost, never reordered within a stream. */
+  /**
+   * Each direction has its own stream: the caller sends, and the callee only closes it. Messages may be lost, but are not reordered within
+   * a stream.
+   */
   send: {
     path: "/tidemark.v1.Quorum/Send" as const,
     requestStream: true as const,
@@ -781,7 +784,10 @@ export const QuorumService = {
 } as const;
 
 export interface QuorumServer extends UntypedServiceImplementation {
-  /** One stream per direction: the caller sends, the callee only closes. Messages may be lost, never reordered within a stream. */
+  /**
+   * Each direction has its own stream: the caller sends, and the callee only closes it. Messages may be lost, but are not reordered within
+   * a stream.
+   */
   send: handleClientStreamingCall<QuorumMessage, QuorumSendResponse>;
 }
 

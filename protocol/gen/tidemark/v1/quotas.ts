@@ -10,35 +10,32 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/quotas.proto";
 
-/** Which quotas are wanted. */
+/** Filters the quotas to list. */
 export interface DescribeQuotasRequest {
-  /** Only those that name this user; empty: the default of users. Unset: it does not matter. */
+  /** Only quotas for this user. An empty string selects the default user quota. Unset: no filter. */
   user?:
     | string
     | undefined;
-  /** The same for clients. */
+  /** Only quotas for this client id, with the same conventions as `user`. */
   clientId?: string | undefined;
 }
 
-/** The quotas that were found. */
+/** The matching quotas. */
 export interface DescribeQuotasResponse {
   quotas: QuotaDescription[];
 }
 
-/**
- * Whom a quota is for, and what it allows. Of several that fit a caller, the one that names it most closely counts: by user and client, by
- * user, by client.
- */
+/** A quota and its limits. If several quotas match a caller, the most specific one applies: user and client id, then user, then client id. */
 export interface QuotaDescription {
-  /** Unset: any. Empty: each that has no quota of its own. */
+  /** Unset: the quota is not tied to a user. Empty string: the default for each user without its own quota. */
   user?:
     | string
     | undefined;
-  /** The same for clients, by what they call themselves. */
+  /** The client id, with the same conventions as `user`. */
   clientId?:
     | string
     | undefined;
-  /** producer_byte_rate, consumer_byte_rate: bytes a second. */
+  /** Bytes per second, keyed by producer_byte_rate or consumer_byte_rate. */
   limits: { [key: string]: number };
 }
 
@@ -47,24 +44,24 @@ export interface QuotaDescription_LimitsEntry {
   value: number;
 }
 
-/** Changes to make. */
+/** The quota changes to apply. */
 export interface AlterQuotasRequest {
   /** At most 1000. */
   quotas: AlterQuota[];
-  /** Checks everything and changes nothing. */
+  /** Validates the request without applying it. */
   validateOnly: boolean;
 }
 
-/** The changes of one quota: all of them are made or none. */
+/** The changes to one quota, applied atomically. */
 export interface AlterQuota {
-  /** As in QuotaDescription. One of the two is set. */
+  /** As in QuotaDescription. At least one of user and client_id must be set. */
   user?: string | undefined;
   clientId?:
     | string
     | undefined;
-  /** Limits that get a value; others stay as they are. */
+  /** Limits to set. Other limits stay unchanged. */
   set: { [key: string]: number };
-  /** Limits that are taken away. A quota without any is gone. */
+  /** Limits to remove. A quota is deleted with its last limit. */
   reset: string[];
 }
 
@@ -79,7 +76,7 @@ export interface AlterQuotasResponse {
   quotas: AlterQuotaResult[];
 }
 
-/** What became of one quota. */
+/** The result for one quota. */
 export interface AlterQuotaResult {
   /** Absent on success. */
   error: ErrorDetail | undefined;
@@ -713,12 +710,12 @@ export const AlterQuotaResult: MessageFns<AlterQuotaResult> = {
 };
 
 /**
- * How many bytes users and clients may write and read in a second. Each node counts for itself. Who writes more is refused with BUSY and a time
- * to wait; who reads more gets its answer later.
+ * Produce and consume byte-rate quotas for users and client ids. Each node enforces them separately. A producer over its quota gets BUSY
+ * with a retry delay. A consumer over its quota gets delayed responses.
  */
 export type QuotasService = typeof QuotasService;
 export const QuotasService = {
-  /** The quotas that are set, ordered by user and client. */
+  /** Lists the configured quotas, sorted by user and client id. */
   describeQuotas: {
     path: "/tidemark.v1.Quotas/DescribeQuotas" as const,
     requestStream: false as const,
@@ -730,7 +727,7 @@ export const QuotasService = {
       Buffer.from(DescribeQuotasResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DescribeQuotasResponse => DescribeQuotasResponse.decode(value),
   },
-  /** Sets quotas and takes them away. Each entry succeeds or fails on its own. */
+  /** Sets and removes quotas. Each entry succeeds or fails independently. */
   alterQuotas: {
     path: "/tidemark.v1.Quotas/AlterQuotas" as const,
     requestStream: false as const,
@@ -743,9 +740,9 @@ export const QuotasService = {
 } as const;
 
 export interface QuotasServer extends UntypedServiceImplementation {
-  /** The quotas that are set, ordered by user and client. */
+  /** Lists the configured quotas, sorted by user and client id. */
   describeQuotas: handleUnaryCall<DescribeQuotasRequest, DescribeQuotasResponse>;
-  /** Sets quotas and takes them away. Each entry succeeds or fails on its own. */
+  /** Sets and removes quotas. Each entry succeeds or fails independently. */
   alterQuotas: handleUnaryCall<AlterQuotasRequest, AlterQuotasResponse>;
 }
 

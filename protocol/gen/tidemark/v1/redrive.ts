@@ -28,22 +28,22 @@ export interface ClaimedOriginal {
   digest: Buffer;
 }
 
-/** What the leader found. */
+/** The result of the comparison. */
 export interface InspectOriginalsResponse {
   highWatermark: number;
   /** For the first claims, in order: as many as the leader could check within its time limit. */
   originals: InspectedOriginal[];
 }
 
-/** What the log has at the offset of a claim. */
+/** The state of the record at the offset of a claim. */
 export interface InspectedOriginal {
   /** One of current, superseded and unverifiable. */
   state: string;
-  /** `partition-offset` of the first incarnation of the record. Absent: the original was not found. */
+  /** `partition-offset` of the record when it was first dead-lettered. Absent if the original was not found. */
   first?:
     | string
     | undefined;
-  /** How often the record had been redriven. */
+  /** How many times the record had been redriven. */
   redriven: number;
 }
 
@@ -876,7 +876,7 @@ export const RedriveReceipt: MessageFns<RedriveReceipt> = {
   },
 };
 
-/** Between nodes: the coordinator of a dead-letter queue calls the leader of the partition that the letters came from. For nodes only. */
+/** Inter-node service. The coordinator of a dead-letter queue calls it on the leader of the partition that the letters came from. */
 export type RedriveService = typeof RedriveService;
 export const RedriveService = {
   /** Compares dead letters with their original records. */
@@ -891,7 +891,7 @@ export const RedriveService = {
       Buffer.from(InspectOriginalsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): InspectOriginalsResponse => InspectOriginalsResponse.decode(value),
   },
-  /** Appends redriven records. In a compacted topic it refuses the batch unless every original is still the newest record of its key. */
+  /** Appends redriven records. In a compacted topic it rejects the batch unless every original is still the newest record of its key. */
   appendRedriven: {
     path: "/tidemark.v1.Redrive/AppendRedriven" as const,
     requestStream: false as const,
@@ -908,7 +908,7 @@ export const RedriveService = {
 export interface RedriveServer extends UntypedServiceImplementation {
   /** Compares dead letters with their original records. */
   inspectOriginals: handleUnaryCall<InspectOriginalsRequest, InspectOriginalsResponse>;
-  /** Appends redriven records. In a compacted topic it refuses the batch unless every original is still the newest record of its key. */
+  /** Appends redriven records. In a compacted topic it rejects the batch unless every original is still the newest record of its key. */
   appendRedriven: handleUnaryCall<AppendRedrivenRequest, AppendRedrivenResponse>;
 }
 

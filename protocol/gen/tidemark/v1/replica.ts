@@ -10,13 +10,13 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/replica.proto";
 
-/** What a follower wants of one leader, and how far it is. */
+/** A follower's fetch from one leader. It also reports the follower's progress. */
 export interface ReplicaFetchRequest {
   correlationId: number;
-  /** The follower. */
+  /** cluster_id and node_id identify the follower. */
   clusterId: string;
   nodeId: number;
-  /** The follower's run: a fetch of an earlier one proves nothing about the replica of today. */
+  /** The follower's node epoch. A fetch from before a restart is no evidence of the replica's current contents. */
   nodeEpoch: number;
   maxWaitMs: number;
   minBytes: number;
@@ -24,39 +24,39 @@ export interface ReplicaFetchRequest {
   partitions: ReplicaFetchPartition[];
 }
 
-/** How far the follower is in one partition. */
+/** The follower's position in one partition. */
 export interface ReplicaFetchPartition {
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition: number;
-  /** The epoch in which the follower follows. Another than the leader's: FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH. */
+  /** The leader epoch in the follower's metadata. A mismatch returns FENCED_LEADER_EPOCH or UNKNOWN_LEADER_EPOCH. */
   leaderEpoch: number;
-  /** The next offset the follower wants: its log end. */
+  /** The follower's log end offset. */
   fetchOffset: number;
-  /** Epoch of the follower's last record, plus one; 0: its log is empty. */
+  /** The leader epoch of the follower's last record plus one, or 0 if its log is empty. */
   lastFetchedEpochPlusOne: number;
-  /** Everything below is durable at the follower. The high watermark counts this offset and no other. */
+  /** The follower has fsynced all records below this offset. With durability `fsync`, the high watermark is based on this offset. */
   flushedOffset: number;
   logStartOffset: number;
   maxBytes: number;
-  /** What came from this offset before was damaged: the leader reads it from its disk, and looks whether that is at fault. */
+  /** The previous fetch at this offset returned corrupt data. The leader rereads the data from disk and verifies its checksums. */
   suspect: boolean;
   /**
-   * Set while the follower throttles this replica: how many bytes the answer may have for all such partitions together. 0: none. The
-   * leader ignores it for a replica that the high watermark waits for.
+   * Set while the follower throttles this replica: the byte limit for all throttled partitions of the response together, which may be 0.
+   * The leader ignores it for a replica that the high watermark waits for.
    */
   throttledMaxBytes?: number | undefined;
 }
 
-/** What the leader has for the follower. */
+/** The leader's response to one fetch. */
 export interface ReplicaFetchResponse {
   correlationId: number;
-  /** The whole request was refused: INCONSISTENT_CLUSTER_ID, FENCED_NODE_EPOCH. */
+  /** Set if the whole request was rejected, for example with INCONSISTENT_CLUSTER_ID or FENCED_NODE_EPOCH. */
   error: ErrorDetail | undefined;
   partitions: ReplicaFetchResult[];
 }
 
-/** What the leader has of one partition. */
+/** The result for one partition. */
 export interface ReplicaFetchResult {
   topicId: string;
   partition: number;
@@ -64,28 +64,31 @@ export interface ReplicaFetchResult {
   highWatermark: number;
   logStartOffset: number;
   /**
-   * Set when the follower's log is not a prefix of the leader's: the largest epoch of the leader that is not above the
-   * follower's last one, and where it ends. The follower truncates to the smaller of that and its own end of that epoch, and asks again.
+   * Set if the follower's log is not a prefix of the leader's: the leader's largest epoch up to the follower's last epoch, and its end
+   * offset. The follower truncates to that offset or to its own end of that epoch, whichever is lower, and fetches again.
    */
   diverging:
     | EpochEnd
     | undefined;
-  /** Whole batches, back to back; empty when diverging. */
+  /** Complete batches, concatenated. Empty if `diverging` is set. */
   batches: Buffer;
-  /** Below, offsets may be missing in the leader's log: compaction has removed their records. */
+  /** Below this offset, compaction may have left gaps in the leader's log. */
   sparseBelow: number;
   /**
-   * As far as the leader knows, every replica has everything below on disk. A record without a value at or beyond this offset is not compacted
-   * away, or a replica that was away for long would keep what it deletes.
+   * Every replica has reported that it has fsynced all records below this offset. Compaction keeps tombstones at or above it, because a
+   * replica that has been down for long would otherwise keep the deleted records.
    */
   replicatedBelow: number;
-  /** When records came last that were old already, where these batches lie. They are kept as long as others, from then on. Unset: never. */
+  /**
+   * When records with already old timestamps were last appended to the segment of these batches. Retention is measured from this time, so
+   * that they are kept as long as other records. Unset if that has not happened.
+   */
   lateAppendMs?: number | undefined;
 }
 
 /** An epoch and the offset at which it ends. */
 export interface EpochEnd {
-  /** -1: the leader has nothing of that epoch or an earlier one. */
+  /** -1 if the leader has no records of that epoch or an earlier one. */
   epoch: number;
   endOffset: number;
 }
@@ -738,10 +741,10 @@ export const EpochEnd: MessageFns<EpochEnd> = {
   },
 };
 
-/** Followers pull records from the leaders of their partitions. For nodes only. */
+/** Replication: followers fetch records from the leaders of their partitions. Only nodes may call this service. */
 export type ReplicaService = typeof ReplicaService;
 export const ReplicaService = {
-  /** Many requests in flight on one stream, each answered with its correlation id; a long poll. */
+  /** A long poll. Several requests can be in flight on one stream, and responses are matched by correlation id. */
   fetch: {
     path: "/tidemark.v1.Replica/Fetch" as const,
     requestStream: true as const,
@@ -755,7 +758,7 @@ export const ReplicaService = {
 } as const;
 
 export interface ReplicaServer extends UntypedServiceImplementation {
-  /** Many requests in flight on one stream, each answered with its correlation id; a long poll. */
+  /** A long poll. Several requests can be in flight on one stream, and responses are matched by correlation id. */
   fetch: handleBidiStreamingCall<ReplicaFetchRequest, ReplicaFetchResponse>;
 }
 

@@ -10,7 +10,7 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/schedule_records.proto";
 
-/** A record that waits until it is due. */
+/** A delayed record that has not been delivered yet. */
 export interface WaitingRecordValue {
   /** 22 characters of URL-safe base64. */
   topicId: string;
@@ -22,23 +22,26 @@ export interface WaitingRecordValue {
   delayStartMs?: number | undefined;
 }
 
-/** Records that are being written into a partition: whoever leads next repeats it, and the partition knows by the sequence what it has. */
+/**
+ * A move: a batch of due records that is being written to its target partition. After a failover, the new leader repeats the write, and the
+ * target partition deduplicates it by producer id and sequence.
+ */
 export interface MoveValue {
   /** 22 characters of URL-safe base64. */
   topicId: string;
   partition: number;
   producerId: number;
   baseSequence: number;
-  /** Where the records wait, in the order in which they are written. */
+  /** The offsets of the records in `__scheduled`, in the order in which they are written. */
   offsets: number[];
 }
 
-/** A schedule. Its key is eight bytes 0xff and the name. */
+/** A schedule. Its key is eight 0xff bytes followed by the name. */
 export interface ScheduleValue {
   schedule:
     | Schedule
     | undefined;
-  /** The number of the last request that wrote its record beside its times. */
+  /** The idempotency key of the last run-now request. */
   changeId: number;
   /** Absent: the schedule has no owner. */
   owner: ScheduleOwnerValue | undefined;

@@ -10,15 +10,15 @@ export const protobufPackage = "tidemark.v1";
 
 export const protobufFileName = "tidemark/v1/schedules.proto";
 
-/** What to do with a schedule. */
+/** The action of a ChangeSchedule call. */
 export const ScheduleAction = {
   UNSPECIFIED: 0,
-  /** PAUSE - Nothing is written until it is resumed. */
+  /** PAUSE - Pauses the schedule: it writes no records until it is resumed. */
   PAUSE: 1,
-  /** RESUME - Goes on with the next time from now on. What was missed meanwhile is not made up. */
+  /** RESUME - Resumes the schedule at its next run. Runs that were missed while it was paused are skipped. */
   RESUME: 2,
   DELETE: 3,
-  /** RUN_NOW - Writes the record now, besides its times. */
+  /** RUN_NOW - Writes the record now, in addition to the scheduled runs. */
   RUN_NOW: 4,
   /** ADOPT - Makes the caller the owner. */
   ADOPT: 5,
@@ -35,49 +35,46 @@ export namespace ScheduleAction {
   export type ADOPT = typeof ScheduleAction.ADOPT;
 }
 
-/** Records for one topic. Either all of them are kept, or none. */
+/** Delayed records for one topic. They are stored atomically. */
 export interface DelayRecordsRequest {
   topic: string;
-  /** 16 bytes. Empty: the topic of that name, whichever it is. */
+  /** 16 bytes. If empty, the topic is identified by name only. */
   topicId: Buffer;
-  /**
-   * From InitProducer. A request that is repeated with the same id and sequence keeps nothing twice. Absent: repeated records are not
-   * recognised.
-   */
+  /** From InitProducer. A retry with the same producer id and sequence is deduplicated. If absent, retries are not deduplicated. */
   producerId?:
     | number
     | undefined;
-  /** How many records this producer has delayed before. It sends the next request when this one is answered. */
+  /** The number of records that this producer has delayed before this request. A producer has one request in flight at a time. */
   baseSequence: number;
   /** At most 1000. */
   records: DelayedRecord[];
 }
 
-/** A record, and when it is due. */
+/** A record and its due time. */
 export interface DelayedRecord {
   record:
     | Record
     | undefined;
-  /** The partition it goes to. Absent: its key picks one when it is due. */
+  /** The target partition. If absent, the key selects the partition when the record is due. */
   partition?: number | undefined;
   due:
     | //
-    /** From the arrival of the request on. */
+    /** Counted from the arrival of the request. */
     { $case: "delayMs"; value: number }
     | //
     /** In milliseconds since 1970. */
     { $case: "deliverAtMs"; value: number }
     | undefined;
   /**
-   * The delay that the application asked for, if `due` was derived from it, for example by subtracting the time spent in a send buffer.
-   * Default: `delay_ms`. The node postpones the record as far as needed to keep it behind earlier records with the same delay.
+   * The delay that the application requested, if `due` was derived from it, for example by subtracting the time spent in a send buffer.
+   * Default: `delay_ms`. The node postpones the record as far as needed to keep it after earlier records with the same delay.
    */
   originalDelayMs?: number | undefined;
 }
 
-/** The records are kept. */
+/** Returned when the records are durable. */
 export interface DelayRecordsResponse {
-  /** When each is due, in milliseconds since 1970. */
+  /** The due time of each record, in milliseconds since 1970. */
   dueMs: number[];
 }
 
@@ -180,28 +177,28 @@ export interface CancelDelayedRecordsResponse {
   lowerBound: boolean;
 }
 
-/** A record that is written again and again. */
+/** A cron schedule, which writes a record repeatedly. */
 export interface Schedule {
   name: string;
   topic: string;
-  /** The partition the records go to. Absent: the key picks one. */
+  /** The target partition. If absent, the key selects the partition. */
   partition?:
     | number
     | undefined;
-  /** What is written. It gets the header `tidemark-schedule` with the name of the schedule. */
+  /** The record to write. The node adds the header `tidemark-schedule` with the name of the schedule. */
   record:
     | Record
     | undefined;
-  /** Minute, hour, day of the month, month, day of the week; before them there may be seconds. Or @hourly, @daily, @weekly, @monthly, @yearly. */
+  /** Minute, hour, day of month, month and day of week, optionally preceded by seconds. Or @hourly, @daily, @weekly, @monthly or @yearly. */
   cron: string;
-  /** The time zone in which that is meant, such as Europe/Berlin. Empty: UTC. */
+  /** The time zone of the cron expression, such as Europe/Berlin. Empty means UTC. */
   zone: string;
   paused: boolean;
-  /** When the next record is due, in milliseconds since 1970. Absent: it is paused, or no time is left. */
+  /** The time of the next run, in milliseconds since 1970. Absent if the schedule is paused or has no future runs. */
   nextMs?:
     | number
     | undefined;
-  /** For which time the last record was written. Absent: none was. */
+  /** The scheduled time of the last run. Absent if the schedule has not run yet. */
   lastMs?:
     | number
     | undefined;
@@ -216,50 +213,50 @@ export interface Schedule {
   recordHidden: boolean;
 }
 
-/** A schedule to make. */
+/** The schedule to create. */
 export interface CreateScheduleRequest {
   /** `paused` and the fields after it are ignored. The caller becomes the owner. */
   schedule: Schedule | undefined;
 }
 
-/** The schedule is durable. */
+/** Returned when the schedule is durable. */
 export interface CreateScheduleResponse {
   schedule: Schedule | undefined;
 }
 
-/** Times of a schedule to come, as in Schedule. */
+/** The cron expression to evaluate. The fields are the same as in Schedule. */
 export interface PreviewScheduleRequest {
   topic: string;
   cron: string;
   zone: string;
 }
 
-/** The next times. */
+/** The next run times. */
 export interface PreviewScheduleResponse {
   /** At most five, in milliseconds since 1970. */
   timesMs: number[];
 }
 
-/** All schedules are wanted. */
+/** Requests all schedules. */
 export interface ListSchedulesRequest {
 }
 
-/** The schedules that were found. */
+/** The schedules that the caller may describe. */
 export interface ListSchedulesResponse {
   schedules: Schedule[];
 }
 
-/** A change of one schedule. */
+/** An action on one schedule. */
 export interface ChangeScheduleRequest {
   name: string;
   action: ScheduleAction;
-  /** Any number that the caller has not used before. A request that is repeated with it writes nothing twice. */
+  /** Idempotency key: a number that the caller has not used before. A retry with the same number does not write the record again. */
   changeId: number;
 }
 
-/** The change is durable. */
+/** Returned when the change is durable. */
 export interface ChangeScheduleResponse {
-  /** As it is now. Absent: it was deleted. */
+  /** The schedule after the change. Absent if it was deleted. */
   schedule: Schedule | undefined;
 }
 
@@ -2017,10 +2014,13 @@ export const ChangeScheduleResponse: MessageFns<ChangeScheduleResponse> = {
   },
 };
 
-/** Records that are written into their topic at a later time, once or again and again. Any node answers. */
+/**
+ * Delayed records and cron schedules: records that are written to a topic at a later time, once or repeatedly. Any node accepts these
+ * calls.
+ */
 export type SchedulesService = typeof SchedulesService;
 export const SchedulesService = {
-  /** Keeps records until they are due. Answers when they are durable: from then on nothing has to be done for them. */
+  /** Stores records until they are due. Responds when they are durable; the cluster then delivers them without further calls. */
   delayRecords: {
     path: "/tidemark.v1.Schedules/DelayRecords" as const,
     requestStream: false as const,
@@ -2031,7 +2031,7 @@ export const SchedulesService = {
       Buffer.from(DelayRecordsResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): DelayRecordsResponse => DelayRecordsResponse.decode(value),
   },
-  /** Makes a schedule. It is no error when there is the very same already. */
+  /** Creates a schedule. Succeeds if an identical schedule exists. */
   createSchedule: {
     path: "/tidemark.v1.Schedules/CreateSchedule" as const,
     requestStream: false as const,
@@ -2043,7 +2043,7 @@ export const SchedulesService = {
       Buffer.from(CreateScheduleResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): CreateScheduleResponse => CreateScheduleResponse.decode(value),
   },
-  /** The schedules of all topics that the caller may see, by name. */
+  /** Lists the schedules of all topics that the caller may describe, sorted by name. */
   listSchedules: {
     path: "/tidemark.v1.Schedules/ListSchedules" as const,
     requestStream: false as const,
@@ -2066,7 +2066,7 @@ export const SchedulesService = {
       Buffer.from(ChangeScheduleResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): ChangeScheduleResponse => ChangeScheduleResponse.decode(value),
   },
-  /** When a schedule would come that is not made yet. */
+  /** Returns the next run times of a cron expression, without creating a schedule. */
   previewSchedule: {
     path: "/tidemark.v1.Schedules/PreviewSchedule" as const,
     requestStream: false as const,
@@ -2117,15 +2117,15 @@ export const SchedulesService = {
 } as const;
 
 export interface SchedulesServer extends UntypedServiceImplementation {
-  /** Keeps records until they are due. Answers when they are durable: from then on nothing has to be done for them. */
+  /** Stores records until they are due. Responds when they are durable; the cluster then delivers them without further calls. */
   delayRecords: handleUnaryCall<DelayRecordsRequest, DelayRecordsResponse>;
-  /** Makes a schedule. It is no error when there is the very same already. */
+  /** Creates a schedule. Succeeds if an identical schedule exists. */
   createSchedule: handleUnaryCall<CreateScheduleRequest, CreateScheduleResponse>;
-  /** The schedules of all topics that the caller may see, by name. */
+  /** Lists the schedules of all topics that the caller may describe, sorted by name. */
   listSchedules: handleUnaryCall<ListSchedulesRequest, ListSchedulesResponse>;
   /** Pauses, resumes, adopts or deletes a schedule, or writes its record now. */
   changeSchedule: handleUnaryCall<ChangeScheduleRequest, ChangeScheduleResponse>;
-  /** When a schedule would come that is not made yet. */
+  /** Returns the next run times of a cron expression, without creating a schedule. */
   previewSchedule: handleUnaryCall<PreviewScheduleRequest, PreviewScheduleResponse>;
   /** Counts the delayed records that have not been delivered yet, per topic. */
   countDelayedRecords: handleUnaryCall<CountDelayedRecordsRequest, CountDelayedRecordsResponse>;

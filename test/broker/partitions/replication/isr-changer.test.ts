@@ -35,7 +35,7 @@ class Rig {
       runtime: this.world.runtime,
       node: () => ({ clusterId: 'c', nodeId: 1, nodeEpoch: 3 }),
       controller: {
-        ask: (async (_name: string, request: { partitions: readonly unknown[] }) => {
+        send: (async (_name: string, request: { partitions: readonly unknown[] }) => {
           this.asked.push(request.partitions.length)
           this.#next = createDeferred()
           return this.#next.promise
@@ -68,7 +68,7 @@ function refusal(code: ErrorCode): Answer {
 
 async function asking(): Promise<Rig> {
   const rig = new Rig()
-  rig.changer.want(rig.partition, PROPOSAL)
+  rig.changer.propose(rig.partition, PROPOSAL)
   await rig.tick()
   expect(rig.asked).toEqual([1])
   return rig
@@ -128,7 +128,7 @@ describe('a change of the ISR', () => {
   it('goes together with those of other partitions, one request at a time', async () => {
     const rig = await asking()
     const others = [1, 2].map((partition) => ({ ...rig.partition, partition }))
-    for (const other of others) rig.changer.want(other, PROPOSAL)
+    for (const other of others) rig.changer.propose(other, PROPOSAL)
     await rig.tick(1000)
     expect(rig.asked).toEqual([1])
     await rig.answer('done')

@@ -124,7 +124,7 @@ class MemoryStream implements ReplicaStream {
     const bytes = Buffer.alloc(message.length)
     message.copy(bytes)
     const arrive = (): void => {
-      if (!this.#isOver && !this.#isStuck) this.#events.answered(decodeReplicaFetchResponse(bytes))
+      if (!this.#isOver && !this.#isStuck) this.#events.received(decodeReplicaFetchResponse(bytes))
     }
     this.#answerAtMs = this.#network.carry(this.to, this.from, this.#answerAtMs, arrive, this.#lose)
   }

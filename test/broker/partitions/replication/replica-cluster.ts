@@ -6,7 +6,7 @@ import { expect } from 'vitest'
 import { CompactionLoop } from '../../../../broker/partitions/compaction-loop.ts'
 import { Counters } from '../../../../broker/limits/counters.ts'
 import { replicaFetch } from '../../../../broker/partitions/operations/replica-fetch.ts'
-import { encodeReplicaFetchAnswer } from '../../../../broker/transport/grpc/replica-codec.ts'
+import { encodeReplicaFetchResponse } from '../../../../broker/transport/grpc/replica-codec.ts'
 import type { Partition } from '../../../../broker/partitions/partition.ts'
 import { PartitionRegistry } from '../../../../broker/partitions/partition-registry.ts'
 import { RetentionLoop } from '../../../../broker/partitions/retention-loop.ts'
@@ -15,7 +15,7 @@ import { alterPartitions } from '../../../../controller/metadata/alter-partition
 import { applyBatch } from '../../../../controller/metadata/apply.ts'
 import { EMPTY_IMAGE, type MetadataImage, type NodeMetadata, type PartitionMetadata } from '../../../../controller/metadata/image.ts'
 import { fenceNodes, unfenceNode } from '../../../../controller/metadata/node-states.ts'
-import { nameCluster, registerNode } from '../../../../controller/metadata/nodes.ts'
+import { assignClusterId, registerNode } from '../../../../controller/metadata/nodes.ts'
 import { createTopics } from '../../../../controller/metadata/topics.ts'
 import { MetadataView } from '../../../../controller/metadata-view.ts'
 import type { AlterPartitionsRequest, AlterPartitionsResponse } from '../../../../controller/requests.ts'
@@ -115,7 +115,7 @@ export class ReplicaCluster {
 
   /** Starts all nodes and makes the topic, with one partition on each of them. */
   async begin(configs: Readonly<Record<string, string>> = { 'min.insync.replicas': '2' }): Promise<void> {
-    this.commit(nameCluster(this.image, idOf(1)).records)
+    this.commit(assignClusterId(this.image, idOf(1)).records)
     for (const node of this.nodes) await this.start(node)
     const request = { topics: [{ name: TOPIC, partitions: 1, replicas: this.nodes.length, configs: { ...configs } }], validateOnly: false }
     const { records, response } = createTopics(this.image, request, createContext())
@@ -170,7 +170,7 @@ export class ReplicaCluster {
         nodeEpoch: () => response.nodeEpoch,
         runtime,
         view,
-        controller: { ask: ((_call: string, request: AlterPartitionsRequest) => this.#alter(node, running, request)) as never },
+        controller: { send: ((_call: string, request: AlterPartitionsRequest) => this.#alter(node, running, request)) as never },
         channel: this.network.channelOf(nodeId),
         replicaLagMaxMs: this.replicaLagMaxMs,
         partitions: () => running.registry,
@@ -194,7 +194,7 @@ export class ReplicaCluster {
     running.isReady = true
     const source = { view, partitions: registry, runtime, checkServing: () => {}, damage: () => running.replication.damage }
     this.network.serve(nodeId, (request, done) =>
-      replicaFetch(createRequestContext(), source, request, (answer) => done(encodeReplicaFetchAnswer(request.correlationId, answer))),
+      replicaFetch(createRequestContext(), source, request, (answer) => done(encodeReplicaFetchResponse(request.correlationId, answer))),
     )
     this.deliver(node)
     this.commit(unfenceNode(this.image, this.image.nodes.get(nodeId) as NodeMetadata))

@@ -1,7 +1,7 @@
 /** Whose fetches a leader answers, and what of them it counts. */
 import { describe, expect, it } from 'vitest'
 import {
-  type ReplicaFetchAnswer,
+  type ReplicaFetchResponse,
   type ReplicaFetchRequest,
   type ReplicaSource,
   replicaFetch,
@@ -28,14 +28,14 @@ async function leading(seed: number) {
     foundCount: 0,
     list: () => [],
     lacksRecords: (_partition: unknown, replicaId: number) => void incomplete.push(replicaId),
-    isGivenUp: () => false,
+    isRelinquished: () => false,
   }
   const source: ReplicaSource = { view, partitions: registry, runtime, checkServing: () => {}, damage: () => damage }
   const ask = async (
     changes: Partial<Omit<ReplicaFetchRequest, 'partitions'>>,
     entry: Partial<ReplicaFetchRequest['partitions'][number]> = {},
-  ): Promise<ReplicaFetchAnswer | undefined> => {
-    let answer: ReplicaFetchAnswer | undefined
+  ): Promise<ReplicaFetchResponse | undefined> => {
+    let answer: ReplicaFetchResponse | undefined
     const { logEndOffset } = partition.log
     const request: ReplicaFetchRequest = {
       clusterId: view.image.clusterId,
@@ -72,7 +72,7 @@ async function leading(seed: number) {
   return { cluster, partition, ask, append, incomplete }
 }
 
-const codeOf = (answer: ReplicaFetchAnswer | undefined): string | undefined => answer?.partitions[0]?.error?.code
+const codeOf = (answer: ReplicaFetchResponse | undefined): string | undefined => answer?.partitions[0]?.error?.code
 
 describe('a leader', () => {
   it('K05 K27 refuses fetches of another epoch and counts nothing of them', async () => {

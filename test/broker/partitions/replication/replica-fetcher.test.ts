@@ -61,7 +61,7 @@ it('goes on with the others when a partition that still had something to write i
   expect(sent.map(({ partitions }) => partitions.map(({ partition }) => partition))).toEqual([[0, 1]])
   // The answer has come, and what it brought for the one is on its way to the disk.
   goes.log.logEndOffset = 1
-  events?.answered({ correlationId: sent[0]?.correlationId ?? 0, error: undefined, partitions: [] })
+  events?.received({ correlationId: sent[0]?.correlationId ?? 0, error: undefined, partitions: [] })
   await time.advance(1)
   expect(sent).toHaveLength(1)
   fetcher.unfollow(goes.partition)
@@ -90,7 +90,7 @@ it('a leader behind a slow link gets longer for a large batch each time, and is 
   const last = asked.at(-1)?.request
   const batches = [Buffer.alloc(1_000_000)]
   const result = { topicId: '', partition: 9, highWatermark: 0, logStartOffset: 0, batches } as unknown as ReplicaFetchResultMessage
-  events?.answered({ correlationId: last?.correlationId ?? 0, error: undefined, partitions: [result] })
+  events?.received({ correlationId: last?.correlationId ?? 0, error: undefined, partitions: [result] })
   await time.advance(1)
   const next = asked.at(-1)?.request
   expect(next?.correlationId).not.toBe(last?.correlationId)
@@ -123,6 +123,6 @@ it('a stream that is opened when the node has closed its connections breaks, and
     () => ({ host: '127.0.0.1', port: 1 }),
     async () => channels,
   )
-  const broken = new Promise((resolve) => channel.open(2, { answered() {}, broken: resolve }))
+  const broken = new Promise((resolve) => channel.open(2, { received() {}, broken: resolve }))
   expect(await broken).toMatchObject({ code: 'SHUTTING_DOWN' })
 })

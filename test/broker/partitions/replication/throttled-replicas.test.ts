@@ -4,7 +4,7 @@ import type { Partition } from '../../../../broker/partitions/partition.ts'
 import { alterConfigs } from '../../../../controller/metadata/configs.ts'
 import type { TopicMetadata } from '../../../../controller/metadata/image.ts'
 import { changePartition, nodeStates } from '../../../../controller/metadata/partition-change.ts'
-import { moveTo } from '../../../../controller/metadata/reassign.ts'
+import { reassignmentTo } from '../../../../controller/metadata/reassign.ts'
 import { createTopics } from '../../../../controller/metadata/topics.ts'
 import { createContext } from '../../../controller/fixtures.ts'
 import { batchOf } from '../../../log/support.ts'
@@ -36,7 +36,12 @@ class Scene {
   move(target: number[], moveThrottle?: number, name = TOPIC): void {
     const { image } = this.cluster
     const topic = image.topics.get(name) as TopicMetadata
-    const change = { ...moveTo(topic.partitions[0] as never, target), moveThrottle, election: 'preferred', isNoted: true } as const
+    const change = {
+      ...reassignmentTo(topic.partitions[0] as never, target),
+      moveThrottle,
+      election: 'preferred',
+      forceRecord: true,
+    } as const
     this.cluster.commit([changePartition(topic, 0, change, nodeStates(image)) ?? []].flat())
   }
 

@@ -10,7 +10,7 @@ export const protobufPackage = "grpc.health.v1";
 export const protobufFileName = "grpc/health/v1/health.proto";
 
 export interface HealthCheckRequest {
-  /** Empty: the node as a whole. Or the full name of a service, such as tidemark.v1.Log. */
+  /** The full name of a service, such as tidemark.v1.Log, or empty for the whole node. */
   service: string;
 }
 
@@ -18,12 +18,12 @@ export interface HealthCheckResponse {
   status: HealthCheckResponse_ServingStatus;
 }
 
-/** What a service can say of itself. */
+/** The status of a service. */
 export const HealthCheckResponse_ServingStatus = {
   UNKNOWN: 0,
   SERVING: 1,
   NOT_SERVING: 2,
-  /** SERVICE_UNKNOWN - Only answered by Watch. */
+  /** SERVICE_UNKNOWN - Returned only by Watch. */
   SERVICE_UNKNOWN: 3,
 } as const;
 
@@ -149,7 +149,7 @@ export const HealthCheckResponse: MessageFns<HealthCheckResponse> = {
 
 export type HealthService = typeof HealthService;
 export const HealthService = {
-  /** The state now. An unknown service is answered with NOT_FOUND. */
+  /** Returns the current status. Fails with NOT_FOUND for an unknown service. */
   check: {
     path: "/grpc.health.v1.Health/Check" as const,
     requestStream: false as const,
@@ -159,7 +159,7 @@ export const HealthService = {
     responseSerialize: (value: HealthCheckResponse): Buffer => Buffer.from(HealthCheckResponse.encode(value).finish()),
     responseDeserialize: (value: Buffer): HealthCheckResponse => HealthCheckResponse.decode(value),
   },
-  /** The state now and at every change. */
+  /** Streams the current status and every change. */
   watch: {
     path: "/grpc.health.v1.Health/Watch" as const,
     requestStream: false as const,
@@ -172,9 +172,9 @@ export const HealthService = {
 } as const;
 
 export interface HealthServer extends UntypedServiceImplementation {
-  /** The state now. An unknown service is answered with NOT_FOUND. */
+  /** Returns the current status. Fails with NOT_FOUND for an unknown service. */
   check: handleUnaryCall<HealthCheckRequest, HealthCheckResponse>;
-  /** The state now and at every change. */
+  /** Streams the current status and every change. */
   watch: handleServerStreamingCall<HealthCheckRequest, HealthCheckResponse>;
 }
 

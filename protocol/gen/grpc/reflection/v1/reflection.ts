@@ -14,12 +14,12 @@ export interface ServerReflectionRequest {
   messageRequest:
     | { $case: "fileByFilename"; value: string }
     | //
-    /** The full name of a service, call, message, field or enum. */
+    /** The full name of a service, method, message, field or enum. */
     { $case: "fileContainingSymbol"; value: string }
     | { $case: "fileContainingExtension"; value: ExtensionRequest }
     | { $case: "allExtensionNumbersOfType"; value: string }
     | //
-    /** The value means nothing. */
+    /** The value is ignored. */
     { $case: "listServices"; value: string }
     | undefined;
 }
@@ -41,7 +41,7 @@ export interface ServerReflectionResponse {
 }
 
 export interface FileDescriptorResponse {
-  /** Each a google.protobuf.FileDescriptorProto: the file asked for, then what it imports. */
+  /** Serialized google.protobuf.FileDescriptorProto messages: the requested file, followed by its imports. */
   fileDescriptorProto: Buffer[];
 }
 
@@ -758,7 +758,7 @@ export const ErrorResponse: MessageFns<ErrorResponse> = {
 
 export type ServerReflectionService = typeof ServerReflectionService;
 export const ServerReflectionService = {
-  /** One answer to each question, in their order. */
+  /** Returns one response per request, in order. */
   serverReflectionInfo: {
     path: "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" as const,
     requestStream: true as const,
@@ -773,7 +773,7 @@ export const ServerReflectionService = {
 } as const;
 
 export interface ServerReflectionServer extends UntypedServiceImplementation {
-  /** One answer to each question, in their order. */
+  /** Returns one response per request, in order. */
   serverReflectionInfo: handleBidiStreamingCall<ServerReflectionRequest, ServerReflectionResponse>;
 }
 

@@ -3,7 +3,16 @@ import { describe, expect, it } from 'vitest'
 import { checkCode, checkComments, checkFunctions } from './code-rules.ts'
 import { checkCycles, checkImports } from './import-rules.ts'
 import { type Finding, parseSource } from './source.ts'
-import { checkBarrel, checkLinks, checkNamedFiles, checkReadme, checkScriptsAreListed, checkTexts } from './text-rules.ts'
+import {
+  checkAnchors,
+  checkBarrel,
+  checkLinks,
+  checkNamedFiles,
+  checkNoMeasurement,
+  checkReadme,
+  checkScriptsAreListed,
+  checkTexts,
+} from './text-rules.ts'
 
 const messages = (findings: readonly Finding[]): string => findings.map(({ line, message }) => `${line}: ${message}`).join('\n')
 const imports = (path: string, text: string): string => messages(checkImports(parseSource(path, text)))
@@ -11,36 +20,44 @@ const code = (path: string, text: string): string => messages(checkCode(parseSou
 
 describe('imports', () => {
   const wrong: readonly [path: string, text: string, objection: RegExp][] = [
-    ['runtime/node.ts', "import { x } from '../protocol/ids.ts'", /runtime\/ may import no other room/],
-    ['test/log/x.test.ts', "import fc from 'fast-check'", /scripts\/properties\.ts/],
+    ['runtime/node.ts', "import { x } from '../protocol/ids.ts'", /runtime\/ may import no other module/],
+    ['test/log/x.test.ts', "import fc from 'fast-check'", /support\/properties\.ts/],
     ['log/segment.ts', "import { x } from '../broker/node/server.ts'", /log\/ may import protocol, runtime/],
     ['log/segment.ts', "import type { X } from '../client/types.ts'", /log\/ may import/],
     ['log/segment.ts', "export { x } from '../controller/image.ts'", /log\/ may import/],
     ['log/segment.ts', "type X = import('../controller/image.ts').X", /log\/ may import/],
     ['client/connect.ts', "const x = await import('../broker/node/server.ts')", /client\/ may import protocol, runtime/],
-    ['client/connect.ts', "import { Level } from 'level'", /client\/ may import of packages only @grpc\/grpc-js/],
-    ['broker/partitions/partition.ts', "import { connect } from '../client/connect.ts'", /broker\/ may import/],
+    ['client/connect.ts', "import { Level } from 'level'", /client\/ may import only the packages @grpc\/grpc-js/],
+    ['broker/partitions/partition.ts', "import { connect } from '../../client/connect.ts'", /broker\/ may import/],
     ['log/segment.ts', "import { open } from 'node:fs/promises'", /come from the Runtime/],
     ['broker/partitions/partition.ts', "import { setTimeout } from 'node:timers/promises'", /come from the Runtime/],
-    ['log/segment.ts', "import { connect } from 'node:net'", /knows no network/],
+    ['log/segment.ts', "import { connect } from 'node:net'", /must not use the network/],
     ['broker/partitions/partition.ts', "import { randomBytes } from 'node:crypto'", /random\.bytes/],
     ['controller/controller.ts', "import { Level } from 'level'", /level-raft-store/],
     ['controller/raft/raft.ts', "import { x } from '../../protocol/ids.ts'", /imports nothing but itself/],
     ['controller/raft/raft.ts', "import { hash } from 'node:crypto'", /imports nothing but itself/],
     ['controller/metadata/image.ts', "import { x } from 'node:net'", /sans-I\/O/],
-    ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../runtime/deferred.ts'", /sans-I\/O/],
-    ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../log/partition-log.ts'", /sans-I\/O/],
-    ['broker/records/operations/fetch.ts', "import { x } from '../transport/port.ts'", /who carries it/],
-    ['broker/coordinator/shard.ts', "import type { X } from '../groups/live-group.ts'", /does not know what they coordinate/],
-    ['broker/coordinator/shards.ts', "import { X } from '../../protocol/internal-topics.ts'", /does not know what they coordinate/],
-    ['broker/records/operations/logs.ts', "import type { X } from '../../protocol/gen/tidemark/v1/log.ts'", /types of their own/],
-    ['broker/records/operations/fetch.ts', "import { x } from '../../protocol/log-codec.ts'", /types of their own/],
-    ['broker/groups/offsets.ts', "import type { X } from '../../protocol/gen/tidemark/v1/groups.ts'", /types of their own/],
-    ['broker/partitions/partition.ts', "import { nodeRuntime } from '../runtime/node.ts'", /composition roots/],
-    ['cli/topics/topic.ts', "import { startNode } from '../broker/node/server.ts'", /must not load a server/],
-    ['cli/topics/topic.ts', "const x = await import('../broker/node/server.ts')", /must not load a server/],
-    ['cli/node/serve.ts', "import { startNode } from '../broker/node/server.ts'", /by import\(\)/],
-    ['cli/node/serve.ts', "const x = await import('../log/dump.ts')", /only cli\/log\.ts/],
+    ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../../runtime/deferred.ts'", /sans-I\/O/],
+    ['broker/partitions/replication/leader-rules.ts', "import { x } from '../../../log/partition-log.ts'", /sans-I\/O/],
+    [
+      'broker/records/operations/fetch.ts',
+      "import { x } from '../../transport/port.ts'",
+      /records is a lower layer than broker\/transport/,
+    ],
+    ['broker/queues/operations/jobs.ts', "import type { Broker } from '../../broker.ts'", /lower layer than broker\/broker\.ts/],
+    ['broker/records/topic-writer.ts', "const x = await import('../schedules/schedules.ts')", /lower layer/],
+    ['scripts/bench/main.ts', "import { x } from '../../test/sim/run.ts'", /only the shared helpers/],
+    ['test/support/random.ts', "import { x } from '../../scripts/flags.ts'", /must not depend on them/],
+    ['broker/coordinator/shard.ts', "import type { X } from '../groups/live-group.ts'", /lower layer/],
+    ['broker/coordinator/shards.ts', "import { X } from '../../protocol/internal-topics.ts'", /independent of the features/],
+    ['broker/records/operations/logs.ts', "import type { X } from '../../../protocol/gen/tidemark/v1/log.ts'", /their own types/],
+    ['broker/records/operations/fetch.ts', "import { x } from '../../../protocol/log-codec.ts'", /their own types/],
+    ['broker/groups/offsets.ts', "import type { X } from '../../protocol/gen/tidemark/v1/groups.ts'", /their own types/],
+    ['broker/partitions/partition.ts', "import { nodeRuntime } from '../../runtime/node.ts'", /composition roots/],
+    ['cli/topics/topic.ts', "import { startNode } from '../../broker/node/server.ts'", /must not load a server/],
+    ['cli/topics/topic.ts', "const x = await import('../../broker/node/server.ts')", /must not load a server/],
+    ['cli/node/serve.ts', "import { startNode } from '../../broker/node/server.ts'", /by import\(\)/],
+    ['cli/node/serve.ts', "const x = await import('../../log/dump.ts')", /only cli\/node\/log\.ts/],
     ['console/app.tsx', "import { X } from '../protocol/gen/tidemark/v1/log.ts'", /types only/],
     ['console/app.tsx', "import type { X } from '../broker/broker.ts'", /console\/ may import/],
     ['cli/main.ts', "import type { X } from '../controller/controller.ts'", /cli\/ may import/],
@@ -53,35 +70,32 @@ describe('imports', () => {
       'log/segment.ts',
       "import { x } from '../protocol/ids.ts'\nimport type { Files } from '../runtime/runtime.ts'\nimport { y } from './checkpoint.ts'",
     ],
-    ['cli/node/serve.ts', "import type { X } from '../broker/node/server.ts'\nconst x = await import('../broker/node/server.ts')"],
-    ['cli/node/log.ts', "const x = await import('../log/dump.ts')"],
+    ['cli/node/serve.ts', "import type { X } from '../../broker/node/server.ts'\nconst x = await import('../../broker/node/server.ts')"],
+    ['cli/node/log.ts', "const x = await import('../../log/dump.ts')"],
     ['controller/level-raft-store.ts', "import { Level } from 'level'"],
     ['broker/partitions/partition.ts', "import { createHash } from 'node:crypto'"],
-    ['broker/partitions/replication/leader-rules.ts', "import type { PartitionLog } from '../../log/partition-log.ts'"],
-    ['broker/node/server.ts', "import { nodeRuntime } from '../runtime/node.ts'"],
+    ['broker/partitions/replication/leader-rules.ts', "import type { PartitionLog } from '../../../log/partition-log.ts'"],
+    ['broker/node/server.ts', "import { nodeRuntime } from '../../runtime/node.ts'"],
     ['controller/raft/raft.ts', "import { x } from './progress.ts'"],
     ['protocol/gen/log.ts', "import { BinaryReader } from '@bufbuild/protobuf/wire'"],
   ]
   it.each(right)('accepts in %s: %s', (path, text) => expect(imports(path, text)).toBe(''))
 
-  it('finds a ring', () => {
-    const ring = [
+  it('finds a cycle', () => {
+    const cycle = [
       parseSource('log/a.ts', "import { b } from './b.ts'"),
       parseSource('log/b.ts', "import { c } from './c.ts'"),
       parseSource('log/c.ts', "import { type A, a } from './a.ts'"),
     ]
-    expect(messages(checkCycles(ring))).toContain('log/a.ts → log/b.ts → log/c.ts → log/a.ts')
-    expect(checkCycles(ring.slice(0, 2))).toEqual([])
+    expect(messages(checkCycles(cycle))).toContain('log/a.ts → log/b.ts → log/c.ts → log/a.ts')
+    expect(checkCycles(cycle.slice(0, 2))).toEqual([])
   })
 
-  it('takes an import of types for no part of a ring', () => {
-    const types = [parseSource('log/a.ts', "import { b } from './b.ts'"), parseSource('log/b.ts', "import type { A } from './a.ts'")]
-    expect(checkCycles(types)).toEqual([])
-  })
-
-  it('takes a file loaded when it is used for no part of a ring', () => {
-    const lazy = [parseSource('log/a.ts', "const b = await import('./b.ts')"), parseSource('log/b.ts', "import type { A } from './a.ts'")]
-    expect(checkCycles(lazy)).toEqual([])
+  it.each(["import type { B } from './b.ts'", "const b = await import('./b.ts')"])('counts %s in the product but not in tests', (text) => {
+    const cycles = (directory: string): readonly Finding[] =>
+      checkCycles([parseSource(`${directory}/a.ts`, text), parseSource(`${directory}/b.ts`, "import { a } from './a.ts'")])
+    expect(cycles('log')).toHaveLength(1)
+    expect(cycles('test')).toEqual([])
   })
 })
 
@@ -184,3 +198,18 @@ describe('files', () => {
     expect(checkTexts('a.ts', "const x = 'docs/home/x' // https://example.org/home/x")).toEqual([])
   })
 })
+
+it('finds a link to a missing heading', () => {
+  const pages: Record<string, string> = {
+    'docs/a.md': '# A\n[ok](b.md#client-certificates-mtls) [ok](#a)\n[comment](b.md#comment)',
+    'docs/b.md': '## Client certificates (mTLS)\n```sh\n# comment\n```\n',
+  }
+  expect(messages(checkAnchors('docs/a.md', (path) => pages[path] ?? ''))).toBe('3: links to #comment, but docs/b.md has no such heading')
+})
+
+it.each(['performance.now()', 'process.threadCpuUsage()', 'process.memoryUsage()', 'setTimeout(resolve, 5)'])(
+  'finds %s in a fast test',
+  (text) => {
+    expect(checkNoMeasurement('test/log/a.test.ts', `await time.advance(5)\n${text}`)).toMatchObject([{ line: 2 }])
+  },
+)

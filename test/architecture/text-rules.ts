@@ -80,3 +80,36 @@ export function checkNamedFiles(path: string, text: string, exists: (path: strin
       .map((named) => ({ path, line: index + 1, message: `names ${named}, which is not there` })),
   )
 }
+
+/** Every link to a heading of a page matches a heading of that page, by GitHub's rule for anchors. */
+export function checkAnchors(path: string, read: (path: string) => string): Finding[] {
+  return read(path)
+    .split('\n')
+    .flatMap((content, index) =>
+      [...content.matchAll(/\]\(([\w./-]+\.md)?#([^)\s]+)\)/g)]
+        .map(([, page, anchor = '']) => ({ page: page === undefined ? path : posix.join(posix.dirname(path), page), anchor }))
+        .filter(({ page, anchor }) => !anchorsOf(read(page)).includes(anchor))
+        .map(({ page, anchor }) => ({ path, line: index + 1, message: `links to #${anchor}, but ${page} has no such heading` })),
+    )
+}
+
+function anchorsOf(page: string): string[] {
+  const headings = page.replaceAll(/^```.*?^```/gms, '').matchAll(/^#+ (.*)/gm)
+  return [...headings].map(([, heading = '']) =>
+    heading
+      .toLowerCase()
+      .replaceAll(/[^\w -]/g, '')
+      .replaceAll(' ', '-'),
+  )
+}
+
+const MEASUREMENT =
+  /\b(performance\.now|hrtime|\w*[cC]puUsage|memoryUsage|getHeapStatistics|collectGarbage|setTimeout\(|Date\.now\(\) - \w+Ms)|timers\/promises/
+
+/** The result of a fast test must not depend on the speed of the machine or on the other tests in its process. */
+export function checkNoMeasurement(path: string, text: string): Finding[] {
+  return text.split('\n').flatMap((content, index) => {
+    const use = MEASUREMENT.exec(content)?.[0]
+    return use === undefined ? [] : [{ path, line: index + 1, message: `uses ${use}: use virtual time, or make it slow in test/suites.ts` }]
+  })
+}

@@ -1,14 +1,14 @@
 /** Pauses of push subscriptions. */
 import { expect, it } from 'vitest'
-import { pauseAfter, retryAfterMs } from '../../../broker/webhooks/pace.ts'
+import { retryDelayMs, retryAfterMs } from '../../../broker/webhooks/backoff.ts'
 
 it('pauses grow, up to eight hours, and are as long as the receiver asks for at least', () => {
-  expect([1, 2, 3, 9, 50].map((attempt) => pauseAfter(attempt, 5000, undefined, 0.5))).toEqual([
+  expect([1, 2, 3, 9, 50].map((attempt) => retryDelayMs(attempt, 5000, undefined, 0.5))).toEqual([
     5000, 15_000, 45_000, 28_800_000, 28_800_000,
   ])
-  expect(pauseAfter(1, 5000, undefined, 0)).toBe(4500)
-  expect(pauseAfter(1, 5000, 60_000, 0.5)).toBe(60_000)
-  expect(pauseAfter(1, 5000, 1e12, 0.5)).toBe(86_400_000)
+  expect(retryDelayMs(1, 5000, undefined, 0)).toBe(4500)
+  expect(retryDelayMs(1, 5000, 60_000, 0.5)).toBe(60_000)
+  expect(retryDelayMs(1, 5000, 1e12, 0.5)).toBe(86_400_000)
 })
 
 it('reads what a receiver asks for, as seconds or as a date', () => {

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest'
-import { LinkPace } from '../../protocol/link-pace.ts'
+import { AdaptiveFetchSize } from '../../protocol/adaptive-fetch-size.ts'
 
 const MIB = 1024 * 1024
 
 /** Asks one after the other, as much as the pace allows, over a link of so many bytes a second. Returns how long the last answer took. */
-function ask(pace: LinkPace, bytesPerSecond: number, count: number, startMs = 0): number {
+function ask(pace: AdaptiveFetchSize, bytesPerSecond: number, count: number, startMs = 0): number {
   let nowMs = startMs
   let tookMs = 0
   for (let asked = 0; asked < count; asked++) {
@@ -12,17 +12,17 @@ function ask(pace: LinkPace, bytesPerSecond: number, count: number, startMs = 0)
     const askedMs = nowMs
     tookMs = 1 + (1000 * bytes) / bytesPerSecond
     nowMs += tookMs
-    pace.answered({ bytes, askedMs, nowMs, mayHaveWaited: false })
+    pace.onResponse({ bytes, requestedAtMs: askedMs, nowMs, mayHaveWaited: false })
   }
   return tookMs
 }
 
 it.each([50_000, 100_000, 1_000_000, 5_000_000])('over %i bytes a second an answer takes no more than two seconds', (rate) => {
-  expect(ask(new LinkPace(16 * MIB), rate, 12)).toBeLessThanOrEqual(2001)
+  expect(ask(new AdaptiveFetchSize(16 * MIB), rate, 12)).toBeLessThanOrEqual(2001)
 })
 
 it('a fast link is asked for everything after a few answers, also when it was slow before', () => {
-  const pace = new LinkPace(16 * MIB)
+  const pace = new AdaptiveFetchSize(16 * MIB)
   ask(pace, 1e9, 2)
   expect(pace.bytes).toBe(16 * MIB)
   ask(pace, 50_000, 2)
@@ -32,8 +32,8 @@ it('a fast link is asked for everything after a few answers, also when it was sl
 })
 
 it('a node that had nothing to answer with for long says nothing about the link', () => {
-  const pace = new LinkPace(16 * MIB)
+  const pace = new AdaptiveFetchSize(16 * MIB)
   const { bytes } = pace
-  pace.answered({ bytes: 100, askedMs: 0, nowMs: 60_000, mayHaveWaited: true })
+  pace.onResponse({ bytes: 100, requestedAtMs: 0, nowMs: 60_000, mayHaveWaited: true })
   expect(pace.bytes).toBe(bytes)
 })

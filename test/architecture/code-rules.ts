@@ -71,7 +71,7 @@ const BANS: readonly Ban[] = [
   },
   {
     // The lifecycle combines its signals once per node.
-    where: /^(?!broker\/node-lifecycle\.ts)(protocol|log|controller|broker|client)\//,
+    where: /^(?!broker\/node\/node-lifecycle\.ts)(protocol|log|controller|broker|client)\//,
     objection: (node) =>
       node.type === 'MemberExpression' && memberName(node) === 'AbortSignal.any'
         ? 'AbortSignal.any leaks on a long-lived signal: use linkAbort or withAnySignal'

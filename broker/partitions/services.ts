@@ -1,0 +1,27 @@
+/** Adds the node's partitions and their budgets to the services that an operation can use. */
+import type { TidemarkError } from '../../protocol/errors.ts'
+import type { AccessServices } from '../access/services.ts'
+import type { ByteBudget } from '../limits/backpressure.ts'
+import type { Partition } from './partition.ts'
+import type { PartitionRegistry } from './partition-registry.ts'
+import type { Purgatory } from './purgatory.ts'
+
+/** The replicas on this node in which corruption was detected. */
+export interface DamageView {
+  readonly foundCount: number
+  list(): readonly { readonly topic: string; readonly partition: number; readonly error: TidemarkError }[]
+  /** Called on the leader when a replica that should have all committed records is missing some. */
+  lacksRecords(partition: Partition, replicaId: number): void
+  /** Whether leadership of the damaged replica is being transferred to another one. */
+  isRelinquished(replica: { readonly topic: string; readonly partition: number }): boolean
+}
+
+export interface PartitionServices extends AccessServices {
+  readonly partitions: PartitionRegistry
+  readonly purgatory: Purgatory
+  readonly damage: () => DamageView | undefined
+  /** Unacknowledged produce bytes on this node. */
+  readonly produceBudget: ByteBudget
+  /** Unacknowledged produce bytes of the connection from `peer`. */
+  connectionBudget(peer: string): ByteBudget
+}

@@ -1,0 +1,61 @@
+/**
+ * Assigns test files to Vitest projects. `npm test` runs the projects in `FAST_PROJECTS`, and `npm run test:all` runs all except `heavy`.
+ *
+ * A fast test takes seconds, needs nothing but Node, and does not sleep or measure time or memory (checked by
+ * `test/architecture/repository.test.ts`).
+ */
+import { matchesGlob } from 'node:path'
+
+export const FAST_PROJECTS = ['unit', 'smoke']
+
+/** Tests of one component. Those in `SLOW_UNIT` and `SEARCHES` run in those projects instead. */
+export const UNIT = ['test/{architecture,broker,client,console,controller,log,protocol,runtime,sim,testing}/**/*.test.ts']
+
+/** The integration tests that `npm test` runs: each feature on real sockets, including secured three-node clusters and failover. */
+export const SMOKE = [
+  'test/integration/{topologies,produce-fetch,compaction,kafka-protocol,kafka-clients}.test.ts',
+  'test/integration/auth/{cluster,relayed-identity}.test.ts',
+  'test/integration/dead-letters/failover.test.ts',
+  'test/integration/http/records.test.ts',
+  'test/integration/queues/lifecycle.test.ts',
+  'test/integration/schedules/delayed-outages.test.ts',
+  'test/integration/webhooks/message-identity.test.ts',
+]
+
+export const SLOW_UNIT = [
+  // These start many processes or take tens of seconds.
+  'test/{cli,crash,docs,scripts}/**/*.test.ts',
+  'test/broker/groups/simulation.test.ts',
+  'test/broker/queues/work.test.ts',
+  'test/controller/{raft-stores,raft/kraft}.test.ts',
+  'test/log/compaction-crash.test.ts',
+  'test/sim/scenarios/!(healthy|leaders).test.ts',
+  // These use real delays or force a garbage collection.
+  'test/broker/{partitions/waiting,transport/kafka/connection}.test.ts',
+  'test/client/{changed-topics,cluster,cluster-properties,consumer,names-and-proxies,producer-properties,producer-rules}.test.ts',
+  'test/client/group/{busy,consumer}.test.ts',
+  'test/protocol/grpc-dial.test.ts',
+]
+
+/** Tests that need a process of their own, because they start real servers or measure the process. */
+export const INTEGRATION = ['test/{integration,faults,chaos,promises,fuzz}/**/*.test.ts']
+
+/** Tests that call `vi.mock`, which needs Vite's module runner. */
+export const MOCKING = ['test/integration/grpc-inside.test.ts', 'test/integration/auth/plaintext-passwords.test.ts']
+
+/** Minutes of pure computation in child processes. `.ci/run` runs them at low priority beside the other tests. */
+export const SEARCHES = ['test/sim/exhaustive/{raft,replica}-search.test.ts', 'test/crash/crash.test.ts']
+
+/** Tests that clone, install and pack the project as a user would. */
+export const E2E = ['test/e2e/**/*.test.ts']
+
+/** Tests that need the whole machine for minutes. Only `npm run test:faults` runs them. */
+export const HEAVY = ['test/faults/heavy/**/*.test.ts']
+
+export function matches(path: string, globs: readonly string[]): boolean {
+  return globs.some((glob) => matchesGlob(path, glob))
+}
+
+export function isFast(path: string): boolean {
+  return matches(path, SMOKE) || (matches(path, UNIT) && !matches(path, [...SLOW_UNIT, ...SEARCHES]))
+}
