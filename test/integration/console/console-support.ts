@@ -4,7 +4,7 @@ import { afterEach, beforeAll, type TestContext } from 'vitest'
 import { loadNodeConfig } from '../../../broker/config/config.ts'
 import { openConsole } from '../../../cli/console-files.ts'
 import type { Deployment, DeployOptions, Topology } from '../topologies.ts'
-import { closePages, type Look, visit } from './visit.ts'
+import { closePages, type VisitOptions, visit } from './visit.ts'
 
 /** The browser logs each request that fails while a node is down. */
 export const OUTAGE = /net::ERR_|status of 50[34]/
@@ -30,7 +30,7 @@ export function shareConsole(topology: Topology, options: DeployOptions = {}): (
 }
 
 /** Opens the console as the default user, or with the `token` of another. */
-export function open(context: TestContext, cluster: Deployment, hash = '', look: Look = {}): Promise<Page> {
+export function open(context: TestContext, cluster: Deployment, hash = '', look: VisitOptions = {}): Promise<Page> {
   return visit(context, cluster.entry, hash, { token: cluster.user?.token, ...look })
 }
 

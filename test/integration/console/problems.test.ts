@@ -1,4 +1,7 @@
-/** The rules of the overview. These tests start no node; they are here because the console's types need the DOM library. */
+/**
+ * The rules by which the overview detects problems. These tests start no node; they are here because the console's types need the DOM
+ * library.
+ */
 import { describe, expect, it } from 'vitest'
 import { withTimeout } from '../../../console/api/failures.ts'
 import { type ClusterState, problemsOf, STALLED_MS } from '../../../console/api/problems.ts'
@@ -79,12 +82,12 @@ describe('webhooks', () => {
     ])
   })
 
-  it('forgets a failure after an hour if nothing is left to retry', () => {
+  it('stops reporting a failure after an hour if nothing is left to retry', () => {
     expect(lines({ webhooks: [failed(RECENT_MS - 1)] })).toHaveLength(1)
     expect(lines({ webhooks: [failed(RECENT_MS)] })).toEqual([])
   })
 
-  it('tells blocked, suspended, retrying, stalled and paused webhooks apart', () => {
+  it('distinguishes blocked, suspended, retrying, stalled and paused webhooks', () => {
     const recovered = webhook({ attempts: [attempt('', 0), attempt('HTTP 500', 1)] })
     expect(lines({ webhooks: [recovered] })).toEqual([])
     expect([

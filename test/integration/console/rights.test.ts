@@ -1,11 +1,11 @@
-/** Users, tokens and rules from the console, and who did what. */
+/** Users, tokens, ACLs and the audit log in the console. */
 import { describe, expect, it } from 'vitest'
 import { ADMIN, showing } from '../auth/auth-support.ts'
 import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { deployConsole, logIn, open, shareConsole } from './console-support.ts'
 import { visit } from './visit.ts'
 
-it('creates a user who can log in, a token that is shown once, and rules that say what they mean', async (context) => {
+it('creates a user who can log in, a token that is shown once, and ACLs with a preview of their effect', async (context) => {
   const cluster = await deployConsole(SECURED_CLUSTER)
   const tm = cluster.admin
   await tm.admin.rules.remove([{ user: 'app' }])
@@ -22,7 +22,7 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
   await dialog.getByText('has no permissions until an ACL grants them').waitFor()
   await dialog.getByRole('button', { name: 'Create' }).click()
   await page.getByRole('heading', { name: 'billing' }).waitFor()
-  const isLetIn = async (password: string): Promise<boolean> => {
+  const canAuthenticate = async (password: string): Promise<boolean> => {
     try {
       await using one = await cluster.connect({ auth: { user: 'billing', password } })
       await one.admin.listTopics()
@@ -31,15 +31,15 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
       return false
     }
   }
-  expect(await isLetIn('pässword 1')).toBe(true)
+  expect(await canAuthenticate('pässword 1')).toBe(true)
 
   await page.getByRole('button', { name: 'New password' }).click()
   await dialog.getByLabel('Password').fill('another')
   await dialog.getByText('rejected within a second').waitFor()
   await dialog.getByRole('button', { name: 'Set' }).click()
   await done()
-  await expect.poll(() => isLetIn('pässword 1')).toBe(false)
-  expect(await isLetIn('another')).toBe(true)
+  await expect.poll(() => canAuthenticate('pässword 1')).toBe(false)
+  expect(await canAuthenticate('another')).toBe(true)
 
   await page.getByRole('button', { name: 'New ACL' }).click()
   await dialog.getByLabel('Resource name').fill('orders.*')
@@ -78,10 +78,10 @@ it('creates a user who can log in, a token that is shown once, and rules that sa
   await dialog.getByRole('textbox').fill('billing')
   await dialog.getByRole('button', { name: 'Delete' }).click()
   await page.getByText('No users yet.').waitFor()
-  expect(await isLetIn('another')).toBe(false)
+  expect(await canAuthenticate('another')).toBe(false)
 })
 
-it('shows who did what, newest first, to those who may read it, and finds a text in it', async (context) => {
+it('shows the audit log, newest first, to users who may read it, and searches it', async (context) => {
   const cluster = await deployConsole(SECURED_CLUSTER)
   const tm = cluster.admin
   for (const name of ['orders', 'payments']) await cluster.createTopic(name, { partitions: 1 })
@@ -116,7 +116,7 @@ it('shows who did what, newest first, to those who may read it, and finds a text
 describe.each(TOPOLOGIES)('$name', (topology) => {
   const deployment = shareConsole(topology, { settings: { audit: 'off' } })
 
-  it('refuses to say what a rule would come to that there cannot be', async () => {
+  it('refuses to preview the effect of an invalid ACL', async () => {
     const cluster = deployment()
     const question = { principal: 'User:billing', operation: 'read', resourceType: 'topic', resourceName: 'orders' }
     const ask = async (added: object): Promise<{ readonly status: number; readonly text: string }> => {
@@ -131,7 +131,7 @@ describe.each(TOPOLOGIES)('$name', (topology) => {
     expect(await ask({ operation: 'raed' })).toMatchObject({ status: 400, text: expect.stringContaining('unknown operation') })
   })
 
-  it('says how to turn the audit on where it is off', async (context) => {
+  it('explains how to enable the audit log when it is off', async (context) => {
     const cluster = deployment()
     const page = await open(context, cluster, '#/access?tab=audit')
     await page.getByText('The audit log is disabled.').waitFor()

@@ -1,4 +1,4 @@
-/** Somebody who opens the console of a real node in a real browser. Whatever the page complains about fails the test. */
+/** Opens the console of a real node in a real browser. Page errors, console warnings and requests to other hosts fail the test. */
 import { readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import type { Browser, BrowserContext, Page } from 'playwright-core'
@@ -31,7 +31,7 @@ afterEach(async () => {
 
 afterAll(() => browser?.close())
 
-/** Nodes that have the console. */
+/** Starts nodes that serve the console. */
 export async function nodesWithConsole(count = 1, settings: Partial<NodeConfig> = {}): Promise<readonly [TestNode, ...TestNode[]]> {
   const nodes = await clusterOf(count, settings)
   const configEntries = loadNodeConfig({}).entries
@@ -39,13 +39,13 @@ export async function nodesWithConsole(count = 1, settings: Partial<NodeConfig> 
   return nodes as unknown as readonly [TestNode, ...TestNode[]]
 }
 
-export interface Look {
-  /** The tab starts with this token, as after a log-in. */
+export interface VisitOptions {
+  /** The tab starts authenticated with this token. */
   readonly token?: string | undefined
   readonly colorScheme?: 'light' | 'dark'
   readonly width?: number
   readonly timezoneId?: string
-  /** Answers that are errors by design: the browser mentions each of them. */
+  /** Matches expected errors. The browser logs every error response, which would otherwise fail the test. */
   readonly expected?: RegExp
   /** The client certificate that the browser presents. */
   readonly certificate?: Issued
@@ -56,7 +56,7 @@ export async function visit(
   context: TestContext,
   { address, settings }: TestNode,
   hash = '',
-  { colorScheme = 'light', width = 1280, timezoneId = 'UTC', expected, certificate, token }: Look = {},
+  { colorScheme = 'light', width = 1280, timezoneId = 'UTC', expected, certificate, token }: VisitOptions = {},
 ): Promise<Page> {
   if (browser === undefined) return context.skip('needs Chromium or Chrome on the PATH')
   const origin = `${settings.tls === undefined ? 'http' : 'https'}://${address}`
@@ -64,7 +64,7 @@ export async function visit(
     colorScheme,
     viewport: { width, height: 800 },
     timezoneId,
-    // The browser does not know the test CA.
+    // The browser does not trust the test CA.
     ignoreHTTPSErrors: true,
     ...(certificate && { clientCertificates: [{ origin, cert: Buffer.from(certificate.cert), key: Buffer.from(certificate.key) }] }),
   })
@@ -87,7 +87,7 @@ export async function visit(
   return page
 }
 
-/** What somebody who cannot see the page, or uses no mouse, would miss. `rules`: only these, by their names in axe. */
+/** Returns the accessibility violations that axe finds. `rules` limits the check to the axe rules with these names. */
 export async function faultsOf(page: Page, rules?: readonly string[]): Promise<readonly string[]> {
   await page.evaluate(axe)
   const found = await page.evaluate(async (runOnly) => {

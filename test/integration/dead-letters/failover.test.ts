@@ -1,4 +1,4 @@
-/** A node stops between the write of a redriven batch and the commit that resolves its letters. */
+/** A node stops between the write of a redriven batch and the commit that resolves its dead letters. */
 import { afterEach, expect, it, vi } from 'vitest'
 import { Originals } from '../../../broker/queues/dead-letters/originals.ts'
 import { DeadLetterPages } from '../../../broker/queues/dead-letters/pages.ts'
@@ -20,7 +20,7 @@ async function failedQueue(cluster: Deployment, topic: string) {
   return { topic, group: 'g' }
 }
 
-it('each letter is redriven once when the coordinator, and then the leader, stops mid-page', async () => {
+it('each dead letter is redriven once when the coordinator, and then the leader, stops mid-page', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
   const queue = await failedQueue(cluster, 'orders')
   const pages = vi.spyOn(DeadLetterPages.prototype, 'run')

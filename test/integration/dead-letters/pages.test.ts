@@ -33,7 +33,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     return { topic, group: 'g' }
   }
 
-  it('lists every letter for concurrent viewers without creating a queue, and concurrent redrives send each letter once', async () => {
+  it('lists every dead letter for concurrent viewers without creating a queue, and concurrent redrives send each one once', async () => {
     const queue = await failed('many', 1100)
     const [all, odd] = await Promise.all([lettersOf(tm, queue), letters.list(queue, { reason: 'odd' })])
     expect(all.map(({ origin }) => Number(origin.offset)).sort((a, b) => a - b)).toEqual([...numbered(1100).keys()])
@@ -61,7 +61,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(new Set((await valuesOf(tm, 'paced')).slice(10)).size).toBe(10)
   })
 
-  it('drops only letters that onLetter has seen, and none if it throws', async () => {
+  it('drops only dead letters that were passed to onLetter, and none if it throws', async () => {
     const queue = await failed('archived', 2)
     await expect(letters.drop(queue, { onLetter: () => Promise.reject(new Error('archive is full')) })).rejects.toThrow('archive is full')
     const onLetter = async (): Promise<void> => void (await tm.producer().send('archived.g.dead', forgedLetter(queue)))
@@ -69,7 +69,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await lettersOf(tm, queue)).map(({ value }) => String(value))).toEqual(['forged', 'forged'])
   })
 
-  it.each(['Redrive', 'Drop'])('a retried %s request reports the same count and resolves no further letters', async (action) => {
+  it.each(['Redrive', 'Drop'])('a retried %s request reports the same count and resolves no further dead letters', async (action) => {
     const queue = await failed(`retried-${action}`, 5)
     const send = () => call(cluster, `DeadLetters/${action}DeadLetters`, { ...queue, pageSize: 2, requestId: 'one' })
     const first = await send()
@@ -148,7 +148,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await letters.list(queue)).toMatchObject({ count: 1 })
   })
 
-  it('in a compacted topic skips letters whose key has changed, even between the check and the write', async () => {
+  it('in a compacted topic, skips dead letters whose key has a newer record, even one written between the check and the append', async () => {
     const queue = await failed('table', 5, COMPACTED)
     const producer = tm.producer()
     await producer.send('table', [
@@ -189,7 +189,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     }
   })
 
-  it('takes the redrive count of a letter from a consumer group from the original record', async () => {
+  it("takes the redrive count of a consumer group's dead letter from the original record", async () => {
     const queue = { topic: 'consumed', group: 'readers' }
     await cluster.createTopic('consumed', { partitions: 1 })
     await tm.producer().send('consumed', { value: 'x', headers: { 'tidemark-dead-count': '7' } })
@@ -203,7 +203,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     await running
   })
 
-  it('keeps the letters of queues apart that share a dead-letter topic or whose names collide', async () => {
+  it('separates the dead letters of queues that share a dead-letter topic or whose names collide', async () => {
     const queues = [
       { topic: 'sales', group: 'eu.billing' },
       { topic: 'sales.eu', group: 'billing' },
@@ -220,11 +220,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect((await lettersOf(tm, queue)).map(({ value }) => String(value))).toEqual([queue.topic])
       expect(await letters.drop(queue)).toMatchObject({ count: 1 })
     }
-    // The other records do not hold the state of a queue back.
+    // Records that belong to other queues do not hold back a queue's start offset.
     expect(await tm.admin.queues.describe({ topic: 'sales.eu.billing.dead' })).toMatchObject([{ startOffset: 4n }, { startOffset: 4n }])
   })
 
-  it('agrees with older clients, which lease and acknowledge letters as jobs', async () => {
+  it('is compatible with older clients, which lease and acknowledge dead letters as jobs', async () => {
     const queue = await failed('leased', 4)
     const place = { topic: 'leased.g.dead', group: 'g', worker: 'old', leaseMs: 60_000 }
     const settle = (offset: number, outcome: string) => ({ offset, attempt: 1, outcome: `JOB_OUTCOME_${outcome}` })
@@ -235,7 +235,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(await call(cluster, 'Queues/Work', { ...place, maxJobs: 10 })).toMatchObject({ status: 200, body: { jobs: [] } })
   })
 
-  it('lists and drops the letters of a deleted topic, and skips those of a partition that its successor lacks', async () => {
+  it('drops the dead letters of a deleted topic, and skips those of a partition that the recreated topic lacks', async () => {
     const queue = await failed('gone', 1)
     await tm.producer().send('gone.g.dead', forgedLetter(queue, { partition: '5' }))
     await tm.admin.deleteTopic('gone')
@@ -258,7 +258,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(await call(cluster, 'DeadLetters/ListDeadLetters', { ...queue, pageToken })).toMatchObject({ status: 400 })
   })
 
-  it.runIf(isSecured)('stops when the write permission is revoked midway, and leaves the remaining letters', async () => {
+  it.runIf(isSecured)('stops when the write permission is revoked midway, and leaves the remaining dead letters', async () => {
     const queue = await failed('guarded', 3)
     const write = { operation: 'write', topic: 'guarded' } as const
     const { token } = await cluster.createUser('operator', [

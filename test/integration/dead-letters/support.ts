@@ -1,8 +1,8 @@
-/** Creates dead letters, and reads what became of them. */
+/** Helpers that create and read dead letters. */
 import { expect } from 'vitest'
 import { type DeadLetter, type DeadLetterOptions, type QueueName, Reject, type Tidemark } from '../../../client/index.ts'
 
-/** Dead-letters every waiting job of the queue, and resolves when the letters are written. */
+/** Dead-letters every waiting job of the queue, and resolves when the dead letters are written. */
 export async function rejectAll(tm: Tidemark, queue: QueueName, reasonOf: (offset: bigint) => string = () => 'failed'): Promise<void> {
   const ends = await tm.admin.offsets(queue.topic)
   const stop = new AbortController()

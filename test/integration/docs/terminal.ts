@@ -42,7 +42,7 @@ export class Terminal {
   /** Runs an example against the node at `address` instead of the default address. Resolves with its standard output. */
   async run({ language, code }: Example, address: string): Promise<string> {
     const text = code.replaceAll('127.0.0.1:9092', address)
-    // Somebody else's node may listen on the default ports.
+    // An unrelated node may be listening on the default ports.
     expect(text).not.toMatch(/\b909\d\b/)
     const child = this.#start(language === 'ts' ? this.#commandFor(text) : text, { TIDEMARK_BOOTSTRAP: address })
     const awaited = ENDLESS.find(([pattern]) => pattern.test(code))?.[1]

@@ -37,7 +37,7 @@ function clientOf({ address }: NodeProcess): Pick<Deployment, 'fetch'> {
   return { fetch: (path, init) => fetch(`http://${address}${path}`, { ...init, headers: { ...AS_ADMIN, ...init?.headers } }) }
 }
 
-it('when the leader is killed, writes in flight are stored once or reported as indeterminate, and readers and workers go on', async () => {
+it('when the leader is killed, writes in flight are stored once or reported as indeterminate, and readers and workers continue', async () => {
   const { tm, node } = await startCluster()
   await tm.admin.createTopic('orders')
   const { replicas = [] } = (await tm.admin.describeTopic('orders')).partitions[0] ?? {}
@@ -65,11 +65,12 @@ it('when the leader is killed, writes in flight are stored once or reported as i
   await leader.stop('SIGKILL')
   follower.signal('SIGCONT')
 
-  // A conditional write cannot be repeated.
+  // A conditional write cannot be retried.
   expect(await conditional).toMatchObject({ status: 503, body: { outcome: 'indeterminate' } })
   expect((await conditional).body).not.toHaveProperty('written')
 
-  // These begin while the dead node still counts as the leader. Only a refusal that says that nothing happened is repeated.
+  // These requests start while the dead node is still the leader in the metadata. They are retried only if the error shows that they had no
+  // effect.
   const repeated = async <Answer extends { status: number; body: object }>(request: () => Promise<Answer>): Promise<Answer> => {
     const answer = await request()
     return answer.status === 503 && !JSON.stringify(answer.body).includes('indeterminate') ? repeated(request) : answer
@@ -83,7 +84,7 @@ it('when the leader is killed, writes in flight are stored once or reported as i
   upload.send({ value: 'e' })
   upload.end()
   expect(await upload.reply).toMatchObject({ status: 200, body: { written: 2 } })
-  // It is indeterminate only if the failover has outlasted the retries.
+  // The outcome is indeterminate only if the failover has outlasted the retries.
   const { status, body } = await several
   expect(status === 200 ? 'written' : body['outcome']).toMatch(/^(written|indeterminate)$/)
   const stored = valuesOf((await getPage(client, `${path}?from=2`)).body.records)
@@ -93,7 +94,7 @@ it('when the leader is killed, writes in flight are stored once or reported as i
   await events.close()
 })
 
-it('a node that hangs does not hold back the records and jobs of other leaders, and no lease is reported longer than it is', async () => {
+it('a hung node does not delay the records and jobs of other leaders, and lease durations are not overstated', async () => {
   const { tm, node } = await startCluster()
   await tm.admin.createTopic('jobs', { partitions: 3 })
   const controller = (await tm.admin.cluster.describeQuorum()).leaderId

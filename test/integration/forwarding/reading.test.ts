@@ -56,7 +56,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((await getPage(cluster, `${path}?from=1:0`)).body).toMatchObject({ records: [{ value: 'p1' }], next: `${path}?from=1:1` })
   })
 
-  it('a reader is told when records it has not read are removed, its topic is deleted, or the topic outgrows a cursor', async () => {
+  it('a reader gets an error when its unread records are removed, its topic is deleted, or the topic has too many partitions for a cursor', async () => {
     const cluster = await deploy()
     const { admin } = cluster.admin
     for (const topic of ['trimmed', 'deleted', 'wide']) await cluster.createTopic(topic)
@@ -80,7 +80,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     ])
   })
 
-  it('a stream is never refused with a final status while its node restarts, and resumes without a gap', async () => {
+  it('a stream is never refused with a non-retriable status while its node restarts, and resumes without a gap', async () => {
     const cluster = await deploy({ failover: true })
     await cluster.createTopic('orders', { partitions: 20 })
     const before = await Events.open(cluster, '/topics/orders/records')
@@ -106,7 +106,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-it('a worker that waits on partitions of this node and of others gets a job from any of them, however long it has waited', async () => {
+it('a worker that waits on local and remote partitions gets a job from any of them, even after a forwarded long poll has ended', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
   await cluster.admin.admin.createTopic('jobs', { partitions: 3 })
   const { partitions } = await cluster.admin.admin.describeTopic('jobs')

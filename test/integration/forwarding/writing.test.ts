@@ -56,7 +56,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(late.body).not.toHaveProperty('outcome')
   })
 
-  it('HTTP readers, writers and workers use up the same quota as the library, and are told so', async () => {
+  it('HTTP readers, writers and workers share a quota with library clients, and are throttled when they exceed it', async () => {
     const cluster = await deploy()
     const { admin } = cluster.admin
     await cluster.createTopic('exports')
@@ -105,7 +105,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-it('writes and uploads go on through a restart of the leader, and store each record once', async () => {
+it('writes and uploads continue through a leader failover, and store each record once', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
   await cluster.createTopic('orders', { configs: { 'message.timestamp.type': 'append' } })
   const leader = await cluster.leaderOf('orders')
@@ -129,7 +129,7 @@ it('writes and uploads go on through a restart of the leader, and store each rec
   expect(await valuesIn(cluster.tm, 'orders')).toEqual(numbers(state.count))
 })
 
-it('a node says that a partition does not exist only when the controller confirms it', async () => {
+it('a node reports a partition as unknown only when the controller confirms it', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   await cluster.createTopic('logs')
   const record = { value: 'x', partition: 1 }

@@ -1,8 +1,8 @@
-/** Requests over HTTP as `curl` sends them. */
+/** Helpers for plain HTTP requests, as `curl` would send them. */
 import type { TestNode } from '../cluster-support.ts'
 import type { Deployment } from '../topologies.ts'
 
-/** Where requests go, and with which credentials. A deployment stands for its entry node and its default user. */
+/** The target and credentials of requests. A `Deployment` is an endpoint for its entry node and its default user. */
 export type Endpoint = Pick<Deployment, 'fetch'>
 
 /** The default user at another node. */
@@ -15,18 +15,18 @@ export function anonymous(cluster: Deployment): Endpoint {
   return { fetch: (path, init) => fetch(cluster.url(path), init) }
 }
 
-export interface Answer {
+export interface JsonResponse {
   readonly status: number
   readonly body: unknown
 }
 
-/** `request`: bytes and text are sent as they are. */
+/** A `request` that is a string or bytes is sent unchanged. Other values are encoded as JSON. */
 export async function post(
   endpoint: Endpoint,
   path: string,
   request: unknown,
   headers: Readonly<Record<string, string>> = {},
-): Promise<Answer> {
+): Promise<JsonResponse> {
   const body = typeof request === 'string' || request instanceof Uint8Array ? request : JSON.stringify(request)
   const response = await endpoint.fetch(path, {
     method: 'POST',
@@ -36,7 +36,12 @@ export async function post(
   return { status: response.status, body: await response.json() }
 }
 
-/** `name` as in `Cluster/DescribeTopics`. */
-export function call(endpoint: Endpoint, name: string, request: unknown, headers?: Readonly<Record<string, string>>): Promise<Answer> {
+/** `name` has the form `Cluster/DescribeTopics`. */
+export function call(
+  endpoint: Endpoint,
+  name: string,
+  request: unknown,
+  headers?: Readonly<Record<string, string>>,
+): Promise<JsonResponse> {
   return post(endpoint, `/tidemark.v1.${name}`, request, headers)
 }

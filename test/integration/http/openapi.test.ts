@@ -1,4 +1,4 @@
-/** `/openapi.json` says what can be asked, and the answers are as it says. */
+/** `/openapi.json` lists every operation, and real responses match its schemas. */
 import { Ajv2020 } from 'ajv/dist/2020.js'
 import { describe, expect, it } from 'vitest'
 import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
@@ -17,7 +17,7 @@ interface Document {
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
-  it('names every call and every route, and describes their answers', async () => {
+  it('lists every unary call and every route, and its schemas match their responses', async () => {
     const cluster = await deploy()
     const document = (await (await cluster.fetch('/openapi.json')).json()) as Document
     const unary = [...Object.keys(GRPC_PERMISSIONS), 'Access/Authenticate'].filter((name) => !name.endsWith('Stream'))
@@ -35,7 +35,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       const isValid = ajv.compile({ components: document.components, ...schema })
       expect(isValid(body), `${path} ${status} ${JSON.stringify(body)} ${JSON.stringify(isValid.errors)}`).toBe(true)
     }
-    const asked: [name: string, request: object][] = [
+    const requests: [name: string, request: object][] = [
       ['Cluster/CreateTopics', { topics: [{ name: 'orders' }] }],
       ['Cluster/DescribeTopics', { all: true }],
       ['Cluster/DescribeCluster', {}],
@@ -49,7 +49,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       ['Quotas/DescribeQuotas', {}],
       ['Cluster/DescribeTopics', { nonsense: 1 }],
     ]
-    for (const [name, request] of asked) check(`/tidemark.v1.${name}`, 'post', await call(cluster, name, request))
+    for (const [name, request] of requests) check(`/tidemark.v1.${name}`, 'post', await call(cluster, name, request))
     const records = '/topics/{topic}/records'
     check(records, 'post', await post(cluster, '/topics/orders/records', { records: [{ value: 1 }, { valueBase64: '/w==' }] }))
     check(records, 'post', await post(cluster, '/topics/orders/records', { records: [{ value: 1 }, {}] }))

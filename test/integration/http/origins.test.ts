@@ -1,17 +1,17 @@
-/** Which web pages may use a node. */
+/** Cross-origin (CORS) and DNS rebinding protection. */
 import http from 'node:http'
 import https from 'node:https'
 import { describe, expect, it } from 'vitest'
 import { clusterOf, type TestNode } from '../cluster-support.ts'
 import { TOPOLOGIES } from '../topologies.ts'
 
-interface Heard {
+interface ResponseHead {
   readonly status: number | undefined
   readonly headers: http.IncomingHttpHeaders
 }
 
-/** Like `fetch`, but with any `host`. */
-function ask(origin: string, headers: Readonly<Record<string, string>>, method = 'GET', path = '/openapi.json'): Promise<Heard> {
+/** Like `fetch`, but can set the `host` header. */
+function ask(origin: string, headers: Readonly<Record<string, string>>, method = 'GET', path = '/openapi.json'): Promise<ResponseHead> {
   return new Promise((resolve, reject) => {
     const request = (origin.startsWith('https:') ? https : http).request(`${origin}${path}`, { method, headers }, (response) => {
       response.resume().on('end', () => resolve({ status: response.statusCode, headers: response.headers }))
@@ -21,7 +21,7 @@ function ask(origin: string, headers: Readonly<Record<string, string>>, method =
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
-  it('S21 a page of another origin is refused, unless it is named', async () => {
+  it('S21 a cross-origin request is rejected unless its origin is allowed', async () => {
     const cluster = await deploy({ settings: { corsOrigins: ['https://console.example.com'] } })
     const own = cluster.url('')
     for (const origin of [own, 'https://console.example.com']) {
@@ -49,8 +49,9 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-// Only an open node checks the host name. No fixture: its clients would connect to the advertised address.
-it('S21 a page whose name has become the address of the node is refused', async () => {
+// Only a node without authentication checks the host name. The topology fixture is not used, because its clients would connect to the
+// advertised address.
+it('S21 a request with an unknown host name, as in DNS rebinding, is rejected', async () => {
   const [node] = (await clusterOf(1, {
     advertise: [{ host: 'node-1.example.com', port: 9092 }],
     corsOrigins: ['https://console.example.com'],
@@ -71,7 +72,7 @@ it('S21 a page whose name has become the address of the node is refused', async 
   for (const host of ['evil.test', `evil.test:${port}`, 'localhost.evil.test', 'evil.test.', '127.0.0.1.evil.test']) {
     expect((await ask(own, { host })).status, host).toBe(403)
     expect((await ask(own, { host, origin: `http://${host}` })).status, host).toBe(403)
-    // Monitors come by any name, and so does who shows what no such page has.
+    // Monitoring endpoints accept any host name. So do requests with an authorization header, because a rebinding page has no credentials.
     for (const page of ['/healthz', '/livez', '/readyz', '/metrics']) expect((await ask(own, { host }, 'GET', page)).status).toBe(200)
     expect((await ask(own, { host, authorization: 'Bearer x' })).status).toBe(200)
   }

@@ -37,7 +37,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await post(cluster, `${path}?source=shop`, { records, comment: 'ignored' })).toMatchObject({ status: 200 })
   })
 
-  it('accepts a page that was read', async () => {
+  it('accepts a page of records from a read as the body of a write', async () => {
     await post(cluster, path, { value: 'a' })
     expect(await post(cluster, path, await page())).toMatchObject({ status: 200 })
     expect(await values()).toEqual(['a', 'a'])

@@ -1,4 +1,4 @@
-/** Calls that only the leader of a partition can run work over HTTP through any node. */
+/** Calls that only a partition leader can serve work over HTTP through any node. */
 import { setTimeout as delay } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
@@ -43,7 +43,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await call(cluster, 'Queues/PeekJobs', QUEUE)).toMatchObject({ jobs: [] })
 
     const longPoll = call(cluster, 'Queues/Work', { ...work, maxWaitMs: 30_000 })
-    // Later than one forwarded request waits.
+    // Longer than one forwarded long poll.
     if (cluster.nodes.length > 1) await delay(2500)
     await producer.send('emails', { value: 'second', partition: 0 })
     expect(await longPoll).toMatchObject({ jobs: [job('second')] })
@@ -53,7 +53,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   })
 })
 
-it("applies the caller's permissions, and outlasts a failover", async () => {
+it("applies the caller's permissions, and succeeds during a failover", async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
   await cluster.createTopic('emails', { partitions: 1 })
   await cluster.tm.producer().send('emails', { value: 'first' })

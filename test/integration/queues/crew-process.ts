@@ -1,9 +1,9 @@
 /**
- * Many workers of a queue in a process of their own, which tests kill and stop.
+ * Runs many queue workers in a separate process, which tests kill and pause.
  *
  *   node crew-process.ts <address> <topic> <group> <count> <lease> <connect options as JSON>
  *
- * Says on standard output what each does with which job and when, a line of JSON each.
+ * Writes one JSON line to standard output for each job event, with the job, the attempt and the time.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect, type ConnectOptions, type Job } from '../../../client/index.ts'
@@ -12,13 +12,13 @@ const [address = '', topic = '', group = '', count = '1', lease = '2s', options 
 
 const stop = new AbortController()
 process.on('SIGTERM', () => stop.abort())
-// It lives no longer than who has started it.
+// Exit with the parent process.
 process.stdin.on('end', () => process.exit(1))
-// Any input pauses it. A SIGSTOP from outside could fall between the library's check of a lease and the first line of the handler.
+// Any input pauses the process. An external SIGSTOP could arrive between the library's lease check and the first line of the handler.
 process.stdin.on('data', () => process.kill(process.pid, 'SIGSTOP'))
 process.stdin.unref()
 
-function say({ partition, offset, attempt }: Pick<Job<unknown, unknown>, 'partition' | 'offset' | 'attempt'>, did: string): void {
+function report({ partition, offset, attempt }: Pick<Job<unknown, unknown>, 'partition' | 'offset' | 'attempt'>, did: string): void {
   process.stdout.write(`${JSON.stringify({ job: `${partition}/${offset}`, attempt, did, atMs: Date.now() })}\n`)
 }
 
@@ -28,14 +28,14 @@ await Promise.all(
   Array.from({ length: Number(count) }, () =>
     queue.work(
       async (job, { signal }) => {
-        say(job, 'begins')
-        // One in some hundred takes longer than a lease.
+        report(job, 'begins')
+        // About one job in 500 takes longer than its lease.
         await sleep(job.offset % 499n === 0n ? 3000 : Number(job.offset) % 10)
-        // What is done after the loss of a lease does not count.
-        say(job, signal.aborted ? 'lost' : 'ends')
+        // A job that finishes after its lease was lost does not count as done.
+        report(job, signal.aborted ? 'lost' : 'ends')
       },
-      // A job may be lost on the way of its acknowledgement, too.
-      { lease, signal: stop.signal, retry: { attempts: 100 }, onError: (_error, job) => say(job, 'lost') },
+      // The lease can also be lost while the acknowledgement is in flight.
+      { lease, signal: stop.signal, retry: { attempts: 100 }, onError: (_error, job) => report(job, 'lost') },
     ),
   ),
 )

@@ -1,4 +1,4 @@
-/** Processes full of workers that share the jobs of a topic, and all that they say: what tests kill and stop. */
+/** Starts worker processes that share the jobs of a topic, for tests that kill and pause them. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
@@ -11,13 +11,13 @@ export const LEASE_MS = 2000
 interface Event {
   readonly job: string
   readonly attempt: number
-  /** `lost`: it was not the worker's any more, perhaps when it had ended. */
+  /** `lost`: the worker lost its lease, possibly after it had finished the job. */
   readonly did: 'begins' | 'ends' | 'lost'
   readonly atMs: number
   readonly by: number
 }
 
-/** Processes with workers, and all that they say. */
+/** A set of worker processes and the job events that they report. */
 export class Crew {
   readonly events: Event[] = []
   readonly processes: ChildProcess[] = []
@@ -49,7 +49,7 @@ export class Crew {
     await Promise.all(running.map((child) => (child.kill(signal), once(child, 'exit'))))
   }
 
-  /** Jobs that began while another worker had them within its lease. */
+  /** Returns the jobs that started while another worker still held their lease. */
   together(): string[] {
     const found: string[] = []
     for (const [job, events] of Map.groupBy(this.events, (event) => event.job)) {
@@ -64,7 +64,7 @@ export class Crew {
     }
     return found
   }
-  /** Jobs that were handed out again, although the worker before was not one of `silent` and had not lost them. */
+  /** Returns the jobs that were redelivered although the previous worker was not in `silent` and had not lost its lease. */
   repeated(silent: readonly ChildProcess[]): string[] {
     const found: string[] = []
     for (const [job, events] of Map.groupBy(this.events, (event) => event.job))
@@ -77,7 +77,7 @@ export class Crew {
     return found
   }
 
-  /** How many jobs were handed out more than once. */
+  /** The number of jobs that were delivered more than once. */
   get repeatCount(): number {
     return new Set(this.events.filter(({ attempt }) => attempt > 1).map(({ job }) => job)).size
   }

@@ -1,4 +1,4 @@
-/** Whoever falls silent, worker or node: every job is done, and none is with two workers within its lease. */
+/** When workers or nodes fail, every job is completed, and no job is delivered to a second worker during its lease. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,21 +14,21 @@ import { done, StreamWorker } from './worker-support.ts'
 const LEASE_MS = 1500
 const AT = { group: 'g', topic: 'jobs', partition: 0 }
 
-/** What workers were given, and what they were told is done. */
+/** Tracks the jobs that workers leased and the acknowledgements that were confirmed. */
 class Ledger {
   readonly done = new Set<number>()
-  /** Until when the last worker had a job (monotonic), and what went against the rules. */
+  /** The last worker of each job and its lease expiry, in monotonic time. Violations are collected in `wrong`. */
   readonly #held = new Map<number, { readonly worker: string; readonly untilMs: number }>()
   readonly wrong: string[] = []
 
-  /** `askedMs`: by the clock of the worker. So it counts its lease as the library does. */
-  taken(worker: string, askedMs: number, { jobs, waitedMs }: WorkResponse): void {
+  /** `requestedMs` is the time of the request on the worker's clock. The lease expiry is computed from it, as in the library. */
+  taken(worker: string, requestedMs: number, { jobs, waitedMs }: WorkResponse): void {
     const nowMs = performance.now()
     for (const { offset, leaseMs } of jobs) {
       const holder = this.#held.get(offset)
       if (this.done.has(offset)) this.wrong.push(`${offset} is done, and ${worker} gets it`)
       if (holder !== undefined && holder.untilMs > nowMs) this.wrong.push(`${offset} is with ${holder.worker}, and ${worker} gets it`)
-      this.#held.set(offset, { worker, untilMs: askedMs + waitedMs + leaseMs })
+      this.#held.set(offset, { worker, untilMs: requestedMs + waitedMs + leaseMs })
     }
   }
 
@@ -47,7 +47,10 @@ afterEach(() => {
   workers.clear()
 })
 
-/** Works until `isOver`, whichever of the nodes leads. `silentAfter`: it stops without a word when it has taken so many answers. */
+/**
+ * Processes jobs until `isOver`, trying the nodes in turn to find the leader. After `silentAfter` responses, the worker stops without
+ * settling its jobs.
+ */
 async function work(
   targets: readonly GrpcTarget[],
   name: string,
@@ -67,10 +70,10 @@ async function work(
       workers.add(worker)
     }
     try {
-      const askedMs = performance.now()
+      const requestedMs = performance.now()
       const taken = await worker.ask({ ...AT, maxJobs: 5, maxWaitMs: 500, leaseMs: LEASE_MS, attemptsMax: 1000 })
       if (taken.error !== undefined) throw new Error(taken.error.code)
-      ledger.taken(name, askedMs, taken)
+      ledger.taken(name, requestedMs, taken)
       if (++answers > silentAfter) return
       if (taken.jobs.length === 0) continue
       const settled = await worker.ask({ ...AT, settlements: done(taken) })
@@ -85,7 +88,7 @@ async function work(
   leave()
 }
 
-/** Resolves when all records are done, by the word of the nodes. */
+/** Resolves when the cluster reports that all jobs are finished. */
 async function allDone(target: GrpcTarget, count: number): Promise<void> {
   await expect
     .poll(
@@ -101,7 +104,7 @@ async function allDone(target: GrpcTarget, count: number): Promise<void> {
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
-  it('many workers share one partition, and some stop without a word', async () => {
+  it('many workers share one partition while some stop without settling their jobs', async () => {
     const cluster = await deploy()
     const { tm } = cluster
     await cluster.createTopic('jobs', { partitions: 1 })
@@ -120,8 +123,8 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   }, 120_000)
 })
 
-// Not on the fixture: SIGKILL needs nodes that are processes.
-it('the node that leads the partition is killed, and then the next', async () => {
+// Does not use the topology fixture, because SIGKILL needs nodes in separate processes.
+it('every job is completed when two successive partition leaders are killed', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-queues-'))
   const cluster = await ClusterProcess.start(directory, 3, {
     TIDEMARK_SESSION_TIMEOUT: '1500ms',

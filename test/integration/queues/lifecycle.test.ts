@@ -54,7 +54,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     return () => cluster.close()
   })
 
-  /** Of all nodes together. */
+  /** Concatenates the responses of all nodes. */
   async function texts(path: string, headers = cluster.user?.headers): Promise<string> {
     const responses = await Promise.all(cluster.nodes.map((node) => fetch(cluster.url(path, node), { headers: { ...headers } })))
     return (await Promise.all(responses.map((response) => response.text()))).join('\n')
@@ -190,7 +190,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     }
   })
 
-  it('a queue can be deleted once it has no workers, and its group then begins anew', async () => {
+  it('a queue can be deleted once it has no workers, and its group then starts over', async () => {
     const queue = await create('deleted', ['a'])
     const { queues } = cluster.tm.admin
     const worker = new StreamWorker(targetOf(cluster, await cluster.leaderOf(queue.topic)), 'waiting')

@@ -1,4 +1,4 @@
-/** Workers and nodes that are killed and stopped: every job is done, and nobody has one that is with another. */
+/** Workers and nodes are killed and paused. Every job is completed, and no two workers hold the same job at once. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -20,7 +20,7 @@ function jobs(count: number): { value: string }[] {
 }
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
-  it('200 workers share the jobs of one partition, while some are killed and others stand still for longer than their lease', async () => {
+  it('200 workers share the jobs of one partition, while some are killed and others are paused for longer than their lease', async () => {
     const { tm, entry, security } = await deploy()
     const hire = () => crew.hire(entry.address, 50, security)
     await tm.admin.createTopic('jobs', { partitions: 1 })
@@ -40,12 +40,12 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     await crew.stop('SIGTERM')
     expect(crew.processes.map(({ exitCode }) => exitCode)).toEqual([null, 0, 0, 0])
     expect(crew.together()).toEqual([])
-    // Only what one of the two had in hand was handed out again.
+    // Redeliveries are limited to jobs held by the killed or the paused process, or whose lease was lost.
     expect(crew.repeated([killed, stopped])).toEqual([])
   }, 120_000)
 })
 
-// Not on the fixture: SIGKILL needs nodes that are processes.
+// Does not use the topology fixture, because SIGKILL needs nodes in separate processes.
 it('every job is done although the leader of the partition is killed', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-queue-'))
   const cluster = await ClusterProcess.start(directory, 3, { TIDEMARK_SESSION_TIMEOUT: '2s', TIDEMARK_HEARTBEAT_INTERVAL: '300ms' })

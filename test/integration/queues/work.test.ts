@@ -1,4 +1,4 @@
-/** A topic read as a queue, as a program sees it that was made from the contract. */
+/** Queues, tested through the gRPC API without the client library. */
 import { afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { JobOrder, JobOutcome, QueuesService } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { callGrpc, type GrpcTarget, targetOf } from '../grpc-support.ts'
@@ -48,7 +48,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((await a.ask({ ...queue, settlements: done(first) })).lost).toHaveLength(4)
   })
 
-  it('a worker waits for a record, for a job that another gives back, and for one whose pause is over', async () => {
+  it('a waiting worker receives a new record, a job that another worker returns, and a job whose backoff has expired', async () => {
     const { queue, leader, send } = await queueWith(cluster, 0)
     const [a, b] = [worker(leader, 'a'), worker(leader, 'b')]
     const first = a.ask({ ...queue, maxJobs: 1, maxWaitMs: 60_000 })
@@ -63,18 +63,18 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await b.ask({ ...queue, maxJobs: 1 })).toMatchObject({ error: undefined, jobs: [] })
   })
 
-  it('a worker settles its jobs however many others wait for some', async () => {
+  it('a worker can settle its jobs while other requests are parked', async () => {
     const { queue, leader } = await queueWith(cluster, 1)
     const [a, waiting] = [worker(leader, 'a'), worker(leader, 'b')]
     const taken = await a.ask({ ...queue, maxJobs: 1, maxWaitMs: 60_000 })
-    // They want more than a node hands out in one go.
+    // Together, these requests exceed the number of jobs that a node leases at once.
     for (let count = 0; count < 3; count++) waiting.ask({ ...queue, maxJobs: 1000, maxWaitMs: 60_000 }).catch(() => {})
-    // Those before it have come by then.
+    // When this request returns, the earlier ones have arrived.
     await waiting.ask({ ...queue, partition: 9, maxJobs: 1 })
     expect(await a.ask({ ...queue, settlements: done(taken) })).toMatchObject({ error: undefined, lost: [] })
   })
 
-  it('of one key only the oldest unfinished record is handed out', async () => {
+  it('with key ordering, only the oldest unfinished record of each key is delivered', async () => {
     const { queue, leader, send } = await queueWith(cluster, 0)
     for (const [at, key] of ['x', 'x', 'y', 'x'].entries()) await send(`${at}`, key)
     const a = worker(leader, 'a')
@@ -86,7 +86,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(third.jobs.map(({ offset }) => offset)).toEqual([1])
   })
 
-  it('jobs of a worker that falls silent go to another when the lease is over, and not before', async () => {
+  it('the jobs of a disconnected worker are redelivered when the lease expires, and not before', async () => {
     const { queue, leader } = await queueWith(cluster, 1)
     const [a, b] = [worker(leader, 'a'), worker(leader, 'b')]
     const { jobs } = await a.ask({ ...queue, maxJobs: 1, leaseMs: 1000 })
@@ -97,11 +97,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(taken.jobs).toMatchObject([{ offset: 0, attempt: 2 }])
   })
 
-  it('the first worker of a group may leave out what was written before', async () => {
+  it('the first worker of a group can skip existing records', async () => {
     const { queue, leader, send } = await queueWith(cluster, 3)
     const a = worker(leader, 'a')
     const answer = a.ask({ ...queue, maxJobs: 10, maxWaitMs: 60_000, fromEnd: true })
-    // Answered when the beginning is settled.
+    // This request returns once the queue's start offset is set.
     await a.ask({ ...queue, maxJobs: 1 })
     await send('new')
     expect((await answer).jobs.map(({ record }) => String(record?.value))).toEqual(['new'])
@@ -118,14 +118,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     [{ partition: 9 }, 'UNKNOWN_PARTITION'],
     [{ topic: 'nothing' }, 'UNKNOWN_TOPIC'],
     [{ topic: '__queue_state' }, 'INVALID_REQUEST'],
-  ])('a request with %j is refused with %s, and the stream goes on', async (wrong, code) => {
+  ])('a request with %j is rejected with %s, and the stream stays open', async (wrong, code) => {
     const { queue, leader } = await queueWith(cluster, 1)
     const a = worker(leader, 'a')
     expect((await a.ask({ ...queue, maxJobs: 1, ...wrong })).error?.code).toBe(code)
     expect((await a.ask({ ...queue, maxJobs: 1, maxWaitMs: 1000 })).jobs).toHaveLength(1)
   })
 
-  it('a record that is given up is copied with all it had, and the group goes on', async () => {
+  it('a job that exhausts its attempts is dead-lettered with its key, value and headers', async () => {
     const { queue, leader } = await queueWith(cluster, 0)
     const { tm } = cluster
     const deadLetters = `${queue.topic}.mailers.dead`
@@ -152,7 +152,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     }
   })
 
-  it('any node says how a group is doing; the next jobs can be looked at, and all that wait be dropped', async () => {
+  it('any node describes a queue, the next jobs can be peeked at, and waiting jobs can be purged', async () => {
     const { queue, leader } = await queueWith(cluster, 10)
     const { topic } = queue
     const [a, entry] = [worker(leader, 'a'), targetOf(cluster)]

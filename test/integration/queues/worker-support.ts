@@ -1,10 +1,10 @@
-/** Workers that know only the contract: one stream each, and no library around it. */
+/** Workers that use the gRPC API directly, with one stream each and no client library. */
 import type * as grpc from '@grpc/grpc-js'
 import { createDeferred, type Deferred } from '../../../runtime/deferred.ts'
 import { JobOutcome, QueuesService, type Settlement, WorkRequest, type WorkResponse } from '../../../protocol/gen/tidemark/v1/queues.ts'
 import { dial, type GrpcTarget } from '../grpc-support.ts'
 
-export interface Asked extends Partial<Omit<WorkRequest, 'settlements'>> {
+export interface PartialWorkRequest extends Partial<Omit<WorkRequest, 'settlements'>> {
   readonly settlements?: Partial<Settlement>[]
 }
 
@@ -31,7 +31,7 @@ export class StreamWorker {
     })
   }
 
-  ask(request: Asked): Promise<WorkResponse> {
+  ask(request: PartialWorkRequest): Promise<WorkResponse> {
     const correlationId = ++this.#lastId
     const answer = createDeferred<WorkResponse>()
     this.#waiting.set(correlationId, answer)
@@ -39,7 +39,7 @@ export class StreamWorker {
     return answer.promise
   }
 
-  /** As when the process is killed. */
+  /** Disconnects without settling jobs, like a killed process. */
   close(): void {
     this.#stream.cancel()
     this.#client.close()

@@ -1,4 +1,4 @@
-/** Delayed records, as a program sees them that was made from the contract. */
+/** Delayed records, tested through the gRPC API without the client library. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { valuesIn } from '../cluster-support.ts'
 import { type Deployment, TOPOLOGIES } from '../topologies.ts'
@@ -19,7 +19,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     return () => cluster.close()
   })
 
-  it('a record comes when it is due, with its bytes, its key and its headers, in the partition of its key', async () => {
+  it('a record is delivered when it is due, with its value, key and headers, to the partition of its key', async () => {
     const { tm } = cluster
     await cluster.createTopic('keyed', { partitions: 3 })
     const { partition } = await tm.producer().send('keyed', { key: 'k', value: 'now' })
@@ -41,7 +41,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(soon?.timestamp).toBeGreaterThanOrEqual(dueMs[1] as number)
   })
 
-  it('a request that is sent again keeps nothing twice', async () => {
+  it('a retried request stores no duplicates', async () => {
     const { tm } = cluster
     await cluster.createTopic('repeated', { partitions: 3 })
     const request = {
@@ -57,7 +57,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await valuesIn(tm, 'repeated')).toEqual(Array.from({ length: 151 }, (_, at) => `${at}`))
   })
 
-  it('records wait while the node is down, and come when it is up again', async () => {
+  it('records survive a restart and are delivered afterwards', async () => {
     const cluster = await deploy()
     const { tm } = cluster
     await cluster.createTopic('mail', { partitions: 3 })
@@ -76,9 +76,14 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
   it.each([
     ['an unknown topic', { topic: 'nothing' }, 'UNKNOWN_TOPIC', /no topic named "nothing"/],
     ['an internal topic', { topic: '__scheduled' }, 'INVALID_REQUEST', /internal/],
-    ['no time', { records: [{ record: record('x') }] }, 'INVALID_REQUEST', /delayed record 0 has no time/],
+    ['no due time', { records: [{ record: record('x') }] }, 'INVALID_REQUEST', /delayed record 0 has no time/],
     ['no record', { records: [{ due }] }, 'INVALID_REQUEST', /delayed record 0 has no record/],
-    ['a time too far away', { records: [{ record: record('x'), due: { ...due, value: 4e11 } }] }, 'INVALID_TIMESTAMP', /at most ten years/],
+    [
+      'a due time too far in the future',
+      { records: [{ record: record('x'), due: { ...due, value: 4e11 } }] },
+      'INVALID_TIMESTAMP',
+      /at most ten years/,
+    ],
     ['an unknown partition', { records: [{ record: record('x'), partition: 3, due }] }, 'UNKNOWN_PARTITION', /only 0 to 2/],
     ['a record too large', { records: [{ record: record('x'.repeat(2 ** 20)), due }] }, 'RECORD_TOO_LARGE', /max.message.bytes of mail/],
     ['too many records', { records: Array.from({ length: 1001 }, () => ({ record: record('x'), due })) }, 'LIMIT_EXCEEDED', /at most 1000/],

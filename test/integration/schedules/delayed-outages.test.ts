@@ -15,7 +15,9 @@ beforeAll(async () => {
 
 const nodeOf = (id: number | undefined): TestNode => cluster.nodes.find(({ nodeId }) => nodeId === id) as TestNode
 
-/** Grows a topic to two partitions, and sends a request to a node that learns of it only when it asks the controller. */
+/**
+ * Grows a topic to two partitions, and sends a request to a lagging node that sees the change only if it catches up with the controller.
+ */
 async function afterGrowth(topic: string, call: string, request: object): Promise<unknown> {
   await cluster.createTopic(topic, { partitions: 1 })
   await cluster.untilInSync()

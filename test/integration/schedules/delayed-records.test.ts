@@ -43,7 +43,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       expect(await deliveredValues(tm, 'ordered')).toEqual(values)
     })
 
-    it('records sent over HTTP keep their order, and report their due times, when the next request meets a slower clock', async () => {
+    it('records sent over HTTP keep their order, and report their due times, when the clock goes back between requests', async () => {
       const { entry, tm } = cluster
       await cluster.createTopic('clocks', { partitions: 1 })
       const send = async (value: string): Promise<object> => {

@@ -1,4 +1,4 @@
-/** Records that an application delays. */
+/** Delayed records sent with the library's producer. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { json, type Receipt, topic } from '../../../client/index.ts'
 import { numbers } from '../cluster-support.ts'
@@ -13,7 +13,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     return () => cluster.close()
   })
 
-  it('a delayed record is acknowledged when it is kept, and comes when it is due', async () => {
+  it('a delayed record is acknowledged when it is stored, and delivered when it is due', async () => {
     const { tm } = cluster
     const sentMs = Date.now()
     const Mail = topic('mail', { key: 'string', value: json<{ to: string }>() })
@@ -25,7 +25,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(message?.timestamp).toBeGreaterThanOrEqual(receipt.deliverAt as number)
   })
 
-  it('one send may have records for now and for later', async () => {
+  it('one send can mix immediate and delayed records', async () => {
     const { tm } = cluster
     await cluster.createTopic('mixed')
     const soon = new Date(Date.now() + 2000)
@@ -37,7 +37,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((await arrivals(tm, 'mixed', 4)).slice(2).map(({ value }) => String(value))).toEqual(['2', '3'])
   })
 
-  it('enqueued records are delayed as well, in their order, and a flush waits until they are kept', async () => {
+  it('enqueued records are delayed in order, and flush waits until they are stored', async () => {
     const cluster = await deploy()
     const { tm } = cluster
     await cluster.createTopic('mail')
@@ -51,7 +51,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((await arrivals(tm, 'mail', 1200)).map(({ value }) => String(value))).toEqual(numbers(1200))
   })
 
-  it('a record that the node refuses fails alone, although it travelled with others', async () => {
+  it('a rejected record does not fail the other records in its request', async () => {
     const { tm } = cluster
     await tm.admin.createTopic('users', { configs: { 'cleanup.policy': 'compact' } })
     const producer = tm.producer()

@@ -1,4 +1,4 @@
-/** Delayed records in three nodes with processes of their own, one of which is killed while records are on their way. */
+/** Delayed records on three node processes, one of which is killed while records are in flight. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,12 +14,12 @@ afterEach(async () => {
   for (const close of open.splice(0).reverse()) await close()
 })
 
-/** Records that become due while the cluster has lost a node, and before and after that. */
+/** The records become due before, during and after the node failure. */
 const COUNT = 3000
 const DUE_WITHIN_MS = 4000
 
-// Not on the fixture: SIGKILL needs nodes that are processes.
-it('when the node that delivers is killed, each record is delivered once or cancelled, and the same delay keeps the order', async () => {
+// Does not use the topology fixture, because SIGKILL needs nodes in separate processes.
+it('when the delivering node is killed, each record is delivered once or cancelled, and records with the same delay stay in order', async () => {
   const directory = await mkdtemp(join(tmpdir(), 'tidemark-delays-'))
   open.push(() => rm(directory, { recursive: true, force: true }))
   const cluster = await ClusterProcess.start(directory, 3, {
@@ -42,19 +42,19 @@ it('when the node that delivers is killed, each record is delivered once or canc
   await Promise.all(sent.slice(0, COUNT / 2))
   await arrivals(tm, 'mail', COUNT / 10)
   const { partitions } = await tm.admin.describeTopic('__scheduled')
-  const mover = cluster.nodes[(partitions[shard]?.leader ?? 1) - 1] as NodeProcess
+  const shardLeader = cluster.nodes[(partitions[shard]?.leader ?? 1) - 1] as NodeProcess
   const ordered = numbers(COUNT).map((value) => `${COUNT + Number(value)}`)
   const sending = tm.producer({}).send(
     'mail',
     ordered.map((value) => ({ key: 'ordered', value, delay: 500 })),
   )
   const cancelling = tm.admin.delayed.cancel('mail', { key: 'cancelled' })
-  await mover.stop('SIGKILL')
+  await shardLeader.stop('SIGKILL')
   await Promise.all([...sent, sending])
   const { cancelled, lowerBound } = await cancelling
   expect(cancelled === 1 || lowerBound).toBe(true)
   await arrivals(tm, 'mail', 2 * COUNT)
-  await mover.start()
+  await shardLeader.start()
   const delivered = await deliveredValues(tm, 'mail')
   expect(delivered.toSorted((a, b) => Number(a) - Number(b))).toEqual(numbers(2 * COUNT))
   expect(delivered.filter((value) => Number(value) >= COUNT)).toEqual(ordered)

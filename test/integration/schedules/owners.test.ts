@@ -1,4 +1,4 @@
-/** A schedule writes with its owner's permissions, and tells nothing about a topic to a user without permissions on it. */
+/** A schedule writes with its owner's permissions, and reveals nothing about a topic to a user without permissions on it. */
 import { describe, expect, it } from 'vitest'
 import type { Tidemark } from '../../../client/index.ts'
 import type { Log } from '../../../runtime/runtime.ts'
@@ -58,7 +58,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
   })
 })
 
-it('a schedule skips its runs while its owner lacks the permission, and for good once the owner is deleted', async () => {
+it('a schedule skips its runs while its owner lacks the permission, and until it is adopted once the owner is deleted', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   const { admin } = cluster.admin
   await cluster.createTopic('payouts', { partitions: 1 })

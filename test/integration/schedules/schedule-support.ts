@@ -1,4 +1,4 @@
-/** Delayed records as a program sends them that was made from the contract, and what becomes of them. */
+/** Helpers that send delayed records through the gRPC API and read the delivered records. */
 import { expect } from 'vitest'
 import type { Message, Tidemark } from '../../../client/index.ts'
 import {
@@ -17,7 +17,7 @@ export function delayRecords(cluster: Deployment, request: Request): Promise<Del
   return callGrpc(targetOf(cluster), SchedulesService.delayRecords, DelayRecordsRequest.fromPartial(request))
 }
 
-/** The first records that a topic gets, as they come. */
+/** Waits for the first `count` records of a topic. */
 export async function arrivals(tm: Tidemark, topic: string, count: number): Promise<Message<Buffer, Buffer>[]> {
   const messages: Message<Buffer, Buffer>[] = []
   for await (const message of tm.consumer(topic, { start: 'earliest' })) {

@@ -1,4 +1,4 @@
-/** Schedules: records that come again and again. */
+/** Cron schedules, which write a record periodically. */
 import { describe, expect, it } from 'vitest'
 import { json, topic } from '../../../client/index.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
@@ -12,7 +12,7 @@ async function withReports(cluster: Deployment) {
 const Reports = topic('reports', { key: 'string', value: json<{ of: string }>() })
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
-  it('the record of a schedule comes again and again, with the name of the schedule and the time', async () => {
+  it('a schedule writes its record on every run, with the schedule name and the scheduled time in headers', async () => {
     const { tm, schedules } = await withReports(await deploy())
     const made = await schedules.create('tick', { cron: '* * * * * *', to: Reports, key: 'k', value: { of: 'all' }, headers: { a: 'b' } })
     expect(made).toMatchObject({ name: 'tick', topic: 'reports', zone: 'UTC', paused: false, last: undefined })
@@ -26,7 +26,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await schedules.list()).toEqual([])
   })
 
-  it('a missed time is made up once, and the others go on where they were', async () => {
+  it('a restart duplicates no run, and schedules keep their paused state', async () => {
     const { cluster, tm, schedules } = await withReports(await deploy())
     await schedules.create('tick', { cron: '*/2 * * * * *', to: 'reports', value: 'x' })
     await schedules.create('paused', { cron: '* * * * * *', to: 'reports', value: 'never' })
@@ -54,7 +54,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(new Set(times).size).toBe(times.length)
   })
 
-  it('what is wrong is said at once', async () => {
+  it('invalid requests fail immediately', async () => {
     const { schedules } = await withReports(await deploy())
     const create = (options: object) => schedules.create('s', { cron: '@daily', to: 'reports', value: 'x', ...options })
     await expect(schedules.pause('nothing')).rejects.toMatchObject({ code: 'UNKNOWN_SCHEDULE' })
@@ -67,11 +67,11 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 })
 
 // Needs a second node.
-it('any node of three is asked, and a schedule outlives the node that kept it', async () => {
+it('schedules can be managed through any node, and survive a failover of their shard leader', async () => {
   const { cluster, tm, schedules } = await withReports(await SECURED_CLUSTER.deploy({ failover: true }))
   const names = Array.from({ length: 12 }, (_, at) => `s${String(at).padStart(2, '0')}`)
   await Promise.all(names.map((name) => schedules.create(name, { cron: '@yearly', to: 'reports', value: name })))
-  // The same again, as an application does at its start.
+  // Creating an identical schedule succeeds, so an application can do it at every start.
   await schedules.create('s00', { cron: '@yearly', to: 'reports', value: 's00' })
   await expect(schedules.create('s00', { cron: '@daily', to: 'reports', value: 's00' })).rejects.toMatchObject({
     code: 'SCHEDULE_ALREADY_EXISTS',

@@ -49,7 +49,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await ids(6)).toEqual(['copy 0-3', 'copy 0-3', 'order 0-0', 'order 0-0', 'order 0-0', 'order 0-0'])
   })
 
-  it('a letter that a client wrote keeps the id of its original only if it is a true copy', async () => {
+  it('a dead letter that a client wrote keeps the id of its original only if it is an exact copy', async () => {
     await watch(queue.topic)
     await tm.producer().send(queue.topic, { value: 'order' })
     await cluster.createTopic(`${queue.topic}.g.dead`, { partitions: 1 })
@@ -58,7 +58,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await ids(3)).toEqual(['forged 0-1', 'order 0-0', 'order 0-0'])
   })
 
-  it('a letter of a deleted topic does not take the id of a record of its successor', async () => {
+  it('a dead letter of a deleted topic does not reuse the id of a record in the recreated topic', async () => {
     await tm.producer().send(queue.topic, { value: 'old' })
     await rejectAll(tm, queue)
     await tm.admin.deleteTopic(queue.topic)
@@ -69,7 +69,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await ids(2)).toEqual(['new 0-0', 'old 0-1'])
   })
 
-  it('a webhook on a dead-letter topic gets an id for each letter', async () => {
+  it('a webhook on a dead-letter topic gets a distinct id for each dead letter', async () => {
     await cluster.createTopic(`${queue.topic}.g.dead`, { partitions: 1 })
     await watch(`${queue.topic}.g.dead`)
     await tm.producer().send(queue.topic, { value: 'order' })

@@ -54,7 +54,7 @@ it('a webhook survives the revocation of a token, and stops when its owner is de
   expect(await admin.push.describe('hook')).toMatchObject({ owner: 'User:app', trouble: undefined })
 })
 
-it('records that were taken before a revocation are not sent after it, and those in flight are not sent twice', async () => {
+it('records that were leased before a revocation are not sent after it, and those in flight are not sent twice', async () => {
   const { admin, cluster, receiver, send, trouble } = await setUp()
   const held: ServerResponse[] = []
   receiver.reply = (_, response) => void held.push(response)

@@ -1,8 +1,8 @@
-/** Receivers of webhooks on this machine, and subscriptions that send to them. */
+/** Local HTTP receivers, and helpers that create webhooks which send to them. */
 import { createServer, type IncomingHttpHeaders, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { afterEach, expect } from 'vitest'
-import { type Answer, call } from '../http/http-support.ts'
+import { type JsonResponse, call } from '../http/http-support.ts'
 import type { Deployment } from '../topologies.ts'
 
 export interface Received {
@@ -13,13 +13,13 @@ export interface Received {
 
 type Reply = (request: Received, response: ServerResponse) => void
 
-/** Answers each request by `reply`, at first with 200. */
+/** An HTTP server that records requests and responds with `reply`, by default with status 200. */
 export class Receiver {
   readonly received: Received[] = []
   readonly #server: Server
   readonly #waiting = new Set<() => void>()
   reply: Reply = (_, response) => void response.end('ok')
-  /** Requests that have no answer yet, and how many there were at most. */
+  /** The number of requests in flight. `openMax` is its peak. */
   open = 0
   openMax = 0
   connectionCount = 0
@@ -34,7 +34,7 @@ export class Receiver {
         const received = { path: request.url ?? '', headers: request.headers, body: Buffer.concat(parts).toString() }
         this.received.push(received)
         this.reply(received, response)
-        for (const look of this.#waiting) look()
+        for (const check of this.#waiting) check()
       })
     })
     this.#server.on('connection', () => this.connectionCount++)
@@ -59,16 +59,16 @@ export class Receiver {
     return this.received.map(({ body }) => body)
   }
 
-  /** Resolves when `isSo`, which is looked at after each request. */
-  async until(isSo: () => boolean): Promise<void> {
-    if (isSo()) return
+  /** Resolves when `condition` holds. It is checked after each request. */
+  async until(condition: () => boolean): Promise<void> {
+    if (condition()) return
     await new Promise<void>((resolve) => {
-      const look = (): void => {
-        if (!isSo()) return
-        this.#waiting.delete(look)
+      const check = (): void => {
+        if (!condition()) return
+        this.#waiting.delete(check)
         resolve()
       }
-      this.#waiting.add(look)
+      this.#waiting.add(check)
     })
   }
 
@@ -90,11 +90,11 @@ afterEach(() => {
 /** Node settings that allow webhooks to a `Receiver`. */
 export const ALLOW_RECEIVERS = { pushAllow: ['127.0.0.1'] }
 
-/** A subscription and its topic. */
+/** A webhook and its topic. */
 export interface Webhook {
   readonly cluster: Deployment
   readonly topic: string
-  /** The name of the subscription and of its group. */
+  /** The name of the webhook and of its group. */
   readonly name: string
 }
 
@@ -104,7 +104,7 @@ export async function webhookOn(cluster: Deployment, topic = 'orders', name = 'b
   return { cluster, topic, name }
 }
 
-/** Resolves with the secret. */
+/** Creates the webhook and resolves with its signing secret. */
 export async function subscribe(
   { cluster, topic, name }: Webhook,
   url: string,
@@ -132,11 +132,11 @@ export interface Described {
 }
 
 export async function describeSubscription({ cluster, name }: Webhook): Promise<Described> {
-  const { body } = (await call(cluster, 'Push/ListSubscriptions', { name })) as Answer & { body: { subscriptions: Described[] } }
+  const { body } = (await call(cluster, 'Push/ListSubscriptions', { name })) as JsonResponse & { body: { subscriptions: Described[] } }
   return body.subscriptions[0] as Described
 }
 
-/** The progress of a subscription over all nodes. Each node reports on the partitions that it leads. */
+/** The progress of a webhook, summed over all nodes. Each node reports on the partitions that it leads. */
 export async function progressOf(webhook: Webhook) {
   const { nodes } = await describeSubscription(webhook)
   const total = (field: 'delivered' | 'failed' | 'passedOver'): number => nodes.reduce((sum, node) => sum + Number(node[field]), 0)
