@@ -1,4 +1,4 @@
-/** Calls of the contract as JSON over HTTP. */
+/** gRPC API calls as JSON over HTTP. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import { GRPC_PERMISSIONS } from '../../../broker/access/required-permissions.ts'
 import { ErrorDetail } from '../../../protocol/gen/tidemark/v1/errors.ts'
@@ -36,7 +36,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(topics.filter(({ internal }) => !internal)).toEqual([])
   })
 
-  it('knows every call for clients that is no stream, and none of those between nodes', async () => {
+  it('serves every unary client call, and no streaming or inter-node call', async () => {
     const calls = [...Object.keys(GRPC_PERMISSIONS), 'Access/Authenticate']
     const streams = calls.filter((name) => name.endsWith('Stream'))
     for (const name of calls) {
@@ -56,7 +56,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect(await call(cluster, name, {}), name).toMatchObject({ status: 501, body: { code: 'unimplemented' } })
   })
 
-  it('says which field of a request is wrong', async () => {
+  it('reports which field of a request is invalid', async () => {
     const wrong: [request: unknown, message: string][] = [
       [{ topics: [{ name: 'a', partitions: 'many' }] }, 'CreateTopic.partitions: expected number (uint32), got "many"'],
       [{ topic: [] }, 'key "topic" is unknown'],
@@ -74,7 +74,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(text).toMatchObject({ status: 400, body: { message: expect.stringContaining('application/json') } })
   })
 
-  it('has the error of tidemark among the details, for programs and for people', async () => {
+  it('includes the tidemark error in the details, as protobuf and as JSON', async () => {
     const { status, body } = await call(cluster, 'Cluster/Reassign', { partitions: [{ topic: 'none', partition: -1 }], nonsense: 1 })
     expect(status).toBe(400)
     const [detail] = (body as { details: { value: string; debug: object }[] }).details
@@ -82,7 +82,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(detail?.debug).toMatchObject({ code: 'INVALID_REQUEST', retriable: false, retryAfterMs: 0, help: expect.any(String) })
   })
 
-  it('also takes and gives protobuf', async () => {
+  it('also accepts and returns protobuf', async () => {
     const response = await cluster.fetch('/tidemark.v1.Cluster/DescribeTopics', {
       method: 'POST',
       headers: { 'content-type': 'application/proto' },
@@ -95,7 +95,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 })
 
 // An open node has no users.
-it('S06 takes the same rights as gRPC', async () => {
+it('S06 requires the same permissions as gRPC', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   const { headers: showing } = await cluster.createUser('reader')
   const create = { topics: [{ name: 'orders' }] }
@@ -103,7 +103,7 @@ it('S06 takes the same rights as gRPC', async () => {
   const refused = await call(cluster, 'Cluster/CreateTopics', create, showing)
   expect(refused.body).toMatchObject({ topics: [{ error: { code: 'TOPIC_AUTHORIZATION_FAILED' } }] })
   expect((await call(cluster, 'Access/DescribeUsers', {}, showing)).status).toBe(403)
-  // Only other nodes may say that they pass a request on.
+  // Only nodes may mark a request as forwarded.
   const forwarded = await call(cluster, 'Access/DescribeUsers', {}, { ...showing, 'tidemark-forwarded': '1' })
   expect(forwarded.status).toBe(403)
   expect((await call(cluster, 'Cluster/CreateTopics', create, AS_ADMIN)).body).toMatchObject({ topics: [{ name: 'orders' }] })

@@ -1,4 +1,4 @@
-/** A work queue for programs that have nothing but HTTP. */
+/** Queues over plain HTTP. */
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { TestNode } from '../cluster-support.ts'
 import { type Deployment, SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
@@ -36,7 +36,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     return () => cluster.close()
   })
 
-  it('hands out jobs, and hears what became of them', async () => {
+  it('delivers jobs, which can be acknowledged, retried, rejected and extended', async () => {
     await fill(cluster, 'emails', ['a', 'b', 'c', 'd'])
     const settle = (how: string, body: object) => post(cluster, `/queues/emails/${how}`, body)
     const [a, b, c, d] = (await receive(cluster, 'emails', { max: 10, lease: '1m' })) as [Job, Job, Job, Job]
@@ -53,7 +53,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await receive(cluster, 'emails', { max: 10 })).toEqual([])
   })
 
-  it('waits for jobs, and gives back those of who is gone', async () => {
+  it('long-polls for jobs, and a disconnected client does not consume an attempt', async () => {
     await fill(cluster, 'awaited', ['first'], 3)
     const [first] = await receive(cluster, 'awaited')
     await post(cluster, '/queues/awaited/ack', { receipt: first?.receipt })
@@ -68,7 +68,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await waiting).toMatchObject([{ value: 'second', attempt: 1 }])
   })
 
-  it('has the jobs of every partition at every node', async () => {
+  it('serves the jobs of every partition through every node', async () => {
     const cluster = await deploy({ failover: true })
     const nodeAt = (turn: number) => via(cluster, cluster.nodes[turn % cluster.nodes.length] as TestNode)
     const values = Array.from({ length: 30 }, (_, number) => `job-${number}`)
@@ -83,7 +83,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(new Set(done)).toEqual(new Set(values))
   })
 
-  it('says what is wrong with a request', async () => {
+  it('explains why a request is invalid', async () => {
     await fill(cluster, 'invalid', ['a'])
     const wrong: [path: string, body: object, status: number, message: string][] = [
       ['invalid/receive', {}, 400, 'group is required'],
@@ -102,7 +102,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       })
   })
 
-  it('a paused group gets no jobs until it is resumed, and settles those that it has', async () => {
+  it('a paused group gets no jobs until it is resumed, but can settle its leased jobs', async () => {
     const group = 'pausing'
     await fill(cluster, 'paused', ['a', 'b'])
     const [a] = await receive(cluster, 'paused', { group })
@@ -115,7 +115,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await waiting).toMatchObject([{ value: 'b', attempt: 1 }])
   })
 
-  it('a group that begins with what is new has all that is written while it is paused', async () => {
+  it('a group that starts at the latest offset gets the records written while it is paused', async () => {
     const group = 'latecomers'
     await fill(cluster, 'news', ['old'])
     await setPaused(cluster, group, true)
@@ -127,7 +127,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 })
 
 // Needs a second node.
-it('a partition without a leader does not keep the jobs of the others back', async () => {
+it('a partition without a leader does not block the jobs of other partitions', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ failover: true })
   const topic = { name: 'work', places: [1, 2, 3].map((nodeId) => ({ nodeIds: [nodeId] })), configs: { 'min.insync.replicas': '1' } }
   expect(await call(cluster, 'Cluster/CreateTopics', { topics: [topic] })).toMatchObject({ body: { topics: [{ partitions: 3 }] } })

@@ -1,4 +1,4 @@
-/** Records over HTTP, written and read as `curl` does it. */
+/** Writing and reading records over plain HTTP. */
 import http from 'node:http'
 import https from 'node:https'
 import { beforeAll, describe, expect, it } from 'vitest'
@@ -66,7 +66,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     })
   })
 
-  it('keeps every digit, every byte, and takes back what it gave', async () => {
+  it('preserves digits and bytes, and accepts its own output as input', async () => {
     await createTopic(cluster, 'exact')
     const text = '{"id":12345678901234567890,"price":1.10,"list":[1e400]}'
     await post(cluster, '/topics/exact/records', `{"value":${text}}`)
@@ -89,7 +89,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect((JSON.parse(copies) as Page).records).toEqual(records.map((record) => ({ ...record, offset: record.offset + 3 })))
   })
 
-  it('shows the beginning of long values to who looks through them', async () => {
+  it('truncates long values with `preview`', async () => {
     await createTopic(cluster, 'long')
     await post(cluster, '/topics/long/records', { records: [{ value: 'grün und blau' }, { value: { a: 1 } }, { value: null }] })
     const page = await (await cluster.fetch('/topics/long/records?from=earliest&preview=3')).json()
@@ -102,7 +102,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(next).toBe('/topics/long/records?preview=3&partition=all&from=0:3')
   })
 
-  it('gives a value alone, byte for byte, and as a file to browsers', async () => {
+  it('returns a single raw value, as an attachment for browsers', async () => {
     await createTopic(cluster, 'pictures')
     const bytes = Buffer.from(Array.from({ length: 300_000 }, (_, at) => at % 251))
     const records = [{ value: 'first' }, { valueBase64: bytes.toString('base64') }, { value: null }]
@@ -117,7 +117,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     for (const query of ['', 'partition=0', 'from=1', 'partition=0&from=-1h']) expect((await ask(query)).status, query).toBe(400)
   })
 
-  it('says which of many records is wrong, and writes none of them', async () => {
+  it('reports the index of an invalid record, and writes no record of the request', async () => {
     await createTopic(cluster, 'batches')
     const many = Array.from({ length: 10_000 }, (_, value) => ({ value }) as object)
     const wrong: [record: unknown, status: number, message: string][] = [
@@ -138,7 +138,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await post(cluster, '/topics/batches/records', { records: many })).toMatchObject({ status: 200 })
   })
 
-  it('writes lines as they come, up to the one that is wrong', async () => {
+  it('writes an NDJSON upload up to the first invalid line', async () => {
     await createTopic(cluster, 'lines', { partitions: 3 })
     const lines = Array.from({ length: 20_000 }, (_, number) => JSON.stringify({ key: `k${number}`, value: { number } }))
     const send = (text: string) => post(cluster, '/topics/lines/records', text, { 'content-type': 'application/x-ndjson' })
@@ -151,17 +151,17 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await valuesIn(cluster.tm, 'lines')).toHaveLength(35_000)
   })
 
-  it('waits for records, and a live stream that was cut goes on without a gap', async () => {
+  it('long-polls for records, and an interrupted SSE stream resumes without a gap', async () => {
     await createTopic(cluster, 'chat', { partitions: 2 })
     const write = (value: string) => post(cluster, '/topics/chat/records', { value, key: value })
     const waiting = get(cluster, '/topics/chat/records?from=latest&wait=30s')
-    // Whether the question or the record comes first, `latest` is behind what was there before the question.
+    // `latest` skips records that arrive before the read request, so write until the read returns.
     const first = { page: undefined as Page | undefined }
     void waiting.then((page) => Object.assign(first, { page }))
     while (first.page === undefined) await write('hello')
     expect(new Set(values(await waiting))).toEqual(new Set(['hello']))
 
-    const heard: string[] = []
+    const received: string[] = []
     const listen = async (id: string | undefined, count: number): Promise<string> => {
       const headers = { accept: 'text/event-stream', ...(id !== undefined && { 'last-event-id': id }) }
       const cut = new AbortController()
@@ -175,7 +175,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
           last = /^id: (.*)$/m.exec(event)?.[1] ?? last
           const data = /^data: (.*)$/m.exec(event)?.[1]
           if (data !== undefined) {
-            heard.push((JSON.parse(data) as { value: string }).value)
+            received.push((JSON.parse(data) as { value: string }).value)
             left--
           }
           if (left === 0) break
@@ -193,10 +193,10 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     const rest = listen(place, 25)
     for (const value of sent.slice(25)) await write(value)
     await rest
-    expect(heard.toSorted()).toEqual(sent.toSorted())
+    expect(received.toSorted()).toEqual(sent.toSorted())
   })
 
-  it('writes only where the partition ends if that is asked for', async () => {
+  it('with if-match, writes only if the partition ends at that offset', async () => {
     await createTopic(cluster, 'ledger')
     const write = (offset: string) => post(cluster, '/topics/ledger/records', { value: 'x' }, { 'if-match': offset })
     expect(await write('0')).toMatchObject({ status: 200, body: { offset: 0 } })
@@ -208,7 +208,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(race.filter(({ status }) => status === 200)).toHaveLength(1)
   })
 
-  it('takes and gives records of every partition at every node', async () => {
+  it('writes and reads the records of every partition through every node', async () => {
     const cluster = await deploy({ failover: true })
     const nodes = cluster.nodes.map((node) => via(cluster, node))
     await createTopic(cluster, 'spread', { partitions: 6, replicas: nodes.length })
@@ -232,7 +232,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       expect((await tm.producer().send('spread', { key, value: 'again' })).partition).toBe(places.get(key))
   })
 
-  it('answers what is wrong with an address, and who still sends hears it too', async () => {
+  it('explains why a URL is invalid, even to a client that is still sending its body', async () => {
     await createTopic(cluster, 'queries')
     const wrong: [path: string, status: number, message: string][] = [
       ['/topics/none/records', 404, 'none'],
@@ -264,7 +264,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 })
 
 // An open node has no users.
-it('takes the rights of the topic', async () => {
+it('requires permissions on the topic', async () => {
   const cluster = await SECURED_CLUSTER.deploy()
   await cluster.createTopic('mine')
   const { headers: showing } = await cluster.createUser('writer', [{ operation: 'write', topic: 'mine' }])

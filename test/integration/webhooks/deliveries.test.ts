@@ -1,4 +1,4 @@
-/** Records that the cluster sends to an address, as whoever receives them sees it. */
+/** Webhook deliveries, as seen by the receiver. */
 import { createHmac } from 'node:crypto'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import type { Tidemark } from '../../../client/index.ts'
@@ -20,13 +20,13 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     testCount++
     webhook = await webhookOn(cluster, `orders-${testCount}`, `billing-${testCount}`)
   })
-  // It would go on sending to the port of a closed receiver.
+  // Otherwise the webhook would keep sending to the port of a closed receiver.
   afterEach(() => call(cluster, 'Push/DeleteSubscription', { name: webhook.name }))
 
   /** Spreads records over the partitions of one leader: concurrency and the circuit breaker apply per node. */
   const partitionOf = (at: number): number => (cluster.nodes.length === 1 ? at % 2 : 0)
 
-  it('what is written from the answer on is sent, with its key and headers, and signed', async () => {
+  it('a record written after the webhook was created is sent with its key, headers and a signature', async () => {
     await tm.producer().send(webhook.topic, { key: 'c0', value: 'before' })
     const receiver = await Receiver.start()
     const secret = await subscribe(webhook, receiver.url)
@@ -51,7 +51,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(Math.abs(Date.now() / 1000 - Number(headers['webhook-timestamp']))).toBeLessThan(60)
   })
 
-  it('a record is sent until the receiver takes it, each time under the same id', async () => {
+  it('a record is retried with the same id until the receiver accepts it', async () => {
     const receiver = await Receiver.start()
     receiver.reply = ({ headers }, response) => {
       response.statusCode = headers['tidemark-attempt'] === '3' ? 204 : 500
@@ -65,7 +65,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(new Set(receiver.received.map(({ headers }) => headers['webhook-id']))).toHaveProperty('size', 1)
   })
 
-  it('records of one key come one after the other, also while one of them is refused, and other keys go on', async () => {
+  it('records of one key are sent in order, even during retries, and do not block other keys', async () => {
     const receiver = await Receiver.start()
     receiver.reply = ({ body, headers }, response) => {
       response.statusCode = body === 'a0' && headers['tidemark-attempt'] !== '3' ? 503 : 200
@@ -82,7 +82,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(receiver.bodies.indexOf('b1')).toBeLessThan(receiver.bodies.lastIndexOf('a0'))
   })
 
-  it('a record that is refused to the end is a dead letter, with the last answer as the reason', async () => {
+  it('a record that exhausts its attempts is dead-lettered, with the last response as the reason', async () => {
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => {
       response.statusCode = 422
@@ -103,7 +103,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(receiver.received).toHaveLength(2)
   })
 
-  it('a receiver that says 410 gets nothing more until the subscription is resumed', async () => {
+  it('status 410 pauses the webhook until it is resumed', async () => {
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => {
       response.statusCode = 410
@@ -122,7 +122,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(receiver.bodies.slice(before).sort()).toEqual(['one', 'two'])
   })
 
-  it('a redirect is a failure, and nobody asks where it leads', async () => {
+  it('a redirect counts as a failure and is not followed', async () => {
     const [receiver, other] = [await Receiver.start(), await Receiver.start()]
     receiver.reply = (_, response) => void response.writeHead(302, { location: other.url }).end()
     await subscribe(webhook, receiver.url, { attemptsMax: 3 })
@@ -132,7 +132,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect((await progressOf(webhook)).attempts[0]).toMatchObject({ status: 302, problem: 'HTTP 302 (redirects are not followed)' })
   })
 
-  it('a receiver that does not answer in time is tried again, and holds up no other key', async () => {
+  it('a request that times out is retried, and blocks no other key', async () => {
     const receiver = await Receiver.start()
     receiver.reply = ({ body, headers }, response) => {
       if (body !== 'slow' || headers['tidemark-attempt'] === '2') response.end()
@@ -152,7 +152,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
       Array.from({ length: count }, (_, at) => ({ key: `${value}-${at}`, value, partition: partitionOf(at) })),
     )
 
-  it('an outage causes a backoff, and the backlog keeps its attempts', async () => {
+  it('an outage causes a backoff, and does not use up the attempts of the backlog', async () => {
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => void response.writeHead(404).end()
     await subscribe(webhook, receiver.url, { concurrency: 1, backoffMs: 10 })
@@ -183,7 +183,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(receiver.received.length).toBeLessThan(500)
   })
 
-  it('a subscription that starts at the latest offset gets every record of partitions that are added later', async () => {
+  it('a webhook that starts at the latest offset gets every record of partitions that are added later', async () => {
     await send(3, 'old')
     const receiver = await Receiver.start()
     await subscribe(webhook, receiver.url)
@@ -197,7 +197,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(receiver.bodies.toSorted()).toEqual(records.map(({ value }) => value).toSorted())
   })
 
-  it('when it is resumed, what waits is sent at once, even during a backoff', async () => {
+  it('resuming a webhook sends waiting records immediately, even during a backoff', async () => {
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => void response.writeHead(503, { 'retry-after': '3600' }).end()
     await subscribe(webhook, receiver.url, { backoffMs: 3_600_000 })
@@ -209,7 +209,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(receiver.bodies).toEqual(['one', 'one'])
   })
 
-  it('a record that was given up and sent back comes under its old id', async () => {
+  it('a redriven dead letter is sent with its original id', async () => {
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => void response.writeHead(422).end()
     await subscribe(webhook, receiver.url, { attemptsMax: 1 })
@@ -222,7 +222,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(receiver.received[1]?.headers['webhook-id']).toBe(receiver.received[0]?.headers['webhook-id'])
   })
 
-  it('no more requests are under way than the subscription says', async () => {
+  it("requests in flight do not exceed the webhook's concurrency", async () => {
     const receiver = await Receiver.start()
     receiver.reply = (_, response) => void setTimeout(() => response.end(), 20)
     await subscribe(webhook, receiver.url, { concurrency: 3 })
@@ -234,7 +234,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy, isSecured }) => {
     expect(receiver.openMax).toBe(3)
   })
 
-  it('only what meets the filter is sent', async () => {
+  it('only records that match the filter are sent', async () => {
     const receiver = await Receiver.start()
     await subscribe(webhook, receiver.url, { filter: ['header.type=order.*', 'value.customer.country=DE'] })
     const producer = tm.producer()

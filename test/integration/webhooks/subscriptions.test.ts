@@ -1,4 +1,4 @@
-/** Making, changing and deleting push subscriptions, and what is refused. */
+/** Creating, updating and deleting webhooks, and validation of their settings. */
 import { describe, expect, it } from 'vitest'
 import type { TestNode } from '../cluster-support.ts'
 import { call, post, via } from '../http/http-support.ts'
@@ -6,7 +6,7 @@ import { SECURED_CLUSTER, TOPOLOGIES } from '../topologies.ts'
 import { ALLOW_RECEIVERS, describeSubscription, progressOf, Receiver, subscribe, webhookOn } from './push-support.ts'
 
 describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
-  it('the very same subscription is made once, and another of its name is refused', async () => {
+  it('creating an identical webhook is idempotent, and the same name with different settings is rejected', async () => {
     const cluster = await deploy({ settings: ALLOW_RECEIVERS })
     const webhook = await webhookOn(cluster)
     const receiver = await Receiver.start()
@@ -21,7 +21,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     })
   })
 
-  it('bad input is refused at once, and says what is wrong', async () => {
+  it('invalid settings are rejected immediately, with the reason', async () => {
     const cluster = await deploy({ settings: ALLOW_RECEIVERS })
     await webhookOn(cluster)
     const receiver = await Receiver.start()
@@ -49,7 +49,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await call(cluster, 'Push/ListSubscriptions', {})).toEqual({ status: 200, body: { subscriptions: [] } })
   })
 
-  it('a change counts from the next record on, and shows no secrets', async () => {
+  it('an update applies from the next record, and descriptions hide secrets', async () => {
     const cluster = await deploy({ settings: ALLOW_RECEIVERS })
     const webhook = await webhookOn(cluster)
     const [first, second] = [await Receiver.start(), await Receiver.start()]
@@ -63,7 +63,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
       headers: { authorization: 'Bearer two' },
       newSecret: `whsec_${Buffer.alloc(32, 7).toString('base64')}`,
     }
-    // The second time nothing changes: the answer to the first may have been lost.
+    // The second update changes nothing, because it could be a retry after a lost response.
     for (let times = 0; times < 2; times++)
       expect(await call(cluster, 'Push/UpdateSubscription', change)).toMatchObject({
         status: 200,
@@ -79,7 +79,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await call(cluster, 'Push/UpdateSubscription', { name: 'none' })).toMatchObject({ status: 404 })
   })
 
-  it('nothing is sent for a subscription that is deleted, and one of the same name goes on where it was', async () => {
+  it('a deleted webhook sends nothing, and a new one of the same name resumes from its position', async () => {
     const cluster = await deploy({ settings: ALLOW_RECEIVERS })
     const webhook = await webhookOn(cluster)
     const receiver = await Receiver.start()
@@ -95,7 +95,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(receiver.bodies).toEqual(['one', 'two'])
   })
 
-  it('one that was paused and deleted sends again when it is made anew, and one without its topic says so', async () => {
+  it('a paused webhook is active after it is deleted and recreated, and a webhook reports a missing topic', async () => {
     const cluster = await deploy({ settings: ALLOW_RECEIVERS })
     const webhook = await webhookOn(cluster)
     const receiver = await Receiver.start()
@@ -113,7 +113,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(await describeSubscription(webhook)).toMatchObject({ trouble: 'topic orders does not exist' })
   })
 
-  it('what was written before is sent where that is wanted', async () => {
+  it('existing records are sent with fromStart', async () => {
     const cluster = await deploy({ settings: ALLOW_RECEIVERS })
     const webhook = await webhookOn(cluster)
     await cluster.tm.producer().send('orders', { value: 'before' })
@@ -123,7 +123,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(receiver.bodies).toEqual(['before'])
   })
 
-  it('a name that stands for this machine is not reached where nobody has allowed it', async () => {
+  it('a host name that resolves to loopback is not contacted unless push.allow lists it', async () => {
     const cluster = await deploy({ settings: { pushAllow: [] } })
     const webhook = await webhookOn(cluster)
     const receiver = await Receiver.start()
@@ -136,7 +136,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
     expect(receiver.connectionCount).toBe(0)
   })
 
-  it('what is under way when the node stops is settled, and what an address does not answer comes again at once', async () => {
+  it('a stopping node settles requests in flight, and records without a response are redelivered immediately', async () => {
     const cluster = await deploy({ settings: ALLOW_RECEIVERS, failover: true })
     const webhook = await webhookOn(cluster)
     const receiver = await Receiver.start()
@@ -159,7 +159,7 @@ describe.each(TOPOLOGIES)('$name', ({ deploy }) => {
 })
 
 // Needs a second node.
-it('subscriptions outlive their nodes: whoever leads a partition next sends its records', async () => {
+it('webhooks survive a failover: the next leader of a partition sends its records', async () => {
   const cluster = await SECURED_CLUSTER.deploy({ settings: ALLOW_RECEIVERS, failover: true })
   const { tm } = cluster
   // Every node leads some partitions, the entry node too.
@@ -184,7 +184,7 @@ it('subscriptions outlive their nodes: whoever leads a partition next sends its 
 })
 
 // An open node has no users.
-it('records are sent with the rights of who has made the subscription, as long as that user has them', async () => {
+it("records are sent with the owner's permissions, and only while the owner has them", async () => {
   const cluster = await SECURED_CLUSTER.deploy({ settings: ALLOW_RECEIVERS })
   const { rules } = cluster.admin.admin
   const readOrders = { user: 'owner', operation: 'read', topic: 'orders' } as const
