@@ -1,4 +1,4 @@
-/** A majority of the controllers is lost for good: a new quorum from the one that is left. Real processes and disks. */
+/** Quorum recovery from the last controller after a majority is lost permanently, with real processes and disks. */
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { runCli } from '../cli/support.ts'
 
 const RECORDS = Array.from({ length: 100 }, (_, at) => `${at}`)
 
-/** A machine may have a lot else to do. */
+/** Generous, because the machine may be busy. */
 const START_MAX_MS = 120_000
 
 let directory: string
@@ -65,7 +65,7 @@ async function send(tm: Tidemark, topic: string): Promise<void> {
 const quorum = (...words: string[]) => runCli(['quorum', ...words])
 
 it(
-  'one controller of three goes on with everything it has, and the others come back to it, never beside it',
+  'one controller of three recovers with all its data, and the others rejoin it instead of forming a second quorum',
   async () => {
     const [one, two, last] = three
     const before = await client(one)
@@ -74,7 +74,7 @@ it(
 
     await Promise.all([two.stop('SIGKILL'), last.stop('SIGKILL')])
 
-    // What it refuses.
+    // Cases that the commands must refuse.
     expect(await quorum('inspect', '--data-dir', dataOf(1))).toMatchObject({ code: 1, stderr: expect.stringMatching(/DATA_DIR_LOCKED/) })
     await one.stop()
     two.launch()
@@ -99,13 +99,13 @@ it(
     await start(one)
     const tm = await client(one)
     await expect.poll(async () => (await tm.admin.describeTopic('orders')).partitions.map(({ leader }) => leader)).toEqual([1, 1, 1])
-    // As the page says: two replicas are asked for, and there is one.
+    // As in the documented procedure: the topic requires two in-sync replicas, and only one is left.
     await tm.admin.alterConfigs('orders', { set: { 'min.insync.replicas': '1' } })
     expect(await valuesIn(tm, 'orders')).toEqual(RECORDS)
     await tm.admin.createTopic('after', { partitions: 1, replicas: 1 })
     await send(tm, 'after')
 
-    // One of the lost ones is found again, as it was: it is no part of the quorum, and does not begin another with the third.
+    // A lost controller returns with its old data. It is not part of the new quorum, and must not form another with the third controller.
     last.launch()
     expect(await last.ended()).toBe(1)
     expect(last.stderr).toMatch(/QUORUM_REPLACED/)
@@ -113,7 +113,7 @@ it(
     expect(await last.ended()).toBe(1)
     expect(last.stderr).toMatch(/restart it with `join`/)
 
-    // The other is replaced.
+    // The other lost controller is replaced with an empty data directory.
     rmSync(dataOf(2), { recursive: true })
     for (const node of [last, two]) {
       const { TIDEMARK_VOTERS: _voters, ...rest } = node.environment

@@ -1,4 +1,4 @@
-/** A node that belongs to a cluster does not become a second one beside it, and loses nothing on the way back. */
+/** A node that belongs to a cluster does not form a second cluster, and loses no data when it rejoins. */
 import { describe, expect, it } from 'vitest'
 import { readIdentity, writeIdentity } from '../../log/directory-owner.ts'
 import { freePort } from '../support/node-process.ts'
@@ -15,7 +15,7 @@ async function votersOf(node: TestNode): Promise<number[]> {
   return members.filter(({ voter }) => voter).map(({ nodeId }) => nodeId)
 }
 
-/** One that began alone, and two that joined it; 50 records in a topic that all of them have. */
+/** Starts one node, joins two more to it, and writes 50 records to a topic that is replicated on all three. */
 async function grown(): Promise<Three> {
   const [first] = (await clusterOf(1, { voters: [] })) as [TestNode]
   await first.start()
@@ -31,7 +31,7 @@ async function grown(): Promise<Three> {
   return [first, second, third]
 }
 
-/** Why the node did not start, or ended as soon as it had. */
+/** Starts the node and returns the error with which it fails, during or right after startup. */
 async function endOf(node: TestNode): Promise<unknown> {
   const error = await node.start().then(
     () => node.running?.failed,
@@ -41,8 +41,8 @@ async function endOf(node: TestNode): Promise<unknown> {
   return error
 }
 
-describe('the first node of a grown cluster, started on an empty disk as it was the first time', () => {
-  it('ends and says how to come back, does not serve when it is started so again, and comes back as it was told', async () => {
+describe('the first node of a grown cluster, restarted on an empty disk with its original settings', () => {
+  it('stops with instructions to rejoin, refuses another such start, and rejoins with `join`', async () => {
     const [first, second, third] = await grown()
     await first.stop()
     first.wipe()
@@ -57,7 +57,7 @@ describe('the first node of a grown cluster, started on an empty disk as it was 
     expect(await valuesIn(await client(first), 'orders')).toEqual(numbers(50))
   })
 
-  it('keeps what was written to it before the others came', async () => {
+  it('keeps the records written to it before the other nodes started', async () => {
     const [first, second, third] = await grown()
     await Promise.all([first, second, third].map((node) => node.stop()))
     first.wipe()
@@ -80,7 +80,7 @@ describe('the first node of a grown cluster, started on an empty disk as it was 
     expect(await valuesIn(await client(second), 'orders')).toEqual(numbers(50))
   })
 
-  it('goes on where it has been a cluster for long, and says that two are at its address', async () => {
+  it('keeps running if its own cluster is old, and reports TWO_CLUSTERS', async () => {
     const old = new TestNode(1, await freePort(), {})
     nodes.push(old)
     await old.start()
@@ -101,14 +101,14 @@ describe('the first node of a grown cluster, started on an empty disk as it was 
 })
 
 describe('join', () => {
-  it('may stay in the settings of every node, the first included, for the next start of all', async () => {
+  it('can stay in the settings of every node, including the first, across a full restart', async () => {
     const made = await grown()
     await Promise.all(made.map((node) => node.stop()))
     for (const node of made) node.settings = joining(...made)
     await startAll(made)
     expect(await valuesIn(await client(made[0]), 'orders')).toEqual(numbers(50))
     expect(await votersOf(made[0])).toEqual([1, 2, 3])
-    // Alone with it, too.
+    // This also holds for a single node.
     const alone = new TestNode(1, await freePort(), {})
     nodes.push(alone)
     await alone.start()
@@ -118,7 +118,7 @@ describe('join', () => {
     expect(await votersOf(alone)).toEqual([1])
   })
 
-  it('takes a node in that was started alone before, unless records would be left behind', async () => {
+  it('admits a node that previously ran alone, unless its records would be abandoned', async () => {
     const [first] = (await clusterOf(1, { voters: [] })) as [TestNode]
     await first.start()
     const [second, third] = [new TestNode(2, await freePort(), {}), new TestNode(3, await freePort(), {})]
