@@ -18,7 +18,7 @@ describe('cluster config', () => {
     expect(await json('cluster', 'config', '--reset', 'retention.ms', '--yes')).toEqual([])
   })
 
-  it('asks before a change that deletes records, and shows how it has read the value', async () => {
+  it('requires confirmation for a change that deletes records, and shows the parsed value', async () => {
     const asks = async (change: readonly string[], effect: string): Promise<void> =>
       expect(await cli(['cluster', 'config', ...change])).toMatchObject({ code: 2, stderr: expect.stringContaining(`delete ${effect}`) })
     await asks(['-c', 'log.retention.ms=30'], 'records older than 30ms in every topic')
@@ -64,7 +64,7 @@ describe('topic', () => {
     })
   })
 
-  it('creates nothing with --dry-run, and nothing that is not allowed', async () => {
+  it('creates nothing with --dry-run, and rejects invalid names and settings', async () => {
     expect(await json('topic', 'create', 'dry', '--dry-run')).toEqual([{ topic: 'dry', partitions: 1, replicas: 1 }])
     expect(await cli(['topic', 'describe', 'dry'])).toMatchObject({ code: 3 })
     expect(await cli(['topic', 'create', 'bad name'])).toMatchObject({ code: 2, stderr: expect.stringMatching(/\[INVALID_TOPIC_NAME\]/) })
@@ -75,8 +75,8 @@ describe('topic', () => {
   })
 })
 
-describe('looking', () => {
-  it('at offsets', async () => {
+describe('inspection', () => {
+  it('shows offsets', async () => {
     const topic = await createTopic('looked-at', 2)
     await cli(['produce', topic, '-p', '1'], 'a\nb\n')
     expect(await json('offsets', topic)).toMatchObject([
@@ -85,7 +85,7 @@ describe('looking', () => {
     ])
   })
 
-  it('at the cluster', async () => {
+  it('shows cluster status and health', async () => {
     expect(await json('cluster', 'status')).toMatchObject({
       clusterId: node().clusterId,
       nodes: [{ nodeId: 1, port: node().port, alive: true }],
@@ -96,21 +96,21 @@ describe('looking', () => {
     })
   })
 
-  it('at topic names, for completion', async () => {
+  it('lists topic names for completion', async () => {
     await createTopic('completed')
     expect((await cli(['complete', '--', 'topic', 'describe'])).stdout.split('\n')).toContain('completed')
   })
 })
 
 describe('bench', () => {
-  it.each(['produce', 'consume', 'e2e'])('%s measures on a topic of its own and removes it', async (kind) => {
+  it.each(['produce', 'consume', 'e2e'])('%s creates its own topic and deletes it afterwards', async (kind) => {
     const few = kind === 'e2e' ? ['--duration', '300ms', '--rate', '500'] : ['--records', '2000']
     const row = (await json('bench', kind, ...few, '--topic', `bench-${kind}`)) as { records: number }
     expect(row.records).toBe(kind === 'e2e' ? 150 : 2000)
     expect(await cli(['topic', 'describe', `bench-${kind}`])).toMatchObject({ code: 3 })
   })
 
-  it('ends with 130 after an interrupt, while it is sending', async () => {
+  it('exits with status 130 when interrupted while sending', async () => {
     const topic = 'bench-interrupted'
     const bench = startCli(['bench', 'e2e', '--duration', '1h', '--topic', topic], { env: env() })
     const ended = finished(bench)
@@ -125,7 +125,7 @@ describe('bench', () => {
     expect(await ended).toMatchObject({ code: 130, stdout: '' })
   })
 
-  it('consume reads what a topic holds that is to be kept, and fills one that is not there', async () => {
+  it('consume --keep reads an existing topic, and fills a missing one first', async () => {
     const topic = await createTopic('bench-kept')
     await cli(['produce', topic], 'a\nb\n')
     expect(await json('bench', 'consume', '--keep', '--topic', topic)).toMatchObject({ records: 2 })
@@ -135,7 +135,7 @@ describe('bench', () => {
 })
 
 describe('dev and log', () => {
-  it('keep the data over restarts, stop in order, and can be looked at afterwards', async () => {
+  it('dev keeps its data across restarts and shuts down cleanly, and log verify accepts the data', async () => {
     const cwd = mkdtempSync(join(tmpdir(), 'tidemark-dev-'))
     try {
       writeFileSync(join(cwd, 'tidemark.yaml'), 'listen: 127.0.0.1:0\n')

@@ -8,13 +8,13 @@ const options: GlobalOptions = { bootstrap: '127.0.0.1:1', output: 'table', yes:
 const after = async (...words: string[]) => suggest(await createProgram(), words, options)
 
 describe('a completion script', () => {
-  it.for(['bash', 'zsh', 'fish'] as const)('of %s is understood by that shell', (shell, { skip }) => {
+  it.for(['bash', 'zsh', 'fish'] as const)('for %s has valid syntax', (shell, { skip }) => {
     const checked = spawnSync(shell, ['-n'], { input: completionScript(shell), encoding: 'utf8' })
     if (checked.error !== undefined) skip(`there is no ${shell} here`)
     expect(checked).toMatchObject({ status: 0, stderr: '' })
   })
 
-  it('of bash offers what the command says, by what was typed', () => {
+  it('for bash offers the suggestions that match the typed prefix', () => {
     const script = [
       'tidemark() { [ "$1 $2 $3" = "complete -- topic" ] && printf "create\\ndelete\\ndescribe\\n"; }',
       completionScript('bash'),
@@ -26,7 +26,7 @@ describe('a completion script', () => {
     expect(spawnSync('bash', [], { input: script, encoding: 'utf8' })).toMatchObject({ stdout: 'delete describe\n', stderr: '' })
   })
 
-  it('of bash runs nothing that a name says, neither when it is offered nor when it is taken', () => {
+  it('for bash executes no shell syntax in a name, whether the name is offered or accepted', () => {
     const script = [
       `tidemark() { printf '%s\\n' 'g$(echo run >&2)' 'g; echo run' 'g\\h'; }`,
       completionScript('bash'),
@@ -41,7 +41,7 @@ describe('a completion script', () => {
 })
 
 describe('suggestions', () => {
-  it('are the commands, then those of the noun', async () => {
+  it('list the commands, and then their subcommands', async () => {
     expect(await after()).toEqual(expect.arrayContaining(['topic', 'produce', 'consume', '--bootstrap']))
     expect(await after('topic')).toEqual(expect.arrayContaining(['create', 'list', 'describe']))
     expect(await after()).not.toContain('complete')
@@ -55,22 +55,22 @@ describe('suggestions', () => {
     expect(await after('push', 'create')).toEqual(await after('webhook', 'create'))
   })
 
-  it('find the command behind options and their values', async () => {
+  it('find the command after options and their values', async () => {
     expect(await after('--bootstrap', 'produce', '-y', 'topic')).toContain('create')
     expect(await after('topic', '--timeout', '5s')).toContain('create')
   })
 
-  it('are the values of an option that takes some', async () => {
+  it('list the choices of an option', async () => {
     expect(await after('topic', 'list', '-o')).toEqual(['table', 'json', 'jsonl', 'yaml'])
     expect(await after('produce', '--acks')).toEqual(['all', 'leader', 'none'])
     expect(await after('produce', '--file')).toEqual([])
   })
 
-  it('are shells for completion', async () => {
+  it('list the shells for `completion`', async () => {
     expect(await after('completion')).toEqual(expect.arrayContaining(['bash', 'zsh', 'fish']))
   })
 
-  it('are no topics, and no error, when no node answers', async () => {
+  it('omit topics without an error when no node responds', async () => {
     expect(await after('consume')).toContain('--offset')
   })
 })

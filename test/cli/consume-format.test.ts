@@ -20,16 +20,16 @@ const message: Message<Buffer, Buffer> = {
 const binary = { ...message, key: bytes('ff00'), value: bytes('80ff0a'), headers: new Map([['id', bytes('00fe')]]) }
 const tombstone = { ...message, key: null, value: null, raw: null, headers: new Map() }
 
-describe('on a terminal', () => {
+describe('control characters', () => {
   const foreign = { ...message, key: Buffer.from('\u001b]0;title\u0007'), value: Buffer.from('{\n\t"a": "\u009b31m"\n}') }
 
-  it('what others wrote is shown and not obeyed; line ends stay, and what the person typed', () => {
+  it('in records are escaped on a terminal, but line breaks and the format string are not', () => {
     expect(parseConsumeFormat('\u001b[1m%k\\n%v', true)(foreign).toString()).toBe(
       '\u001b[1m\\u001b]0;title\\u0007\n{\n\t"a": "\\u009b31m"\n}',
     )
   })
 
-  it('and elsewhere it is the bytes that it is', () => {
+  it('are written unchanged when the output is not a terminal', () => {
     expect(parseConsumeFormat('%k%v')(foreign)).toEqual(Buffer.concat([foreign.key, foreign.value]))
     expect(parseConsumeFormat('%v')(binary)).toEqual(binary.value)
   })
@@ -51,18 +51,18 @@ describe('a format', () => {
     expect(parseConsumeFormat(format)(message).toString()).toBe(expected)
   })
 
-  it('shows what is not there as nothing, with length -1', () => {
+  it('prints missing fields as empty, with length -1', () => {
     expect(parseConsumeFormat('[%k|%v|%h|%K|%S]')(tombstone).toString()).toBe('[|||-1|-1]')
   })
 
-  it('prints what is no text as it is', () => {
+  it('prints binary data unchanged', () => {
     expect(parseConsumeFormat('%k|%v|%h')(binary).toString('hex')).toBe('ff007c80ff0a7c69643d00fe')
   })
 
   it.each([
     ['%x', /"%x".*%t %p/],
     ['100%', /"%"/],
-  ])('%j is refused with the letters there are', (format, expected) => {
+  ])('%j is rejected with the list of valid placeholders', (format, expected) => {
     expect(() => parseConsumeFormat(format)).toThrow(expect.objectContaining({ code: 'USAGE', message: expect.stringMatching(expected) }))
   })
 })

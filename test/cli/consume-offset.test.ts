@@ -62,7 +62,7 @@ describe('an offset range', () => {
     '+5:+2',
     '-2:-5',
     '@-1h:-2h',
-  ])('%j is refused, naming it', (text) => {
+  ])('%j is rejected with an error that quotes it', (text) => {
     expect(() => range(text)).toThrow(expect.objectContaining({ code: 'USAGE', message: expect.stringContaining(text.replace(/^@-/, '')) }))
   })
 })

@@ -27,6 +27,6 @@ it('collects only in a large process, and only after buffers have grown', () => 
   expect(collections([[400, 300], ...buffers])).toEqual([false, true, false, false, true, false])
 })
 
-it('allows more growth where much is live, so that a large cache causes no constant collections', () => {
+it('allows more growth when much memory is live, so that a large cache does not cause constant collections', () => {
   expect(collections([4000, 4000, 4900, 5100].map((mib) => [6000, mib] as const))).toEqual([true, false, false, true])
 })

@@ -6,7 +6,7 @@ import { finished, startCli, untilPrinted } from './support.ts'
 
 const { cli, env, json, createTopic, node } = useNode()
 
-/** A topic with ten records in each partition. */
+/** Creates a topic with ten records in each partition. */
 async function filled(name: string, partitions = 1): Promise<string> {
   await createTopic(name, partitions)
   const tm = await node().connect()
@@ -19,7 +19,7 @@ async function filled(name: string, partitions = 1): Promise<string> {
 }
 
 describe('consume -g', () => {
-  it('says once that a member is idle because there are more members than partitions; not with --quiet, nor to a program', async () => {
+  it('reports once that a member is idle because there are more members than partitions, except with --quiet or -o jsonl', async () => {
     const topic = await filled('narrow')
     const args = ['consume', topic, '-g', 'crowd', '--offset', 'start']
     const reading = startCli(args, { env: env() })
@@ -38,7 +38,7 @@ describe('consume -g', () => {
     expect([loud?.stderr, quiet?.stderr, program?.stderr]).toEqual([sentence, '', ''])
   })
 
-  it('leaves the group when nobody reads its output any more; what was printed before is committed', async () => {
+  it('commits the printed records and leaves the group when standard output is closed', async () => {
     const topic = await filled('unread')
     const reading = startCli(['consume', topic, '-g', 'heads', '--offset', 'start'], { env: env() })
     await untilPrinted(reading, /^9$/m)
@@ -51,7 +51,7 @@ describe('consume -g', () => {
     expect((await cli(['consume', topic, '-g', 'heads', '-n', '1'])).stdout).toBe('10\n')
   })
 
-  it('leaves the group after an interrupt, also when that comes as two signals at once, as from `timeout`', async () => {
+  it('leaves the group after an interrupt, even if two signals arrive together, as from `timeout`', async () => {
     const topic = await filled('timed')
     const reading = startCli(['consume', topic, '-g', 'timed', '--offset', 'start'], { env: env() })
     await untilPrinted(reading, /^9$/m)
@@ -62,7 +62,7 @@ describe('consume -g', () => {
     expect(await json('group', 'describe', 'timed')).toMatchObject([{ members: [] }])
   })
 
-  it('goes on where the group has come to, and wants to know where a new one begins', async () => {
+  it('resumes from the committed offset, and requires --offset for a new group', async () => {
     const topic = await filled('resumed')
     expect(await cli(['consume', topic, '-g', 'printers', '-n', '1'])).toMatchObject({
       code: 2,
@@ -74,7 +74,7 @@ describe('consume -g', () => {
     expect(await json('group', 'lag', 'printers')).toMatchObject([{ topic, partition: 0, committed: 6, highWatermark: 10, lag: 4 }])
   })
 
-  it.each([['-e'], ['-p', '0'], ['--offset', '1:5']])('does not go with %s', async (...flags) => {
+  it.each([['-e'], ['-p', '0'], ['--offset', '1:5']])('cannot be combined with %s', async (...flags) => {
     expect(await cli(['consume', 't', '-g', 'g', ...flags])).toMatchObject({
       code: 2,
       stderr: expect.stringMatching(/\[USAGE\]/) as unknown,
@@ -83,7 +83,7 @@ describe('consume -g', () => {
 })
 
 describe('group', () => {
-  it('lists, describes with members, whose names for themselves no terminal obeys, and watches', async () => {
+  it('lists, describes and watches groups, and escapes control characters in client ids', async () => {
     const topic = await filled('watched', 2)
     const tm = await node().connect({ clientId: '\u001b[31mred' })
     const member = tm.consumer(topic, { group: 'watchers', start: 'earliest' })
@@ -125,7 +125,7 @@ describe('group', () => {
     await run
   })
 
-  it('pauses and resumes a group, which lists and members say, and points out a name that nobody uses', async () => {
+  it('pauses and resumes a group, shows the state in listings and members, and warns about an unknown group', async () => {
     const topic = await filled('held')
     const early = await cli(['group', 'pause', 'holders'])
     expect(early).toMatchObject({ code: 0, stdout: '' })
@@ -152,10 +152,10 @@ describe('group', () => {
     expect(await cli(['group', 'pause', ''])).toMatchObject({ code: 2, stderr: expect.stringContaining('INVALID_GROUP_ID') as unknown })
   })
 
-  it('resets with a preview, says how to undo it, and that works', async () => {
+  it('previews a reset, and prints a working undo command', async () => {
     const topic = await filled('moved', 2)
     await cli(['consume', topic, '-g', 'movers', '-n', '10', '--offset', 'start', '-o', 'jsonl'])
-    // How long it lags changes by itself.
+    // Compare only offsets, because the time lag keeps changing.
     const committed = async (): Promise<number[]> =>
       ((await json('group', 'lag', 'movers')) as { committed: number }[]).map((one) => one.committed)
     const before = await committed()
@@ -173,7 +173,7 @@ describe('group', () => {
     expect(await committed()).toEqual(before)
   })
 
-  it('resets a group at work: whoever reads in it begins again there', async () => {
+  it('resets an active group, whose members restart at the new offset', async () => {
     const topic = await filled('rewound')
     const reading = startCli(['consume', topic, '-g', 'rewinders', '--offset', 'start'], { env: env() })
     await untilPrinted(reading, /^9$/m)
@@ -184,7 +184,7 @@ describe('group', () => {
     expect(await finished(reading)).toMatchObject({ code: 130 })
   })
 
-  it('resets a group that has nothing yet, and undoes that', async () => {
+  it('resets a group without committed offsets, and undoes the reset', async () => {
     const topic = await filled('fresh')
     const done = await cli(['group', 'reset', 'newcomers', '--to', '4', '--topic', topic, '--yes', '-o', 'json'])
     expect(JSON.parse(done.stdout)).toEqual([{ topic, partition: 0, from: null, to: 4, member: null }])
@@ -194,7 +194,7 @@ describe('group', () => {
     expect(await cli(['group', 'reset', 'nobody', '--to', 'earliest', '--yes'])).toMatchObject({ code: 3 })
   })
 
-  it('asks before it changes anything, and deletes only groups that nobody is in', async () => {
+  it('requires confirmation, and deletes only empty groups', async () => {
     const topic = await filled('deleted')
     await cli(['consume', topic, '-g', 'leavers', '-n', '1', '--offset', 'start'])
     expect(await cli(['group', 'delete', 'leavers'])).toMatchObject({ code: 2, stderr: expect.stringMatching(/--yes/) as unknown })
@@ -216,7 +216,7 @@ describe('group', () => {
     })
   })
 
-  it('names are completed, behind verbs and behind -g', async () => {
+  it('completes group names after subcommands and after -g', async () => {
     const topic = await filled('completed')
     await cli(['consume', topic, '-g', 'completers', '-n', '1', '--offset', 'start'])
     for (const words of [
@@ -239,7 +239,7 @@ it.each([
   expect(roughly(ms)).toBe(text)
 })
 
-describe('a target', () => {
+describe('a reset target', () => {
   it.each([
     ['earliest', 'earliest'],
     ['latest', 'latest'],
@@ -262,11 +262,11 @@ describe('a target', () => {
     expect(parseTarget(text, 3_600_000)).toEqual(target)
   })
 
-  it.each(['', 'x', '@', '+99999999999999999999', '1:2', 'a:0', 'a:x=1', '@1:2'])('is not %j', (text) => {
+  it.each(['', 'x', '@', '+99999999999999999999', '1:2', 'a:0', 'a:x=1', '@1:2'])('cannot be %j', (text) => {
     expect(() => parseTarget(text, 0)).toThrow('invalid reset target')
   })
 
-  it('that changes nothing needs no undo, and groups are words of a shell', () => {
+  it('that changes nothing needs no undo command, and the undo command shell-quotes the group name', () => {
     const result = { topic: 't', partition: 0, offset: 4n, isClamped: false, memberId: '', error: undefined }
     expect(undoOf('g', [{ ...result, previous: 4n }])).toEqual([])
     expect(undoOf("it's", [{ ...result, previous: 3n }])).toEqual(["reset 'it'\\''s' --to t:0=3"])

@@ -13,7 +13,7 @@ it.each([
   { chunks: [[''], ['text', '', '{"a":1}']], kept: ['', 'text', '', '{"a":1}'] },
   { chunks: [['[INFO] started', '']], kept: ['[INFO] started', ''] },
   { chunks: [[''], [' ']], kept: ['', ' '] },
-])('of the lines $chunks, $kept are records', async ({ chunks, kept }) => {
+])('the lines $chunks produce the records $kept', async ({ chunks, kept }) => {
   let skipped = 0
   const lines = await Array.fromAsync(withoutBlankJsonLines(chunksOf(chunks), (count) => (skipped += count)))
   expect(lines.flat().map(String)).toEqual(kept)

@@ -1,4 +1,4 @@
-/** A node in the test process, and commands that talk to it. */
+/** An in-process node, and helpers that run CLI commands against it. */
 import { afterAll, beforeAll } from 'vitest'
 import { startTidemark, type TestTidemark } from '../../testing/index.ts'
 import { type Finished, NO_CONTEXTS, runCli } from './support.ts'
@@ -7,12 +7,12 @@ export interface NodeAndCommands {
   node(): TestTidemark
   env(): Readonly<Record<string, string>>
   cli(args: readonly string[], input?: string | Buffer): Promise<Finished>
-  /** What a command prints with `-o json`. */
+  /** Runs a command with `-o json` and returns the parsed output. */
   json(...args: string[]): Promise<unknown>
   createTopic(name: string, partitions?: number): Promise<string>
 }
 
-/** One node for the tests of a file. */
+/** Starts one node for all tests of a file. */
 export function useNode(): NodeAndCommands {
   let started: TestTidemark | undefined
   beforeAll(async () => {

@@ -61,7 +61,7 @@ it.each([
 it.each([
   [2, 8],
   [21, 4],
-])('-n %i with -c %i runs exactly that many jobs, and uses no attempt of the others', async (count, concurrency) => {
+])('-n %i with -c %i runs exactly that many jobs, and does not use up an attempt of any other job', async (count, concurrency) => {
   const topic = `limited-${count}`
   const tm = await queueOf(topic, 40, 3)
   const { code, stdout } = await cli(['queue', 'work', topic, '-g', 'g', '-n', `${count}`, '-c', `${concurrency}`, '--', 'cat'])

@@ -3,7 +3,7 @@ import { useNode } from './node.ts'
 
 const { cli, json } = useNode()
 
-it('quotas are set, listed and deleted; a limit that is not named stays', async () => {
+it('sets, lists and deletes quotas, and keeps limits that are not specified', async () => {
   expect(await cli(['quota', 'set', '--for-user', 'ann', '--each-client', '--produce', '10MiB', '--consume', '1MiB'])).toMatchObject({
     code: 0,
   })
@@ -25,7 +25,7 @@ it.each([
   [['set', '--client', 'app'], 'no limit specified'],
   [['delete', '--client', 'app', '--each-client'], 'nor --client with --each-client'],
   [['set', '--for-user', '', '--produce', '1MiB'], 'the name must not be empty'],
-])('quota %j says what is missing', async (args, problem) => {
+])('quota %j fails with a usage error', async (args, problem) => {
   const { code, stderr } = await cli(['quota', ...args])
   expect({ code, stderr }).toEqual({ code: 2, stderr: expect.stringContaining(problem) })
 })

@@ -3,7 +3,7 @@ import { useNode } from './node.ts'
 
 const { cli, createTopic, json } = useNode()
 
-it('schedules are made, listed, paused, run and deleted', async () => {
+it('creates, lists, pauses, runs and deletes a schedule', async () => {
   await createTopic('reports')
   const create = ['schedule', 'create', 'nightly', '--cron', '0 3 * * *', '--zone', 'Europe/Berlin', '--to', 'reports', '--value', 'x']
   expect(await cli(create)).toMatchObject({
@@ -18,7 +18,7 @@ it('schedules are made, listed, paused, run and deleted', async () => {
   expect(await json('schedule', 'list')).toEqual([])
 })
 
-it('a cron line that never comes is refused', async () => {
+it('rejects a cron expression that never matches', async () => {
   await createTopic('late')
   const { code, stderr } = await cli(['schedule', 'create', 's', '--cron', '0 0 31 2 *', '--to', 'late', '--value', 'x'])
   expect(code).not.toBe(0)

@@ -1,4 +1,4 @@
-/** A process that wants what another has. */
+/** Starting a second node on a data directory or port that is in use. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,7 +16,7 @@ beforeAll(async () => {
 
 afterEach(async () => {
   const env = { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: first.address }
-  // The first one goes on as if nothing had been.
+  // The first node is unaffected.
   expect(await runCli(['cluster', 'health'], { env })).toMatchObject({ code: 0 })
 })
 
@@ -25,7 +25,7 @@ afterAll(async () => {
   rmSync(directory, { recursive: true, force: true })
 })
 
-it('the data directory: DATA_DIR_LOCKED, and who has it', async () => {
+it('a locked data directory fails with DATA_DIR_LOCKED and names the owning process', async () => {
   const args = ['serve', '--listen', '127.0.0.1:0', '--data-dir', join(directory, 'first')]
   expect(await runCli(args, { env: NO_CONTEXTS })).toEqual({
     code: 1,
@@ -34,7 +34,7 @@ it('the data directory: DATA_DIR_LOCKED, and who has it', async () => {
   })
 })
 
-it('the port: ADDRESS_IN_USE, and which', async () => {
+it('a port in use fails with ADDRESS_IN_USE and names the address', async () => {
   const args = ['serve', '--listen', first.address, '--data-dir', join(directory, 'second')]
   expect(await runCli(args, { env: NO_CONTEXTS })).toEqual({
     code: 1,

@@ -1,4 +1,4 @@
-/** What a start loads and holds: what it need not load makes every start slower, and every idle node larger. */
+/** Modules and memory used at startup. Each unnecessary module slows down every start and makes every idle node larger. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -9,7 +9,7 @@ import { finished, untilPrinted } from './support.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../cli/tidemark.mjs', import.meta.url))
 
-/** Runs in the node before it: notes what is loaded, and says when the room for young objects has become small. */
+/** Preloaded into the node process. Records the loaded modules, and reports when V8's new space has shrunk. */
 const WATCHER = `
 import { registerHooks } from 'node:module'
 import v8 from 'node:v8'
@@ -40,7 +40,7 @@ function start(): ChildProcess {
   return child
 }
 
-it('loads no command but the one that was given, no client, no protocol before somebody speaks it, no log that nobody sees, and no groups', async () => {
+it('does not load other commands, the client, unused protocols, the unused logger or consumer groups', async () => {
   const node = start()
   const ended = finished(node)
   await untilPrinted(node, /Metrics/)
@@ -54,6 +54,6 @@ it('loads no command but the one that was given, no client, no protocol before s
   expect(loaded.filter((name) => needless.test(name))).toEqual([])
 })
 
-it('gives back the room that starting took, once nothing is going on', async () => {
+it('releases the heap space used during startup once it is idle', async () => {
   await untilPrinted(start(), /room was given back/)
 })

@@ -1,4 +1,4 @@
-/** A node that is told to stop before it has found its cluster. */
+/** Stopping a node before it has joined its cluster. */
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import net from 'node:net'
@@ -13,19 +13,22 @@ let directory: string
 beforeEach(() => void (directory = mkdtempSync(join(tmpdir(), 'tidemark-stop-'))))
 afterEach(() => rmSync(directory, { recursive: true, force: true }))
 
-it.each(['SIGTERM', 'SIGINT'] as const)('a voter that waits for the others stops at %s, in order and with 0', async (signal) => {
-  const ports = await Promise.all([freePort(), freePort(), freePort()])
-  const voters = ports.map((port, at) => `${at + 1}@127.0.0.1:${port}`).join(',')
-  const address = `127.0.0.1:${ports[0]}`
-  const args = ['serve', '--node-id', '1', '--listen', address, '--data-dir', directory, '--set', `voters=${voters}`]
-  const node = startCli(args)
-  const ended = finished(node)
-  while (!(await answers(`http://${address}/livez`))) await new Promise((resolve) => setImmediate(resolve))
-  node.kill(signal)
-  expect(await ended).toMatchObject({ code: 0, stdout: '', stderr: expect.not.stringMatching(/error|timed-out/) })
-})
+it.each(['SIGTERM', 'SIGINT'] as const)(
+  'a voter that is waiting for a quorum shuts down cleanly on %s and exits with status 0',
+  async (signal) => {
+    const ports = await Promise.all([freePort(), freePort(), freePort()])
+    const voters = ports.map((port, at) => `${at + 1}@127.0.0.1:${port}`).join(',')
+    const address = `127.0.0.1:${ports[0]}`
+    const args = ['serve', '--node-id', '1', '--listen', address, '--data-dir', directory, '--set', `voters=${voters}`]
+    const node = startCli(args)
+    const ended = finished(node)
+    while (!(await answers(`http://${address}/livez`))) await new Promise((resolve) => setImmediate(resolve))
+    node.kill(signal)
+    expect(await ended).toMatchObject({ code: 0, stdout: '', stderr: expect.not.stringMatching(/error|timed-out/) })
+  },
+)
 
-it('a node that finds nobody to join stops at SIGTERM, in order and with 0', async () => {
+it('a node that cannot reach its cluster shuts down cleanly on SIGTERM and exits with status 0', async () => {
   const nobody = `127.0.0.1:${await freePort()}`
   const node = startCli(['serve', '--node-id', '2', '--listen', '127.0.0.1:0', '--data-dir', directory, '--set', `join=${nobody}`])
   const ended = finished(node)
@@ -34,7 +37,7 @@ it('a node that finds nobody to join stops at SIGTERM, in order and with 0', asy
   expect(await ended).toMatchObject({ code: 0, stderr: expect.not.stringMatching(/\[[A-Z_]+\]/) })
 })
 
-it('a node whose connection to another is still being made, as that one does not answer, ends when it has stopped', async () => {
+it('a node exits after shutdown even while it is still connecting to an unresponsive peer', async () => {
   const silent = net.createServer({ allowHalfOpen: true, pauseOnConnect: true }).listen(0, '127.0.0.1')
   await once(silent, 'listening')
   const dialled = once(silent, 'connection')

@@ -1,4 +1,4 @@
-/** Runs the command line as users do: as a process of its own. */
+/** Runs the CLI in a separate process, as users do. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -6,7 +6,7 @@ import { fileURLToPath } from 'node:url'
 
 const ENTRY = join(dirname(dirname(dirname(fileURLToPath(import.meta.url)))), 'cli/tidemark.mjs')
 
-/** Where no contexts of the person who runs the tests are found. */
+/** Environment that hides the developer's own saved contexts. */
 export const NO_CONTEXTS: Readonly<Record<string, string>> = { XDG_CONFIG_HOME: '/nonexistent', APPDATA: '/nonexistent' }
 
 export interface Finished {
@@ -23,7 +23,7 @@ export interface CliOptions {
   readonly stdout?: number
 }
 
-/** A running command; nothing of our own settings reaches it. */
+/** Starts a command. It does not inherit tidemark, npm or test runner settings from the environment. */
 export function startCli(args: readonly string[], { cwd = tmpdir(), env = {}, stdout }: CliOptions = {}): ChildProcess {
   const inherited = Object.entries(process.env).filter(([name]) => !/^(TIDEMARK_|npm_|NODE_OPTIONS|VITEST)/.test(name))
   return spawn(process.execPath, [ENTRY, ...args], {
@@ -33,10 +33,10 @@ export function startCli(args: readonly string[], { cwd = tmpdir(), env = {}, st
   })
 }
 
-/** Runs a command to its end. */
+/** Runs a command to completion. */
 export function runCli(args: readonly string[], options: CliOptions = {}): Promise<Finished> {
   const child = startCli(args, options)
-  child.stdin?.on('error', () => {}) // a command that fails at once does not read
+  child.stdin?.on('error', () => {}) // a command that fails immediately does not read its input
   child.stdin?.end(options.input ?? '')
   return finished(child)
 }
@@ -52,7 +52,7 @@ export function finished(child: ChildProcess): Promise<Finished> {
   })
 }
 
-/** Resolves with all that was said once `pattern` is part of it; rejects when the command ends first. */
+/** Resolves with all output so far once it matches `pattern`. Rejects if the command exits first. */
 export function untilPrinted(child: ChildProcess, pattern: RegExp): Promise<string> {
   let text = ''
   return new Promise((resolve, reject) => {

@@ -1,4 +1,4 @@
-/** Members that commit ahead and come and go in order: nothing is lost with them, whoever hands the records over. On virtual time. */
+/** At-most-once members that join and leave cleanly lose no records, with any consumption API. Runs on virtual time. */
 import { describe, expect, it } from 'vitest'
 import { join, type Member, outcomeOf, send, world } from './sim-support.ts'
 
@@ -19,10 +19,10 @@ const READING: Readonly<Record<string, (member: Member, take: Take) => Promise<v
 describe.each(Object.entries(READING))('at-most-once with %s', (_, read) => {
   it.each([
     ['closes', false],
-    ['has to share with another', true],
+    ['is rebalanced', true],
   ])('loses nothing when a member %s while it commits', async (_how, isShared) => {
     const w = await world(2)
-    // A batch each.
+    // One batch per record.
     for (let n = 0; n < COUNT; n++) await send(w, 1, n % 2, n)
     const seen: string[] = []
     const start = (name: string): { readonly member: Member; readonly reading: { readonly isOver: boolean; readonly error?: unknown } } => {
@@ -45,7 +45,7 @@ describe.each(Object.entries(READING))('at-most-once with %s', (_, read) => {
   })
 })
 
-it('a member goes on when the topic of what it was about to commit is gone', async () => {
+it('a member continues when the topic that it was about to commit is deleted', async () => {
   const w = await world()
   const { tm } = w.outside
   await w.cluster.run(tm.admin.createTopic('other'))
@@ -66,7 +66,7 @@ it('a member goes on when the topic of what it was about to commit is gone', asy
   expect([seen, run.error]).toEqual([['orders', 'other'], undefined])
 })
 
-it('a member goes on after an outage that its session outlasts', async () => {
+it('a member continues after an outage that is shorter than its session timeout', async () => {
   const w = await world()
   await send(w, COUNT)
   const { client, member } = join(w, 'member', { delivery: 'at-most-once', sessionTimeout: '3m' })

@@ -1,15 +1,15 @@
-/** Members that have their hands full. */
+/** Group members under load. */
 import { expect, it } from 'vitest'
 import { metricOf } from '../../faults/support.ts'
 import { committed, fill, once, start } from './support.ts'
 
-it('a member gets partitions from a member that never stops committing others', async () => {
+it('a new member receives partitions from a member that commits continuously', async () => {
   const { tm } = await start()
   await tm.admin.createTopic('orders', { partitions: 2 })
   const options = { group: 'billing', start: 'earliest' } as const
   const [a, b] = [tm.consumer('orders', options), tm.consumer('orders', options)]
   const readA = (async () => {
-    // Not awaited: there is always one under way.
+    // Not awaited, so that a commit is always in flight.
     for await (const message of a) message.commit().catch(() => {})
   })()
   const isOver = new AbortController()
@@ -25,7 +25,7 @@ it('a member gets partitions from a member that never stops committing others', 
   await Promise.all([readA, readB])
 })
 
-it('handlers that are slow do not have their member read ahead without end', async () => {
+it('prefetching stays bounded when handlers are slow', async () => {
   const { node, tm } = await start()
   const count = 200
   await tm.admin.createTopic('orders', { partitions: count })

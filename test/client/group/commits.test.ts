@@ -1,4 +1,4 @@
-/** How commits of several partitions go together, without a coordinator. */
+/** Interactions between concurrent offset commits, with a mock coordinator. */
 import { expect, it } from 'vitest'
 import type { GroupCalls } from '../../../client/group-calls.ts'
 import { PartitionState } from '../../../client/group/partition-state.ts'
@@ -13,7 +13,7 @@ function reading(partition: number): PartitionState {
   return assigned
 }
 
-it('a partition that is lost before its commit is sent is settled, whatever is under way of others', async () => {
+it('a partition that is lost before its commit is sent settles without waiting for the commits of other partitions', async () => {
   const answer = createDeferred<{ partitions: object[] }>()
   const calls = { group: 'billing', call: () => answer.promise } as unknown as GroupCalls
   const commits = new Commits({
@@ -31,7 +31,7 @@ it('a partition that is lost before its commit is sent is settled, whatever is u
   lost.state = 'over'
   let isSettled = false
   const settled = commits.settled(lost).then(() => (isSettled = true))
-  // Who waits for it in vain may leave no turn to timers: the call is answered from here, whatever is found.
+  // A busy-wait bug could starve timers, so wait with microtasks only, and resolve the call whatever the result.
   for (let turn = 0; turn < 100; turn++) await Promise.resolve()
   const wasSettled = isSettled
   answer.resolve({ partitions: [{}] })
@@ -39,7 +39,7 @@ it('a partition that is lost before its commit is sent is settled, whatever is u
   expect([wasSettled, await refused]).toEqual([true, 'STALE_MEMBER_EPOCH'])
 })
 
-it('an offset that the application goes back to while an earlier commit fails stands', async () => {
+it('an explicit commit of a lower offset stays in effect when an earlier commit fails', async () => {
   const answers = [createDeferred<{ partitions: object[] }>(), createDeferred<{ partitions: object[] }>()]
   const sent = createDeferred<void>()
   let count = 0

@@ -1,4 +1,4 @@
-/** Members of a group through a real node. */
+/** Group consumers against a real node. */
 import { describe, expect, it } from 'vitest'
 import type { GroupConsumer, GroupMessage } from '../../../client/index.ts'
 import { codeOf, failureOf, numbers } from '../support.ts'
@@ -6,7 +6,7 @@ import { committed, fill, notes, once, start } from './support.ts'
 
 type Member = GroupConsumer<Buffer, Buffer>
 
-/** So many values, each committed. */
+/** Consumes and commits `count` records, and returns their values. */
 async function take(member: Member, count: number): Promise<string[]> {
   const values: string[] = []
   for await (const message of member) {
@@ -18,7 +18,7 @@ async function take(member: Member, count: number): Promise<string[]> {
 }
 
 describe('a group', () => {
-  it('goes on where it has come to when its consumer starts again', async () => {
+  it('resumes from the committed offset when its consumer restarts', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 20)
@@ -28,7 +28,7 @@ describe('a group', () => {
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 12 })
   })
 
-  it('reads at its own pace beside others', async () => {
+  it('consumes independently of other groups', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 20)
@@ -67,7 +67,7 @@ describe('a group', () => {
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 25, 'orders-1': 25, 'orders-2': 25, 'orders-3': 25 })
   })
 
-  it('tells a member beyond the number of partitions that it waits in reserve, and when it is needed', async () => {
+  it('notifies a surplus member when it is idle, and again when it is assigned a partition', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     const options = { group: 'billing', start: 'earliest' } as const
@@ -87,7 +87,7 @@ describe('a group', () => {
     expect([...told].sort()).toEqual(['assigned orders-0', 'idle', 'needed'])
   })
 
-  it('tells a second process with the same instance id, once, that it waits; it gets the place when the first one leaves', async () => {
+  it('emits one waiting event for a duplicate instance id, and admits that member when the first one leaves', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     const options = { group: 'billing', start: 'earliest', instanceId: 'one' } as const
@@ -110,7 +110,7 @@ describe('a group', () => {
     expect(told).toEqual(['waiting: UNRELEASED_INSTANCE_ID', 'assigned orders-0'])
   })
 
-  it('says, when it gives up, that another process has its instance id', async () => {
+  it('names the duplicate instance id when a waiting member fails with STALLED', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     const options = { group: 'billing', start: 'earliest', instanceId: 'one' } as const
@@ -127,7 +127,7 @@ describe('a group', () => {
     await runA
   })
 
-  it('reads topics that a regular expression finds, also those made later, from their start', async () => {
+  it('subscribes by regular expression, and reads matching topics that are created later from the beginning', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('audit.eu')
     await fill(tm, 'audit.eu', 0, 3)
@@ -146,7 +146,7 @@ describe('a group', () => {
     await run
   })
 
-  it('reads partitions that a topic gets later from their start', async () => {
+  it('reads partitions that are added later from the beginning', async () => {
     const { node, tm } = await start()
     await tm.admin.createTopic('orders')
     const member = tm.consumer('orders', { group: 'billing', start: 'latest' })
@@ -162,8 +162,8 @@ describe('a group', () => {
   })
 })
 
-describe('where a new group begins', () => {
-  it('is said, is remembered before the first record, and is an error where only what was committed counts', async () => {
+describe('the start position of a new group', () => {
+  it('is committed before the first record is read, and `committed` fails if there is no offset', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -177,21 +177,21 @@ describe('where a new group begins', () => {
     expect(await first).toMatchObject({ partitions: [{ topic: 'orders', partition: 0, offset: 10n }] })
     await latest.close()
     await run
-    // What comes while nobody is there is not passed over.
+    // Records that are produced while the group is empty are not skipped.
     await fill(tm, 'orders', 0, 2, 10)
     expect(await take(tm.consumer('orders', { group: 'new', start: 'latest' }), 2)).toEqual(['10', '11'])
     await fill(tm, 'orders', 0, 1, 12)
     expect(await take(tm.consumer('orders', { group: 'new', start: 'committed' }), 1)).toEqual(['12'])
   })
 
-  it('does not count for a topic that does not exist', async () => {
+  it('does not suppress UNKNOWN_TOPIC for a missing topic', async () => {
     const { tm } = await start()
     expect(await codeOf(tm.consumer('missing', { group: 'g', start: 'earliest' }).run(() => {}))).toBe('UNKNOWN_TOPIC')
   })
 })
 
 describe('a commit', () => {
-  it('of the iterator covers what was given before; what was not committed is repeated', async () => {
+  it('of a message covers all earlier messages, and uncommitted messages are redelivered', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -206,7 +206,7 @@ describe('a commit', () => {
     expect(await take(tm.consumer('orders', options), 1)).toEqual(['4'])
   })
 
-  it('by the consumer covers all that the iterator gave, the last one too', async () => {
+  it('by the consumer covers every message from the iterator, including the last one', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -222,7 +222,7 @@ describe('a commit', () => {
     }
   })
 
-  it('every so often covers what was done, and closing commits the rest', async () => {
+  it('at an interval covers finished records, and closing commits the rest', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -231,11 +231,11 @@ describe('a commit', () => {
       if (++count === 5) await expect.poll(() => committed(tm, 'billing')).toEqual({ 'orders-0': 4 })
       if (count === 8) break
     }
-    // The one in hand when the loop was left was not said to be done.
+    // The message that was in flight when the loop exited does not count as finished.
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 7 })
   })
 
-  it('of a batch covers the batch; of the web stream what was pulled', async () => {
+  it('covers a whole batch with batches(), and the handled records with a web stream', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -254,7 +254,7 @@ describe('a commit', () => {
     expect([values, await committed(tm, 'stream')]).toEqual([numbers(3), { 'orders-0': 2 }])
   })
 
-  it('in run with handlers side by side covers only what is done without a gap', async () => {
+  it('with concurrent handlers covers only the contiguous prefix of finished records', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 14)
@@ -268,7 +268,7 @@ describe('a commit', () => {
       },
       { concurrency: 10, ordering: 'key' },
     )
-    // Keys are the numbers modulo 7: 7 waits for 0, 10 for 3.
+    // The key is the value modulo 7, so record 7 waits for 0, and 10 waits for 3.
     await expect.poll(() => done.length).toBe(10)
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 0 })
     gates.get('0')?.resolve()
@@ -350,8 +350,8 @@ describe('closing', () => {
   })
 })
 
-describe('at work', () => {
-  it('a member seeks, pauses and says how far behind it is', async () => {
+describe('while consuming', () => {
+  it('a member seeks, pauses and reports its lag', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
@@ -393,7 +393,7 @@ describe('at work', () => {
   })
 
   it.each(['run', 'iterator', 'batches'] as const)(
-    'a member (%s) whose next records are deleted goes on behind them, with what it has in hand, and commits',
+    'a member (%s) whose next records are deleted finishes its current batch, skips to the log start offset and commits',
     async (way) => {
       const { tm } = await start()
       await tm.admin.createTopic('orders')
@@ -409,7 +409,7 @@ describe('at work', () => {
       const take = async (value: Buffer): Promise<void> => {
         seen.push(Number(value))
         if (seen.length === 5) await tm.admin.deleteRecords('orders', 0, 50n)
-        // Time to notice, with half of a batch in hand.
+        // Let the member detect the deletion while half of a batch is still unprocessed.
         if (seen.length >= 5 && seen.length < 10) await new Promise((resolve) => setTimeout(resolve, 20))
         if (seen.at(-1) === 99) void member.close()
       }
@@ -430,7 +430,7 @@ describe('at work', () => {
     },
   )
 
-  it('a static member finds its partitions again after a restart, and nobody else moves', async () => {
+  it('a static member keeps its partitions across a restart, without a rebalance', async () => {
     const { tm } = await start()
     await tm.admin.createTopic('orders', { partitions: 4 })
     const options = { group: 'billing', start: 'earliest' } as const
@@ -454,7 +454,7 @@ describe('at work', () => {
   })
 })
 
-it('a group needs to be told where it begins, and settings that fit together', async () => {
+it('a group consumer requires `start` and rejects incompatible options', async () => {
   const { tm } = await start()
   expect(() => tm.consumer('orders', { group: 'g' } as never)).toThrow('requires `start`')
   expect(() => tm.consumer('orders', { group: '', start: 'earliest' })).toThrow('group id')

@@ -10,7 +10,7 @@ import { committedOf, join, type Received, send, type World, world } from './sim
 const MINUTE = 60_000
 const COUNT = 6
 
-/** Crashes at the third record; returns what had an effect before and after, in order. */
+/** Runs a member whose handler crashes at the third record, then a second member. Returns the side effects of both, in order. */
 async function crashAt(
   w: World,
   options: Partial<GroupConsumerOptions>,
@@ -30,7 +30,7 @@ async function crashAt(
 }
 
 const isThird = ({ offset }: Received): boolean => offset === 2n
-/** Nothing happens to a dead process, its promises do not settle either. */
+/** A killed process receives no events, so its promises never settle. */
 const never = (): Promise<void> => new Promise(() => {})
 const die = ({ process }: SimClient): Promise<void> => {
   process.kill()
@@ -139,7 +139,7 @@ describe('at-least-once', () => {
   })
 })
 
-/** Results and offsets of partitions in one place, changed together, as a database would. */
+/** Stores results and partition offsets and updates them atomically, like a database. */
 class Store {
   readonly results: string[] = []
   readonly #rows = new Map<number, { epoch: number; offset: bigint | undefined }>()
@@ -150,7 +150,7 @@ class Store {
     return row.offset
   }
 
-  /** False: a newer holder of the partition exists. */
+  /** Returns false if the partition has a newer owner. */
   transaction({ partition, epoch, offset, value }: Received): boolean {
     if ((this.#rows.get(partition)?.epoch ?? 0) > epoch) return false
     this.#rows.set(partition, { epoch, offset: offset + 1n })

@@ -2,7 +2,7 @@ import { fc } from '../../support/properties.ts'
 import { expect, it } from 'vitest'
 import { HandlerPool } from '../../../client/group/handler-pool.ts'
 
-it('handlers of one lane follow each other in order, those of others run beside them, never more than may', async () => {
+it('runs handlers in order per key and concurrently across keys, up to the concurrency limit', async () => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(fc.integer({ min: 0, max: 5 }), { maxLength: 80 }),
@@ -24,7 +24,7 @@ it('handlers of one lane follow each other in order, those of others run beside 
             atWork.delete(lane)
           })
         }
-        // Whoever could work does.
+        // Every handler that can start has started.
         expect(atWork.size).toBe(Math.min(concurrency, new Set(lanes).size))
         const idle = pool.idle()
         await scheduler.waitIdle()
@@ -38,7 +38,7 @@ it('handlers of one lane follow each other in order, those of others run beside 
   )
 })
 
-it('what waits can be forgotten; what is at work ends', async () => {
+it('clear drops queued handlers and lets running ones finish', async () => {
   const ran: string[] = []
   const gate = Promise.withResolvers<void>()
   const pool = new HandlerPool(1, () => {})

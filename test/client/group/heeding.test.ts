@@ -1,8 +1,8 @@
-/** Handlers that give up when their signal aborts: their member goes on. On virtual time. */
+/** A handler that rejects because its signal aborted does not fail its member. Runs on virtual time. */
 import { expect, it } from 'vitest'
 import { join, outcomeOf, send, type World, world } from './sim-support.ts'
 
-/** Work that takes so long, unless it is given up. */
+/** Resolves after `ms`, or rejects when the signal aborts. */
 function work({ cluster }: World, ms: number, signal: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
     signal.addEventListener('abort', () => reject(signal.reason as Error), { once: true })
@@ -10,7 +10,7 @@ function work({ cluster }: World, ms: number, signal: AbortSignal): Promise<void
   })
 }
 
-it('a member that was cut off for longer than its session comes back', async () => {
+it('a member rejoins after a network partition that outlasts its session', async () => {
   const w = await world()
   await send(w, 1)
   const { client, member } = join(w, 'member')
@@ -29,7 +29,7 @@ it('a member that was cut off for longer than its session comes back', async () 
   expect(run).toEqual({ isOver: false })
 })
 
-it('a member whose handler took too long for another member keeps its other partitions', async () => {
+it('a member whose handler exceeds the rebalance timeout keeps its other partitions', async () => {
   const w = await world(2)
   await send(w, 1, 0)
   await send(w, 1, 1)
@@ -42,7 +42,7 @@ it('a member whose handler took too long for another member keeps its other part
   expect([handled, run]).toEqual([[1], { isOver: false }])
 })
 
-it('a member that closes before its handlers are done has not failed', async () => {
+it('a member that closes before its handlers finish does not fail', async () => {
   const w = await world()
   await send(w, 1)
   const stop = new AbortController()

@@ -1,11 +1,11 @@
-/** What becomes of members that are slow, stopped, cut off or stuck, and of their group. On virtual time. */
+/** Members that are slow, suspended, disconnected or stuck, and the effect on their group. Runs on virtual time. */
 import { describe, expect, it } from 'vitest'
 import { notes } from './support.ts'
 import { committedOf, join, outcomeOf, type Received, send, world } from './sim-support.ts'
 
 const MINUTE = 60_000
 
-/** Resolves when `ms` of the time of the test have passed. */
+/** Resolves after `ms` of virtual time. */
 const sleep = ({ cluster }: Awaited<ReturnType<typeof world>>, ms: number): Promise<void> =>
   new Promise((resolve) => void cluster.time.after(ms, resolve))
 
@@ -89,7 +89,7 @@ describe('a handler that sleeps for ten minutes', () => {
   })
 })
 
-describe('a process that is stopped for longer than its session', () => {
+describe('a process that is suspended for longer than the session timeout', () => {
   it('loses its partitions, starts no work on them when it resumes, and its late commit is rejected', async () => {
     const w = await world()
     await send(w, 10)
@@ -100,7 +100,7 @@ describe('a process that is stopped for longer than its session', () => {
     void member.run(async (message) => {
       seen.push(String(message.value))
       if (seen.length === 3) {
-        // What came before is committed.
+        // Wait until the earlier records are committed.
         await sleep(w, 1000)
         client.process.pause()
         await sleep(w, 2 * MINUTE)
@@ -118,21 +118,21 @@ describe('a process that is stopped for longer than its session', () => {
     expect(late).toBe('STALE_MEMBER_EPOCH')
     expect([seen, await committedOf(w)]).toEqual([['0', '1', '2'], 10])
     expect(told.slice(0, 2)).toEqual(['assigned orders-0', 'lost orders-0'])
-    // It is a member again.
+    // The member has rejoined.
     const { members } = await w.cluster.run(w.outside.tm.admin.groups.describe('billing'))
     expect(members).toHaveLength(2)
   })
 })
 
-describe('a process that was stopped', () => {
-  it('looks at the clock before it begins the next record, not only when it is told', async () => {
+describe('a process that was suspended', () => {
+  it('checks for session expiry before it starts the next record, without waiting for the coordinator', async () => {
     const w = await world()
     await send(w, 5)
     const { client, member } = join(w, 'stopped')
     const seen: string[] = []
     void member.run(async ({ value }) => {
       seen.push(String(value))
-      // Over while the process is stopped: the first that happens to it when it goes on, before any heartbeat is answered.
+      // This timer expires during the suspension, so it is the first event after the process resumes, before any heartbeat response.
       await new Promise<void>((resolve) => void client.process.timers.after(1000, resolve))
     })
     await w.cluster.until(() => seen.length === 1, 5000)
@@ -147,7 +147,7 @@ describe('a process that was stopped', () => {
 })
 
 describe('a member that crashes before it has read anything', () => {
-  it('leaves behind where the group began: what came meanwhile is read', async () => {
+  it('has committed the start position, so records produced in the meantime are read', async () => {
     const w = await world()
     await send(w, 3)
     const { client, member } = join(w, 'first', { start: 'latest' })
@@ -163,7 +163,7 @@ describe('a member that crashes before it has read anything', () => {
 })
 
 describe('a member that is cut off from its coordinator', () => {
-  it('and gets its partition back begins with it when the handler of before is done', async () => {
+  it('and regains its partition resumes it only after the previous handler finishes', async () => {
     const w = await world()
     await send(w, 2)
     const { client, member } = join(w, 'cut')
@@ -210,7 +210,7 @@ describe('a member that is cut off from its coordinator', () => {
     expect(told).toContain('idle')
   })
 
-  it('and could not commit is not stuck once others have the partition', async () => {
+  it('and could not commit does not stall once the partition is reassigned', async () => {
     const w = await world()
     await send(w, 1)
     const { client, member } = join(w, 'cut', { stallTimeout: '2m' })
@@ -229,7 +229,7 @@ describe('a member that is cut off from its coordinator', () => {
     expect([run, await committedOf(w)]).toEqual([{ isOver: false }, 1])
   })
 
-  it('commits what the application said as soon as it can, though nothing more comes', async () => {
+  it('retries a failed manual commit after reconnecting, even if no more records arrive', async () => {
     const w = await world()
     await send(w, 1)
     const { client, member } = join(w, 'cut', { stallTimeout: '2m', sessionTimeout: '5m' })
@@ -266,7 +266,7 @@ describe('a handler that never returns', () => {
     expect(others).toEqual(['3', '4'])
   })
 
-  it('shows in what administration says of the group', async () => {
+  it('is visible in the group description', async () => {
     const w = await world()
     await send(w, 5)
     void join(w, 'stuck', { stallTimeout: false }).member.run(({ value }) => (String(value) === '3' ? new Promise(() => {}) : undefined))
@@ -278,7 +278,7 @@ describe('a handler that never returns', () => {
 })
 
 describe('a coordinator', () => {
-  it('that is nowhere to be found is no reason to wait in silence', async () => {
+  it('that stays unreachable makes the member fail with STALLED', async () => {
     const w = await world()
     const { member } = join(w, 'lonely', { stallTimeout: '5m' })
     const run = outcomeOf(member.run(() => {}))

@@ -1,4 +1,7 @@
-/** Applications that move their own reading, at any moment and in any way: commits only finished records, and reaches the end. On virtual time, from seeds. */
+/**
+ * An application seeks, pauses and resumes at random times. The member must commit only finished records and reach the end. Runs on virtual
+ * time, from seeds.
+ */
 import { expect, it } from 'vitest'
 import { type GroupConsumerOptions, TidemarkError } from '../../../client/index.ts'
 import { between, type Chance, chanceOf, pick } from '../../support/random.ts'
@@ -18,11 +21,11 @@ interface Life {
   readonly concurrency: number
 }
 
-/** What the application knows of a partition. */
+/** The application's view of one partition. */
 class Known {
   readonly done = new Set<number>()
   readonly inHand = new Set<number>()
-  /** Gone past by a seek, and never worked on. */
+  /** Offsets that a seek skipped and that were never processed. */
   readonly passed = new Set<number>()
   next = 0
   seekCount = 0
@@ -67,14 +70,17 @@ class Run {
     if (this.#reading.error !== undefined) this.problems.push(`reading failed: ${TidemarkError.from(this.#reading.error).message}`)
     for (let partition = 0; partition < PARTITIONS; partition++) {
       const committed = await committedOf(this.#world, partition)
-      // What is committed ahead is what is handed over: to go to the end is not to get there.
+      // At-most-once commits only delivered records, so a seek to the end does not commit the end offset.
       const expected = this.#life.delivery === 'at-most-once' ? 1 + Math.max(...(this.#known[partition] as Known).done) : COUNT
       if (committed === undefined || committed < expected)
         this.problems.push(`${committed} of ${expected} committed in partition ${partition} at the end`)
     }
   }
 
-  /** Everything before what is committed was done, or passed over. With at-most-once one record, or one batch, may also be about to be handed over. */
+  /**
+   * Checks that every offset below the committed one was finished or skipped. With at-most-once, one record or batch may also be awaiting
+   * delivery.
+   */
   #check(partition: number, committed: number): void {
     const { delivery, style } = this.#life
     if (delivery === 'at-most-once' && style === 'batches') return
@@ -102,7 +108,7 @@ class Run {
     for (let at = 0; at < offset; at++) if (!known.done.has(at) && !known.inHand.has(at)) known.passed.add(at)
   }
 
-  /** Moves the reading at once, later, or not at all. */
+  /** Processes a record, and at random seeks or pauses, either immediately or after a delay. */
   async #work(partition: number, offset: number): Promise<void> {
     const { done, inHand } = this.#known[partition] as Known
     inHand.add(offset)
@@ -147,7 +153,7 @@ class Run {
       for (const { offset } of messages) {
         this.#got(partition, Number(offset))
         await this.#work(partition, Number(offset))
-        // Who has gone elsewhere leaves the rest.
+        // After a seek, drop the rest of the batch.
         if (known.seekCount !== seekCount) break
       }
       for (const { offset } of messages) {

@@ -1,24 +1,26 @@
-/** What comes while a group is at work is read from its start, wherever its members say that the group begins. On virtual time. */
+/**
+ * Partitions that are created while a group is active are read from the beginning, whatever the `start` option is. Runs on virtual time.
+ */
 import { expect, it } from 'vitest'
 import { join, type Member, send, world } from './sim-support.ts'
 
 const LATEST = { start: 'latest' } as const
 
-/** The values it is given, as they come. */
+/** Runs the member and returns a live array of the values it receives. */
 function valuesOf(member: Member): string[] {
   const values: string[] = []
   void member.run(({ value }) => void values.push(String(value)))
   return values
 }
 
-it('a topic that is deleted and made anew is another one', async () => {
+it('a topic that is deleted and recreated is treated as a new topic', async () => {
   const w = await world()
   const { client, member } = join(w, 'member', LATEST)
   const values = valuesOf(member)
   await w.cluster.advance(5000)
   await send(w, 2)
   await w.cluster.advance(1000)
-  // So that it hears of it only when there is something in it.
+  // Suspend the member, so that it discovers the new topic only after the topic has records.
   client.process.pause()
   const { admin } = w.outside.tm
   await w.cluster.run(admin.deleteTopic('orders'))
@@ -29,7 +31,7 @@ it('a topic that is deleted and made anew is another one', async () => {
   expect(values).toEqual(['0', '1', '10', '11', '12'])
 })
 
-it('a partition that its first member never came to read is read from its start by the next', async () => {
+it('a new partition that the first member never read is read from the beginning by the next member', async () => {
   const w = await world()
   const { client, member } = join(w, 'first', LATEST)
   valuesOf(member)
@@ -42,7 +44,7 @@ it('a partition that its first member never came to read is read from its start 
   expect(values).toEqual(['0', '1', '2'])
 })
 
-it('so it is where the application keeps the offsets', async () => {
+it('an unread new partition is also read from the beginning when the application stores the offsets', async () => {
   const w = await world()
   const options = { ...LATEST, delivery: 'effectively-once', offsets: { load: () => undefined } } as const
   const { client, member } = join(w, 'first', options)
@@ -56,7 +58,7 @@ it('so it is where the application keeps the offsets', async () => {
   expect(values).toEqual(['0', '1', '2'])
 })
 
-it('a topic that was there before a group begins is not new to it, though its coordinator has yet to hear of it', async () => {
+it('a topic that existed before the group started is not treated as new, even if the coordinator has stale metadata', async () => {
   const w = await world(1, 1, 3)
   const { cluster, outside } = w
   const { admin } = outside.tm

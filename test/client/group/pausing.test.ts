@@ -1,4 +1,4 @@
-/** A group that an operator pauses and resumes, with members of the library against a real node; what takes minutes, on virtual time. */
+/** An operator pauses and resumes a group. Tests use a real node, or virtual time if they span minutes. */
 import { expect, it } from 'vitest'
 import type { GroupConsumer } from '../../../client/group/group-consumer.ts'
 import { committedOf, join, outcomeOf, send, world } from './sim-support.ts'
@@ -13,7 +13,7 @@ async function begin(count: number, partitions = 1): Promise<Started & { readonl
   return { ...started, member: () => started.tm.consumer('orders', { group: 'billing', start: 'earliest' }) }
 }
 
-/** Pauses or resumes the group; resolves when the member knows. */
+/** Pauses or resumes the group, and resolves when the member has been notified. */
 async function setPaused({ tm }: Started, isPaused: boolean, member: Member): Promise<void> {
   const told = once(member, 'paused')
   await (isPaused ? tm.admin.groups.pause('billing') : tm.admin.groups.resume('billing'))
@@ -24,7 +24,7 @@ async function committed({ tm }: Started): Promise<bigint | undefined> {
   return (await tm.admin.groups.offsets('billing'))[0]?.offset
 }
 
-it('`for await` stops within a batch, keeps its partition, and goes on with the next record', async () => {
+it('`for await` stops within a batch, keeps its partition, and resumes with the next record', async () => {
   const w = await begin(3)
   const member = w.member()
   const told = notes(member)
@@ -33,7 +33,7 @@ it('`for await` stops within a batch, keeps its partition, and goes on with the 
     values.push(String(message.value))
     if (values.length === 1) {
       await setPaused(w, true, member)
-      // Comes while the loop waits for the next record.
+      // Runs while the loop waits for the next record.
       void message.commit().then(async () => {
         expect([values, await committed(w)]).toEqual([['0'], 1n])
         expect((await w.tm.admin.groups.describe('billing')).members).toMatchObject([{ assigned: [{ partition: 0 }] }])
@@ -46,7 +46,7 @@ it('`for await` stops within a batch, keeps its partition, and goes on with the 
   expect(told).toEqual(['assigned orders-0', 'paused', 'resumed'])
 })
 
-it('`run` finishes and commits what handlers have, and begins no more until the group is resumed', async () => {
+it('`run` finishes and commits in-flight records, and starts no more until the group is resumed', async () => {
   const w = await begin(3)
   const member = w.member()
   const values: string[] = []
@@ -74,7 +74,7 @@ it('`run` finishes and commits what handlers have, and begins no more until the 
   expect(await committed(w)).toBe(4n)
 })
 
-it('a consumer of a paused group can be closed, whichever way it reads', async () => {
+it('a consumer of a paused group can be closed, with every consumption API', async () => {
   const w = await begin(2)
   await w.tm.admin.groups.pause('billing')
   const reads: readonly ((member: Member) => Promise<unknown>)[] = [
@@ -98,7 +98,7 @@ it('a consumer of a paused group can be closed, whichever way it reads', async (
   }
 })
 
-it('what the application has paused itself stays so when the group is resumed', async () => {
+it('a partition that the application paused stays paused when the group is resumed', async () => {
   const w = await begin(1, 2)
   await fill(w.tm, 'orders', 1, 1, 1)
   await w.tm.admin.groups.pause('billing')
@@ -114,7 +114,7 @@ it('what the application has paused itself stays so when the group is resumed', 
   await first.return()
 })
 
-it('a member that waits for hours because its group is paused has not stalled, and is not thrown out', async () => {
+it('a member of a group that is paused for hours neither stalls nor is evicted', async () => {
   const w = await world()
   await send(w, 3)
   const { groups } = w.outside.tm.admin
@@ -134,7 +134,7 @@ it('a member that waits for hours because its group is paused has not stalled, a
   expect(told).toEqual(['assigned orders-0', 'paused', 'resumed'])
 })
 
-it('closing waits for the handlers of a paused group as long as `closeTimeout` says', async () => {
+it('closing waits up to `closeTimeout` for the handlers of a paused group', async () => {
   const w = await world()
   await send(w, 2)
   const { member } = join(w, 'member', { closeTimeout: '5s' })

@@ -1,4 +1,7 @@
-/** Random lives of the members of a group: whatever happens, no partition is in two hands, nothing is left out. On virtual time, from seeds. */
+/**
+ * Members join, leave, crash, are suspended and are disconnected at random. No partition may have two owners at once, and no record may be
+ * skipped. Runs on virtual time, from seeds.
+ */
 import { expect, it } from 'vitest'
 import type { SimClient } from '../../sim/cluster.ts'
 import { between, type Chance, chanceOf, pick } from '../../support/random.ts'
@@ -17,11 +20,13 @@ interface Held {
   readonly life: Life
   readonly signal: AbortSignal
   readonly beganMs: number
-  /** Its member was told that the partition is gone. */
+  /** The member has emitted `lost` for the partition. */
   isLost: boolean
 }
 
-/** Work in hand may be given up after this: the close timeout is the shortest of what ends its time. */
+/**
+ * A member may abandon an in-flight handler after this time. It equals the close timeout, which is the shortest of the applicable timeouts.
+ */
 const PATIENCE_MS = 10_000
 
 class Run {
@@ -30,10 +35,10 @@ class Run {
   readonly lives: Life[] = []
   readonly sent: number[] = Array<number>(PARTITIONS).fill(0)
   readonly handled: Set<number>[] = Array.from({ length: PARTITIONS }, () => new Set())
-  /** Who works on a partition. */
+  /** Running handlers, by partition. */
   readonly #held = new Map<number, Held[]>()
   readonly #owners = new Map<string, string>()
-  /** By member, partition and epoch, the offset that came last. */
+  /** The last delivered offset, by member, partition and epoch. */
   readonly #last = new Map<string, bigint>()
   readonly problems: string[] = []
   #count = 0
@@ -66,7 +71,7 @@ class Run {
     await cluster.advance(between(this.#chance, 10, 15_000))
   }
 
-  /** One member that stays finds everything that is left. */
+  /** Heals all faults, adds a member, and checks that every record is processed and committed. */
   async settle(): Promise<void> {
     const { cluster } = this.#world
     cluster.network.heal()
@@ -86,7 +91,7 @@ class Run {
     const { client, member } = join(this.#world, `m${this.#count++}`, { rebalanceTimeout: '20s' })
     const life: Life = { client, member, isClosing: false }
     this.lives.push(life)
-    // It goes back to what was committed, also where the coordinator never missed it.
+    // After `lost`, the member restarts from the committed offset, even if the coordinator never expired its session.
     member.on('lost', () => {
       for (const held of [...this.#held.values()].flat()) if (held.life === life) held.isLost = true
       for (const key of this.#last.keys()) if (key.startsWith(`${client.process.host} `)) this.#last.delete(key)
@@ -115,7 +120,10 @@ class Run {
     void life.member.close()
   }
 
-  /** Dead, stopped, without its partition, or told long ago that its time is over: it does not count as a hand. */
+  /**
+   * Registers a handler and checks that no other is running on the partition. Ignores handlers whose process is dead or suspended, whose
+   * partition was lost, or that were aborted and may have been abandoned.
+   */
   #take(partition: number, held: Held): void {
     const isAbandoned = ({ signal, beganMs }: Held): boolean => signal.aborted && held.beganMs - beganMs >= PATIENCE_MS
     const others = (this.#held.get(partition) ?? []).filter(

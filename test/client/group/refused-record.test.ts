@@ -1,4 +1,7 @@
-/** A record that the codec refuses ends a member, or is put aside. It withholds nothing that comes before it. On virtual time. */
+/**
+ * A record that cannot be decoded either fails the member or goes to `onDecodeError`. Earlier records are still delivered. Runs on virtual
+ * time.
+ */
 import { describe, expect, it } from 'vitest'
 import { type GroupConsumerOptions, json, topic } from '../../../client/index.ts'
 import type { GroupConsumer } from '../../../client/group/group-consumer.ts'
@@ -29,7 +32,7 @@ function later({ cluster }: World): Promise<void> {
 }
 
 it.each(['partition', 'key'] as const)(
-  'what comes before a record that is refused is handled and committed, in the order of each %s',
+  'records before an undecodable record are handled and committed, with %s ordering',
   async (ordering) => {
     const w = await worldWith(['1', '2', '3', '4', 'no json', '6'])
     const seen: (number | null)[] = []
@@ -47,8 +50,8 @@ it.each(['partition', 'key'] as const)(
 type Take = (value: number | null | undefined) => Promise<void>
 
 const READING: Readonly<Record<string, (member: Member, take: Take) => Promise<void>>> = {
-  'run in the order of partitions': (member, take) => member.run(({ value }) => take(value), { concurrency: 4 }),
-  'run in the order of keys': (member, take) => member.run(({ value }) => take(value), { concurrency: 4, ordering: 'key' }),
+  'run with partition ordering': (member, take) => member.run(({ value }) => take(value), { concurrency: 4 }),
+  'run with key ordering': (member, take) => member.run(({ value }) => take(value), { concurrency: 4, ordering: 'key' }),
   'the iterator': async (member, take) => {
     for await (const message of member) {
       await take(message.value)
@@ -82,7 +85,7 @@ describe.each(Object.entries(READING))('with %s', (_, read) => {
     expect([await committedOf(w), reading]).toEqual([6, { isOver: false }])
   })
 
-  it('what is refused is skipped when so told, and committed', async () => {
+  it('`skip` skips and commits undecodable records', async () => {
     const w = await worldWith(VALUES)
     const seen: unknown[] = []
     void read(memberOf(w, { onDecodeError: 'skip' }), async (value) => void seen.push(value))
@@ -90,7 +93,7 @@ describe.each(Object.entries(READING))('with %s', (_, read) => {
     expect([seen, await committedOf(w)]).toEqual([[1, 2, 5], 6])
   })
 
-  it('a function that fails ends reading with what it throws, and its record is not committed', async () => {
+  it('a callback that throws stops the consumer with its error, and the record is not committed', async () => {
     const w = await worldWith(VALUES)
     const failure = new Error('the dead letters cannot be written')
     const member = memberOf(w, {
@@ -105,7 +108,7 @@ describe.each(Object.entries(READING))('with %s', (_, read) => {
   })
 })
 
-it('with at-most-once what is refused is committed before the function gets it', async () => {
+it('with at-most-once, an undecodable record is committed before the callback receives it', async () => {
   const w = await worldWith(VALUES)
   const committed: unknown[] = []
   const { groups } = w.outside.tm.admin

@@ -1,10 +1,10 @@
-/** What is committed when the application goes back, or chooses an offset itself. */
+/** Committed offsets after seeks and explicit commits. */
 import { expect, it } from 'vitest'
 import { committedOf, join, outcomeOf, send, world } from './sim-support.ts'
 
-it.each([...Array(12).keys()])('a seek is no hindrance to later commits, whenever it comes (%i turns after a record)', async (turns) => {
+it.each([...Array(12).keys()])('a seek does not block later commits, whatever its timing (%i microtasks after a record)', async (turns) => {
   const w = await world()
-  // A batch each: the seek has to come while the next one is being taken.
+  // One batch per record, because the seek must happen while the member takes the next batch.
   for (let n = 0; n < 20; n++) await send(w, 1, 0, n)
   const { member } = join(w, 'member')
   const seekLater = async (): Promise<void> => {
@@ -19,7 +19,7 @@ it.each([...Array(12).keys()])('a seek is no hindrance to later commits, wheneve
   expect(await committedOf(w)).toBe(20)
 })
 
-it('an offset that the application went back to stays committed until more is done', async () => {
+it('an explicitly committed lower offset stays committed until more records are processed', async () => {
   const w = await world()
   await send(w, 20)
   const { member } = join(w, 'member')
@@ -41,7 +41,7 @@ it('an offset that the application went back to stays committed until more is do
   expect(await committedOf(w)).toBe(5)
 })
 
-it('an offset that the application went back to stays committed when its loop is left', async () => {
+it('an explicitly committed lower offset stays committed when the loop exits', async () => {
   const w = await world()
   await send(w, 20)
   const { member } = join(w, 'member')
@@ -58,9 +58,9 @@ it('an offset that the application went back to stays committed when its loop is
 })
 
 it.each([
-  ['does not stand', [], 20],
-  ['leaves the one before it standing', [10n], 10],
-])('an offset of the application that could not be committed %s', async (_, before, expected) => {
+  ['has no effect', [], 20],
+  ['leaves the previous explicit commit in effect', [10n], 10],
+])('an explicit commit that fails %s', async (_, before, expected) => {
   const w = await world()
   await send(w, 20)
   const { client, member } = join(w, 'member', { commit: { interval: '10m' }, sessionTimeout: '5m' })
@@ -71,14 +71,14 @@ it.each([
   for (const offset of before) await commit(offset)
   w.cluster.split([client.process.host], ['n1'])
   await expect(commit(8n)).rejects.toThrow()
-  // What was under way would still get there.
+  // Reset the connections, or the pending request would still be delivered.
   w.cluster.network.resetSome(1)
   w.cluster.network.heal()
   await w.cluster.run(member.close())
   expect(await committedOf(w)).toBe(expected)
 })
 
-it('a seek ahead commits nothing where the application commits itself', async () => {
+it('a forward seek commits nothing with manual commits', async () => {
   const w = await world()
   await send(w, 20)
   const { member } = join(w, 'member')
@@ -93,7 +93,7 @@ it('a seek ahead commits nothing where the application commits itself', async ()
   expect(await committedOf(w)).toBe(1)
 })
 
-it('an offset of the application counts also while its partition is being let go of', async () => {
+it('an explicit commit is accepted while its partition is being revoked', async () => {
   const w = await world(2)
   await send(w, 3, 0)
   await send(w, 3, 1)
@@ -115,7 +115,7 @@ it('an offset of the application counts also while its partition is being let go
 it.each([
   ['back to the same record', 0n, [0, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9]],
   ['ahead', 5n, [0, 5, 6, 7, 8, 9]],
-])('a handler that seeks %s before it awaits anything is followed, and what comes is committed', async (_, offset, expected) => {
+])('a seek %s from a synchronous handler takes effect, and later records are committed', async (_, offset, expected) => {
   const w = await world()
   await send(w, 10)
   const { member } = join(w, 'member')
@@ -130,7 +130,7 @@ it.each([
   expect([handled, await committedOf(w)]).toEqual([expected, 10])
 })
 
-it('a seek ahead commits nothing beyond a record that is still in hand', async () => {
+it('a forward seek commits nothing beyond an in-flight record', async () => {
   const w = await world()
   await send(w, 10)
   const { client, member } = join(w, 'member', { commit: { interval: '1s' } })
@@ -150,7 +150,7 @@ it('a seek ahead commits nothing beyond a record that is still in hand', async (
 })
 
 it.each(['earliest', 'latest'] as const)(
-  'a handler that seeks beyond the end goes on at the %s, and commits that only',
+  'a seek beyond the end resets to the %s offset, and the out-of-range offset is not committed',
   async (onOutOfRange) => {
     const w = await world()
     await send(w, 5)
@@ -170,7 +170,7 @@ it.each(['earliest', 'latest'] as const)(
   },
 )
 
-it('a message may be committed after a seek ahead of it, not after one back before it', async () => {
+it('a message can be committed after a forward seek, but not after a seek back before it', async () => {
   const w = await world()
   await send(w, 20)
   const { member } = join(w, 'member')
@@ -189,7 +189,7 @@ it('a message may be committed after a seek ahead of it, not after one back befo
   expect([seen, await committedOf(w)]).toEqual([[0n, 10n], 1])
 })
 
-it('a handler that goes back while its partition is being let go of leaves the record to the next member', async () => {
+it('a handler that seeks back while its partition is being revoked leaves the record to the next member', async () => {
   const w = await world(2)
   for (const partition of [0, 1]) await send(w, 3, partition)
   const { member } = join(w, 'member')

@@ -1,4 +1,4 @@
-/** A node and members of a group on virtual time, where processes are stopped, killed and cut off. */
+/** A cluster and group members on virtual time, where processes can be suspended, killed and disconnected. */
 import type { GroupConsumerOptions, GroupMessage } from '../../../client/index.ts'
 import type { GroupConsumer } from '../../../client/group/group-consumer.ts'
 import { type SimClient, SimCluster } from '../../sim/cluster.ts'
@@ -8,7 +8,7 @@ export type Received = GroupMessage<Buffer, Buffer>
 
 export interface World {
   readonly cluster: SimCluster
-  /** Lives as long as the test. */
+  /** A client that stays alive for the whole test. */
   readonly outside: SimClient
 }
 
@@ -25,7 +25,7 @@ export function send({ cluster, outside }: World, count: number, partition = 0, 
   return cluster.run(outside.tm.producer().send('orders', records))
 }
 
-/** A member in a process of its own. */
+/** Creates a member in its own simulated process. */
 export function join(
   { cluster }: World,
   name: string,
@@ -35,14 +35,14 @@ export function join(
   return { client, member: client.tm.consumer('orders', { group: 'billing', start: 'earliest', ...options } as GroupConsumerOptions) }
 }
 
-/** What is committed of partition 0. */
+/** The group's committed offset for a partition. */
 export async function committedOf({ cluster, outside }: World, partition = 0): Promise<number | undefined> {
   const offsets = await cluster.run(outside.tm.admin.groups.offsets('billing'))
   const found = offsets.find((one) => one.partition === partition)
   return found === undefined ? undefined : Number(found.offset)
 }
 
-/** What a promise came to, once it has. */
+/** Returns an object that receives the promise's value or error when it settles. */
 export function outcomeOf(work: Promise<unknown>): { value?: unknown; error?: unknown; isOver: boolean } {
   const outcome: { value?: unknown; error?: unknown; isOver: boolean } = { isOver: false }
   work.then(

@@ -1,8 +1,8 @@
-/** Where the members of a group begin, and what may keep them from it. */
+/** The start position of group members, and failures to resolve it. */
 import { expect, it } from 'vitest'
 import { committedOf, join, outcomeOf, send, world } from './sim-support.ts'
 
-it('a partition that goes to another member before it was read begins where `start` says', async () => {
+it('a partition that is reassigned before it was read starts at the `start` position', async () => {
   const w = await world(2)
   for (const partition of [0, 1]) await send(w, 5, partition)
   const asked = Promise.withResolvers<undefined>()
@@ -24,7 +24,7 @@ it('a partition that goes to another member before it was read begins where `sta
   expect([begun, await committedOf(w, 0), await committedOf(w, 1)]).toEqual([[5n], 5, 5])
 })
 
-it('a partition without a leader holds up no others, and is reported', async () => {
+it('a partition without a leader does not block the others, and is reported', async () => {
   const { cluster, outside } = await world(1, 1, 3)
   const { tm } = outside
   await cluster.run(tm.admin.createTopic('single', { partitions: 3, replicas: 1 }))
@@ -47,7 +47,7 @@ it('a partition without a leader holds up no others, and is reported', async () 
   expect(run.error).toMatchObject({ code: 'STALLED', message: expect.stringContaining(`single-${away} has no leader`) as unknown })
 })
 
-it('a store of offsets that never answers is reported', async () => {
+it('an offset store that never responds is reported', async () => {
   const w = await world()
   const { member } = join(w, 'member', {
     delivery: 'effectively-once',

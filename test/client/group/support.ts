@@ -1,4 +1,4 @@
-/** A real node in the test process, with groups that react quickly, and members that note what happens to them. */
+/** Helpers for group tests: a real in-process node with short group timeouts, and a recorder of member events. */
 import { afterEach } from 'vitest'
 import type { GroupConsumer } from '../../../client/group/group-consumer.ts'
 import type { GroupEvents } from '../../../client/group/events.ts'
@@ -15,7 +15,7 @@ export interface Started {
   readonly tm: Tidemark
 }
 
-/** Closed at the end of the test. */
+/** Starts a node, which is closed at the end of the test. */
 export async function start(groups: NonNullable<StartTidemarkOptions['config']>['groups'] = {}): Promise<Started> {
   const node = await startTidemark({
     config: { groups: { offsetsPartitions: 2, heartbeatIntervalMs: 200, sessionTimeoutMinMs: 100, ...groups } },
@@ -24,13 +24,13 @@ export async function start(groups: NonNullable<StartTidemarkOptions['config']>[
   return { node, tm: await node.connect() }
 }
 
-/** `count` records with the values 0, 1, … into one partition. */
+/** Sends `count` records with the values `from`, `from + 1`, … to one partition. */
 export async function fill(tm: Tidemark, topic: string, partition: number, count: number, from = 0): Promise<void> {
   const records = Array.from({ length: count }, (_, n) => ({ key: `k${(from + n) % 7}`, value: `${from + n}`, partition }))
   await tm.producer().send(topic, records)
 }
 
-/** Everything a member is told, as `event topic-partition…`, in order. */
+/** Records a member's events in order, as `event topic-partition…`. */
 export function notes(member: GroupConsumer<Buffer, Buffer>): string[] {
   const told: string[] = []
   const names = (partitions: readonly { readonly topic: string; readonly partition: number }[]): string =>
@@ -58,7 +58,7 @@ export function once<Name extends keyof GroupEvents>(member: GroupConsumer<Buffe
   })
 }
 
-/** What is committed, by `topic-partition`. */
+/** The group's committed offsets, by `topic-partition`. */
 export async function committed(tm: Tidemark, group: string): Promise<Record<string, number>> {
   const offsets = await tm.admin.groups.offsets(group)
   return Object.fromEntries(offsets.map(({ topic, partition, offset }) => [`${topic}-${partition}`, Number(offset)]))

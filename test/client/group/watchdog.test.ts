@@ -1,10 +1,10 @@
-/** What the watchdog of a member takes for a standstill, and what not. On virtual time. */
+/** Which conditions a member's watchdog reports as a stall. Runs on virtual time. */
 import { expect, it } from 'vitest'
 import { PartitionState } from '../../../client/group/partition-state.ts'
 import { findUncommitted } from '../../../client/group/watchdog.ts'
 import { join, outcomeOf, send, world } from './sim-support.ts'
 
-it('a member that has nothing to do is not stalled, however short its patience', async () => {
+it('an idle member is not stalled, however short its stallTimeout', async () => {
   const w = await world()
   await send(w, 3)
   const { member } = join(w, 'idle', { stallTimeout: '20ms' })
@@ -37,20 +37,20 @@ function assigned(): PartitionState {
   return partition
 }
 
-it('records that are done and not committed are a standstill, unless work that goes on explains it', () => {
+it('finished but uncommitted records are a stall, unless an earlier record is still in flight', () => {
   const partition = assigned()
   const [first, second] = [partition.plan(1, 0), partition.plan(2, 0)]
   first.state = 'inFlight'
   partition.finish(second)
   const look = (nowMs: number): string | undefined => findUncommitted([partition], nowMs, 1000)?.message
   expect([look(0), look(5000)]).toEqual([undefined, undefined])
-  // Nobody will finish it any more.
+  // The first record is abandoned and will never finish.
   first.state = 'over'
   expect([look(5500), look(6000)]).toEqual([undefined, undefined])
   expect(look(6001)).toBe('the committed offset of orders-0 has stayed at -1 for more than 1s, although later records are finished')
 })
 
-it('a commit that gets on, and one that the application set back, are no standstill', () => {
+it('a committed offset that advances, or that the application rewound, is not a stall', () => {
   const partition = assigned()
   for (const offset of [1, 2, 3]) {
     partition.finish(partition.plan(offset, 0))

@@ -4,7 +4,7 @@ import { type WorkRange, Watermark } from '../../../client/group/watermark.ts'
 
 const piece = (nextOffset: number): WorkRange => ({ nextOffset, leaderEpoch: nextOffset, isFinished: false, state: 'planned' })
 
-it('the watermark stands below the first piece of work that is not finished, whatever the order in which they end', () => {
+it('the watermark stays below the first unfinished range, in any completion order', () => {
   fc.assert(
     fc.property(fc.array(fc.integer({ min: 0, max: 1000 }), { maxLength: 60 }), fc.integer({ min: 0, max: 100 }), (choices, start) => {
       const watermark = new Watermark(start)
