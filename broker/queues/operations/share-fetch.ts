@@ -236,16 +236,16 @@ class ShareFetch implements PendingShareFetch {
   #finish(queues: PartitionQueues): ShareFetchResponse {
     const { memberId } = this.#request
     const results = this.#results
-    const giveBack = (): void => queues.forEach((queue, at) => queue?.release(memberId, results[at]?.leased ?? []))
+    const release = (): void => queues.forEach((queue, at) => queue?.release(memberId, results[at]?.leased ?? []))
     if (this.#isCancelled) {
-      giveBack()
+      release()
       return { results, bytes: 0, release: () => {} }
     }
     const bytes = results.reduce((sum, { batches }) => sum + batches.reduce((size, { length }) => size + length, 0), 0)
     this.#memory.take(bytes)
     this.#broker.counters.fetchedBytes += bytes
     this.#broker.quotas.count('consumer_byte_rate', this.#context, bytes)
-    return { results, bytes, release: giveBack }
+    return { results, bytes, release }
   }
 }
 
