@@ -1,4 +1,4 @@
-/** The verbs of `tidemark cluster` against three real nodes. */
+/** The subcommands of `tidemark cluster`, against three real nodes. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -34,7 +34,7 @@ async function rows(...command: readonly string[]): Promise<Record<string, unkno
 }
 
 describe('tidemark cluster', () => {
-  it('nodes: says what each leads and holds', async () => {
+  it('nodes: shows the leader and replica counts of each node', async () => {
     const nodes = await rows('cluster', 'nodes')
     expect(nodes.map(({ node, alive, state, leads, replicas, inSync }) => ({ node, alive, state, leads, replicas, inSync }))).toEqual(
       [1, 2, 3].map((node) => ({ node, alive: true, state: 'alive', leads: 1, replicas: 3, inSync: 3 })),
@@ -42,25 +42,25 @@ describe('tidemark cluster', () => {
     expect(nodes.filter(({ controller }) => controller === true)).toHaveLength(1)
   })
 
-  it('leaders: says who leads each partition', async () => {
+  it('leaders: shows the leader of each partition', async () => {
     const leaders = await rows('cluster', 'leaders')
     expect(leaders.map(({ topic, partition, preferred }) => [topic, partition, preferred])).toEqual(
       [0, 1, 2].map((partition) => ['orders', partition, true]),
     )
   })
 
-  it('leaders elect: has nothing to do, and nothing to complain of, where the first replicas lead', async () => {
+  it('leaders elect: reports no errors when the preferred replicas already lead', async () => {
     const results = await rows('cluster', 'leaders', 'elect', '--topic', 'orders')
     expect(results.map(({ partition, error }) => [partition, error])).toEqual([0, 1, 2].map((partition) => [partition, '']))
   })
 
-  it('quorum: says who votes and who leads them', async () => {
+  it('quorum: shows the voters and their leader', async () => {
     const members = await rows('cluster', 'quorum')
     expect(members.map(({ role }) => role).sort((a, b) => String(a).localeCompare(String(b)))).toEqual(['leader', 'voter', 'voter'])
     expect(members.every(({ alive, directory: disk }) => alive === true && String(disk).length === 22)).toBe(true)
   })
 
-  it('health: ends with 10 and names what is wrong while a node is gone, and with 0 when it is back', async () => {
+  it('health: exits with status 10 and the reason while a node is down, and with 0 when it is back', async () => {
     expect((await tidemark('cluster', 'health', '--wait', '1m', ...bootstrap)).code).toBe(0)
     const victim = cluster.nodes[2]
     await victim?.stop('SIGKILL')
@@ -71,7 +71,7 @@ describe('tidemark cluster', () => {
     expect((await tidemark('cluster', 'health', '--wait', '1m', ...bootstrap)).code).toBe(0)
   })
 
-  it('leaders elect: names a partition that no living node could lead, as health does first of all', async () => {
+  it('leaders elect: reports a partition without a live replica, which health lists first', async () => {
     await tidemark('topic', 'create', 'single', '--partitions', '3', '--replicas', '1', ...bootstrap)
     expect((await tidemark('cluster', 'leaders', 'elect', '--unclean', '--yes', ...bootstrap)).stderr).toContain('nothing to do')
     const victim = cluster.nodes[2]
@@ -86,12 +86,12 @@ describe('tidemark cluster', () => {
     expect((await tidemark('cluster', 'health', '--wait', '1m', ...bootstrap)).code).toBe(0)
   })
 
-  it('offsets: asks every leader', async () => {
+  it('offsets: queries every leader', async () => {
     const offsets = await rows('offsets', 'orders')
     expect(offsets.map(({ partition }) => partition)).toEqual([0, 1, 2])
   })
 
-  it('--throttle: limits a move, shows in the list of moves, and refuses a rate of 0', async () => {
+  it('--throttle: limits a reassignment, appears in the reassignment list, and rejects a rate of 0', async () => {
     const run = async (...words: string[]): Promise<string> => {
       const { code, stderr } = await tidemark('cluster', ...words, '--yes', ...bootstrap)
       return `${code} ${stderr}`
@@ -108,13 +108,13 @@ describe('tidemark cluster', () => {
     await tm.admin.deleteTopic('slow')
   })
 
-  it('remove-node: a node that is alive keeps its place, and its vote', async () => {
+  it('remove-node: refuses a live node, which stays a voter', async () => {
     const { code, stderr } = await tidemark('cluster', 'remove-node', '3', '--yes', ...bootstrap)
     expect([code, stderr]).toEqual([4, expect.stringMatching(/is alive; stop it first \[NODE_IN_USE\]/)])
     expect(await rows('cluster', 'quorum')).toHaveLength(3)
   })
 
-  it('drain, remove-node and unclean elections ask first', async () => {
+  it('drain, remove-node and unclean elections require confirmation', async () => {
     for (const verb of [
       ['drain', '3'],
       ['remove-controller', '3'],
@@ -126,7 +126,7 @@ describe('tidemark cluster', () => {
     }
   })
 
-  it('takes out one node after the other, down to the last, which goes on alone', async () => {
+  it('removes nodes one at a time, and the last node keeps working alone', async () => {
     expect((await tidemark('topic', 'delete', 'orders', '--yes', ...bootstrap)).code).toBe(0)
     for (const node of ['3', '2']) {
       expect((await tidemark('cluster', 'drain', node, '--wait', '1m', '--yes', ...bootstrap)).code).toBe(0)

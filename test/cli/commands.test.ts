@@ -47,6 +47,9 @@ describe('topic', () => {
   it('creates, describes, changes, grows, lists and deletes', async () => {
     expect(await json('topic', 'create', 'life', '-p', '2', '-c', 'retention.ms=1d')).toMatchObject([{ topic: 'life', partitions: 2 }])
     expect((await cli(['topic', 'create', 'life'])).stderr).toMatch(/\[TOPIC_ALREADY_EXISTS\]/)
+    const repeated = await cli(['topic', 'create', 'life', '-p', '9', '--if-not-exists'])
+    expect(repeated).toMatchObject({ code: 0, stdout: '', stderr: expect.stringContaining('already exists') })
+    expect((await cli(['topic', 'create', 'a/b', '--if-not-exists'])).stderr).toMatch(/\[INVALID_TOPIC_NAME\]/)
     expect(await json('topic', 'alter', 'life', '-c', 'retention.bytes=1GiB', '--reset', 'retention.ms')).toMatchObject([
       { key: 'retention.bytes' },
     ])

@@ -10,7 +10,7 @@ const env = { XDG_CONFIG_HOME: config, APPDATA: config }
 
 const cli = (args: string, more: Readonly<Record<string, string>> = {}): Promise<Finished> =>
   runCli(args.split(' '), { env: { ...env, ...more } })
-/** Nobody listens at these ports: the message of the failure names the address that was tried. */
+/** Returns the address that a command tried to connect to. Nothing listens on these ports, so the error message names it. */
 const tried = async (args: string, more?: Readonly<Record<string, string>>): Promise<string | undefined> =>
   /cannot connect to (\S+):/.exec((await cli(`${args} --timeout 1s`, more)).stderr)?.[1]
 
@@ -18,7 +18,7 @@ beforeEach(() => rmSync(join(config, 'tidemark'), { recursive: true, force: true
 afterAll(() => rmSync(config, { recursive: true, force: true }))
 
 describe('contexts', () => {
-  it('are added, listed, chosen and forgotten, and leave one file', async () => {
+  it('are added, listed, selected and removed, and are stored in one file', async () => {
     await cli('context add here 127.0.0.1:1')
     await cli('context add there --bootstrap a,b:2')
     expect(JSON.parse((await cli('context list -o json')).stdout)).toEqual([
@@ -31,7 +31,7 @@ describe('contexts', () => {
     expect(readdirSync(join(config, 'tidemark'))).toEqual(['contexts.json'])
   })
 
-  it('stand below flags and environment', async () => {
+  it('have lower precedence than flags and environment variables', async () => {
     await cli('context add one 127.0.0.1:1')
     await cli('context add two 127.0.0.1:2')
     const found = await Promise.all([
@@ -47,7 +47,7 @@ describe('contexts', () => {
     expect(found).toEqual([1, 2, 2, 3, 2, 4, 5, 6].map((port) => `127.0.0.1:${port}`))
   })
 
-  it('may be a port of this machine, and lie in a file that Windows saved', async () => {
+  it('may be a local port, and may be stored in a UTF-16 file with CRLF line endings', async () => {
     await cli('context add here 7')
     writeFileSync(file, `\uFEFF${readFileSync(file, 'utf8').replaceAll('\n', '\r\n')}`, 'utf16le')
     expect(await tried('topic list')).toBe('127.0.0.1:7')
@@ -59,11 +59,11 @@ describe('contexts', () => {
     ['topic list --context a --bootstrap b', /--bootstrap and --context cannot be combined \[USAGE\]/],
     ['context add bad http://x/y', /is not an address/],
     ['context add bad', /the cluster addresses are missing/],
-  ])('%s is refused', async (args, message) => {
+  ])('%s is rejected', async (args, message) => {
     expect(await cli(args)).toMatchObject({ code: 2, stderr: expect.stringMatching(message) })
   })
 
-  it('in a damaged file are an error that names it, except for commands that talk to nobody', async () => {
+  it('in a corrupt file cause an error that names the file, except for offline commands', async () => {
     await cli('context add here 127.0.0.1:1')
     writeFileSync(file, '{ half')
     expect(await cli('topic list')).toMatchObject({ code: 2, stderr: expect.stringContaining(file) })

@@ -12,7 +12,7 @@ import { finished, startCli, untilPrinted } from './support.ts'
 
 const PROGRAM = fileURLToPath(new URL('../../cli/tidemark.mjs', import.meta.url))
 
-it('dev --nodes 3 runs a cluster, says where it is and stops all of it on Ctrl-C', async () => {
+it('dev --nodes 3 runs a cluster, prints its addresses and stops every node on Ctrl-C', async () => {
   const child = spawn(process.execPath, [PROGRAM, 'dev', '--nodes', '3', '--port', '0', '--temporary'], {
     stdio: ['ignore', 'pipe', 'pipe'],
   })
@@ -39,7 +39,7 @@ it('dev --nodes 3 runs a cluster, says where it is and stops all of it on Ctrl-C
   }
 })
 
-it('dev --nodes refuses a number that is none', async () => {
+it('dev --nodes rejects an out-of-range count', async () => {
   const child = spawn(process.execPath, [PROGRAM, 'dev', '--nodes', '99'], { stdio: ['ignore', 'ignore', 'pipe'] })
   let text = ''
   child.stderr.on('data', (chunk: Buffer) => {
@@ -49,7 +49,7 @@ it('dev --nodes refuses a number that is none', async () => {
   expect(text).toContain('--nodes must be between 1 and 9, not 99')
 })
 
-it('dev --nodes says which process each node is, how to start one that ended again, and leaves that one its temporary directory', async () => {
+it('dev --nodes prints process ids and the restart command of a node that exited, and keeps the directory of a restarted node', async () => {
   const child = startCli(['dev', '--nodes', '3', '--port', '0', '--temporary', '--set', 'auto_create_topics=false'])
   const ended = once(child, 'exit')
   const welcome = await untilPrinted(child, /printed when it exits\./)
@@ -78,7 +78,7 @@ it('dev --nodes says which process each node is, how to start one that ended aga
   }
 })
 
-it('dev --nodes ends at once where one of its ports is taken', async () => {
+it('dev --nodes exits immediately if one of its ports is in use', async () => {
   const other = createServer().listen(0, '127.0.0.1')
   await once(other, 'listening')
   const { port } = other.address() as AddressInfo

@@ -38,11 +38,11 @@ describe('lines', () => {
     ],
     [['\x08\x01\rbinary'], ['\x08\x01\rbinary']],
     [['one\u2028line\u2029\u0085still\n'], ['one\u2028line\u2029\u0085still']],
-  ])('%j are %j', async (pieces, expected) => {
+  ])('%j is split into %j', async (pieces, expected) => {
     expect(await texts(...pieces)).toEqual(expected)
   })
 
-  it('do not end with CR alone in input that is declared binary', async () => {
+  it('are not split at a lone CR in binary input', async () => {
     expect((await lines(chunks('a\rb'), { isBinary: true })).map(String)).toEqual(['a\rb'])
   })
 
@@ -51,7 +51,7 @@ describe('lines', () => {
     expect(await lines(chunks(Buffer.concat([line, Buffer.from('\n')])))).toEqual([line])
   })
 
-  it('do not depend on how the input was cut', async () => {
+  it('do not depend on chunk boundaries', async () => {
     const piece = fc.uint8Array({ maxLength: 8 }).map((bytes) => Buffer.from(bytes.map((byte) => (byte % 3 === 0 ? 0x0a : byte))))
     await fc.assert(
       fc.asyncProperty(fc.array(piece, { maxLength: 12 }), async (pieces) => {
@@ -60,7 +60,7 @@ describe('lines', () => {
     )
   })
 
-  it('without an end are refused before they fill the memory', async () => {
+  it('that never end are rejected before they exhaust memory', async () => {
     async function* endless(): AsyncGenerator<Buffer> {
       for (;;) yield Buffer.alloc(1000, 'x')
     }

@@ -11,10 +11,10 @@ import { type ErrorCode, ERRORS } from '../../protocol/errors.ts'
 const usage = (message: RegExp) => expect.objectContaining({ code: 'USAGE', message: expect.stringMatching(message) })
 const bytes = (text: string) => Buffer.from(text)
 
-describe('how a line becomes a record', () => {
+describe('converting a line to a record', () => {
   const plain = {}
 
-  it('as its value, with the key, headers and partition of the flags', () => {
+  it('uses the line as the value, and takes the key, headers and partition from flags', () => {
     expect(recordMaker(plain)(bytes('a:b'), 1)).toEqual({ value: bytes('a:b') })
     expect(recordMaker({ key: 'k', header: ['a=1', 'b=x=y'], partition: '2' })(bytes('v'), 1)).toEqual({
       key: bytes('k'),
@@ -24,7 +24,7 @@ describe('how a line becomes a record', () => {
     })
   })
 
-  it('not with a header that is given twice: a record would have the last one alone', () => {
+  it('rejects a duplicate header, because the record would keep only the last one', () => {
     expect(() => recordMaker({ header: ['a=1', 'b=2', 'a=3'] })).toThrow(/header a is given twice/)
   })
 
@@ -35,23 +35,23 @@ describe('how a line becomes a record', () => {
     ['=>', 'k=>v', 'k', 'v'],
     ['→', 'ä→ö', 'ä', 'ö'],
     ['\\t', 'k\tv', 'k', 'v'],
-  ])('cut at the first %j: %j', (keySeparator, line, key, value) => {
+  ])('splits at the first %j: %j', (keySeparator, line, key, value) => {
     expect(recordMaker({ ...plain, keySeparator })(bytes(line), 1)).toEqual({ key: bytes(key), value: bytes(value) })
   })
 
-  it('not from an empty line, where a key is to be found', () => {
+  it('skips an empty line when a key separator is set', () => {
     expect(recordMaker({ keySeparator: ':' })(bytes(''), 3)).toBeUndefined()
     expect(recordMaker({})(bytes(''), 3)).toEqual({ value: bytes('') })
   })
 
-  it('without a value when that is empty and a tombstone is wanted', () => {
+  it('turns an empty value into null with --tombstone', () => {
     const tombstone = true
     expect(recordMaker({ tombstone, keySeparator: ':' })(bytes('k:'), 1)).toEqual({ key: bytes('k'), value: null })
     expect(recordMaker({ tombstone, keySeparator: ':' })(bytes('k:v'), 1)).toEqual({ key: bytes('k'), value: bytes('v') })
     expect(recordMaker({ tombstone, key: 'k' })(bytes(''), 1)).toEqual({ key: bytes('k'), value: null })
   })
 
-  it('refuses a line without the separator, saying which and showing its beginning only', () => {
+  it('rejects a line without the separator, with its line number and a truncated excerpt', () => {
     const line = bytes('x'.repeat(500))
     expect(() => recordMaker({ ...plain, keySeparator: ':' })(line, 7)).toThrow(usage(/^line 7 has no key separator ":": "x{80}"$/))
   })
@@ -67,7 +67,7 @@ describe('how a line becomes a record', () => {
 })
 
 describe('arguments', () => {
-  it('of the form key=value keep every further =', () => {
+  it('of the form key=value are split at the first =', () => {
     expect([pairOf('a=b=c'), pairOf('a=')]).toEqual([
       ['a', 'b=c'],
       ['a', ''],
@@ -75,13 +75,13 @@ describe('arguments', () => {
     expect(() => pairOf('=b')).toThrow(usage(/"=b"/))
   })
 
-  it.each(['', '1.5', '-1', '1e3', 'ten', '99999999999999999999'])('%j is no whole number', (text) => {
+  it.each(['', '1.5', '-1', '1e3', 'ten', '99999999999999999999'])('%j is not a whole number', (text) => {
     expect(() => wholeNumber(text, '--num')).toThrow(usage(/--num is/))
   })
 })
 
 describe('a plain table', () => {
-  it('is aligned, with a header, and without spaces at the ends', () => {
+  it('is aligned, has a header, and has no trailing spaces', () => {
     const rows = [
       { topic: 'a', logEnd: 10n, note: '' },
       { topic: 'longer', logEnd: 5, note: 'x' },
@@ -89,11 +89,11 @@ describe('a plain table', () => {
     expect(plainTable(rows)).toBe('topic   log end  note\na       10\nlonger  5        x\n')
   })
 
-  it('has the columns of all rows, and a dash for what a row lacks', () => {
+  it('has the columns of all rows, and a dash for a missing value', () => {
     expect(plainTable([{ a: true }, { b: [1, 2] }])).toBe('a    b\nyes  -\n-    [1,2]\n')
   })
 
-  it('of nothing is nothing', () => {
+  it('without rows is empty', () => {
     expect(plainTable([])).toBe('')
   })
 
@@ -114,17 +114,17 @@ describe('exit codes', () => {
     ['GROUP_SUBSCRIBED_TO_TOPIC', EXIT.refused],
     ['UNAVAILABLE', EXIT.failed],
     ['INTERNAL', EXIT.failed],
-  ] satisfies [ErrorCode, number][])('%s ends with %d', (code, exit) => {
+  ] satisfies [ErrorCode, number][])('%s exits with status %d', (code, exit) => {
     expect(exitCodeOf(code)).toBe(exit)
   })
 
-  it('no error ends as success or as unhealthy', () => {
+  it('no error maps to the success or unhealthy status', () => {
     for (const code of Object.keys(ERRORS) as ErrorCode[])
       expect([EXIT.failed, EXIT.usage, EXIT.notFound, EXIT.refused]).toContain(exitCodeOf(code))
   })
 })
 
-describe('the state of a node, in a word', () => {
+describe('the state label of a node', () => {
   const node = { alive: true, shuttingDown: false, draining: false }
   it.each([
     [node, 3, 'alive'],
@@ -140,7 +140,7 @@ describe('the state of a node, in a word', () => {
   })
 })
 
-it('JSON says what others wrote without a character that a terminal obeys', () => {
+it('JSON output escapes terminal control characters', () => {
   const written = { name: '\u001b]0;title\u0007\n', more: ['\u009b31m', '\u202E'] }
   for (const indent of [undefined, 2]) {
     const text = jsonText(written, indent)
@@ -149,7 +149,7 @@ it('JSON says what others wrote without a character that a terminal obeys', () =
   }
 })
 
-it('no command has an option of the name of one that all have, which would take its value', async () => {
+it('no command option has the same name as a global option, which would take its value', async () => {
   const program = await createProgram()
   const shared = new Set(program.options.map(({ long }) => long))
   const within = ({ commands }: Command): readonly Command[] => commands.flatMap((command) => [command, ...within(command)])

@@ -14,7 +14,7 @@ afterAll(() => rmSync(directory, { recursive: true, force: true }))
 
 const cli = (...args: string[]) => runCli(args, { env: nobody, cwd: directory })
 
-describe('wrong usage ends with 2, a sentence on standard error and nothing on standard output', () => {
+describe('a usage error exits with status 2, a message on standard error and nothing on standard output', () => {
   it.each([
     [['topc', 'list'], /^error: unknown command 'topc'; did you mean topic\? \[USAGE\]\. Run with `--help` for usage\.\n$/],
     [['topic', 'lits'], /unknown command 'lits'; did you mean list\?/],
@@ -48,8 +48,8 @@ describe('wrong usage ends with 2, a sentence on standard error and nothing on s
   })
 })
 
-describe('a node that is not there', () => {
-  it('is one sentence with the code, and 1', async () => {
+describe('an unreachable node', () => {
+  it('causes a one-line error with its code, and exit status 1', async () => {
     const { code, stdout, stderr } = await cli('topic', 'list', '--timeout', '1s')
     expect({ code, stdout }).toEqual({ code: 1, stdout: '' })
     expect(stderr).toMatch(/^error: cannot connect to 127\.0\.0\.1:1: .*[^.\s] \[UNAVAILABLE\]\. [A-Z].*\.\n$/)
@@ -59,14 +59,14 @@ describe('a node that is not there', () => {
     expect((await cli('topic', 'list', '--timeout', '1s', '--debug')).stderr).toMatch(/\n {4}at /)
   })
 
-  it('is an unhealthy cluster: 10, and the reason as data', async () => {
+  it('makes cluster health exit with status 10 and print the reason as data', async () => {
     const { code, stdout } = await cli('cluster', 'health', '-o', 'json', '--timeout', '1s')
     expect(code).toBe(10)
     expect(JSON.parse(stdout)).toEqual({ status: 'unhealthy', reasons: [expect.stringContaining('cannot connect to')] })
   })
 })
 
-describe('a full disk behind the output', () => {
+describe('standard output on a full disk', () => {
   it.runIf(existsSync('/dev/full')).each([['version'], ['config', 'describe'], ['completion', 'bash']])('%s %s', async (...args) => {
     const stdout = openSync('/dev/full', 'w')
     expect(await runCli(args, { env: nobody, stdout })).toEqual({
@@ -79,8 +79,8 @@ describe('a full disk behind the output', () => {
   })
 })
 
-describe('what is refused', () => {
-  it('is listening for everybody without authentication: 4', async () => {
+describe('serve', () => {
+  it('refuses to listen on all interfaces without authentication, with exit status 4', async () => {
     const { code, stderr } = await cli('serve', '--listen', '0.0.0.0:0')
     expect({ code, stderr }).toEqual({
       code: 4,
@@ -90,12 +90,12 @@ describe('what is refused', () => {
 })
 
 describe('without a node', () => {
-  it('tells its version', async () => {
+  it('prints its version', async () => {
     expect(await cli('version')).toEqual({ code: 0, stdout: `${VERSION}\n`, stderr: '' })
     expect(await cli('--version')).toEqual({ code: 0, stdout: `${VERSION}\n`, stderr: '' })
   })
 
-  it('prints every setting with where it comes from', async () => {
+  it('prints every setting with its source', async () => {
     writeFileSync(join(directory, 'mine.yaml'), 'node_id: 7\nlimits:\n  fetch_bytes: 2MiB\n')
     const args = ['config', 'print', '--config', 'mine.yaml', '--set', 'rack=r1', '-o', 'json']
     const { stdout } = await runCli(args, { cwd: directory, env: { TIDEMARK_LISTEN: '127.0.0.1:1' } })
@@ -112,7 +112,7 @@ describe('without a node', () => {
     )
   })
 
-  it('helps with the options of a command, and with those of every command', async () => {
+  it('prints help with both command options and global options', async () => {
     const { code, stdout } = await cli('topic', 'create', '--help')
     expect({ code, stdout }).toEqual({
       code: 0,
@@ -121,7 +121,7 @@ describe('without a node', () => {
     expect(stdout).not.toMatch(/default: (\[\]|false)/)
   })
 
-  it('says in one line what is wrong with a file of settings', async () => {
+  it('reports an invalid configuration file in one line', async () => {
     writeFileSync(join(directory, 'broken.yaml'), 'listen: [1\n')
     expect(await cli('config', 'print', '--config', 'broken.yaml')).toEqual({
       code: 2,

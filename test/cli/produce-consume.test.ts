@@ -16,7 +16,7 @@ beforeAll(async () => {
 }, 60_000)
 
 describe('produce and consume', () => {
-  it('carry keys, headers, odd characters and bytes unchanged', async () => {
+  it('preserve keys, headers, unusual characters and bytes', async () => {
     const topic = await createTopic('unchanged')
     const sent = await cli(['produce', topic, '--key-separator', '=', '-H', 'source=test'], 'k1=v1\nk2=a=b\n=\u2028\r\nk3=ü')
     expect(sent).toMatchObject({ code: 0, stdout: '', stderr: expect.stringMatching(/^4 records sent to unchanged in [\d.]+ s\n$/) })
@@ -39,7 +39,7 @@ describe('produce and consume', () => {
     })
   })
 
-  it('carry values that are no text', async () => {
+  it('preserve binary values', async () => {
     const topic = await createTopic('binary')
     const line = Buffer.from([0xff, 0x00, 0x80, 0x0a])
     await cli(['produce', topic], line)
@@ -47,7 +47,7 @@ describe('produce and consume', () => {
     expect(await buffer(consumer.stdout as Readable)).toEqual(line)
   })
 
-  it('read lines as Windows saves them, and say what is in doubt', async () => {
+  it('read Windows text files, and report an ambiguous encoding', async () => {
     const topic = await createTopic('windows')
     await cli(['produce', topic, '--key-separator', ':'], '\uFEFFc1:grün\r\n\r\n')
     await cli(['produce', topic, '--key-separator', ':'], Buffer.from('\uFEFFc2:rot\r\n', 'utf16le'))
@@ -61,7 +61,7 @@ describe('produce and consume', () => {
     expect((await cli(['consume', topic, '--offset', '-1', '-e'])).stdout).toBe('c3:blau\n')
   })
 
-  it('send whole files as they are, and tombstones', async () => {
+  it('send whole files unchanged, and tombstones', async () => {
     const topic = await createTopic('whole')
     const directory = mkdtempSync(join(tmpdir(), 'tidemark-whole-'))
     try {
@@ -89,7 +89,7 @@ describe('produce and consume', () => {
     }
   })
 
-  it('read every topic that an expression finds, with and without a group, where a group those that come later', async () => {
+  it('read every topic that matches --regex, and with a group also topics that are created later', async () => {
     for (const topic of ['eu-orders', 'us-orders', 'bills']) await cli(['produce', await createTopic(topic)], `of ${topic}\n`)
     const found = await cli(['consume', '--regex', '^(eu|us)-', '-e', '-f', '%t %v\\n'])
     expect(found.stdout.split('\n').toSorted()).toEqual(['', 'eu-orders of eu-orders', 'us-orders of us-orders'])
@@ -156,7 +156,7 @@ describe('produce and consume', () => {
     expect({ code, offsets: stdout.split('\n').slice(0, -1).map(Number) }).toEqual({ code: 0, offsets })
   })
 
-  it('read from a date, which is UTC wherever the person is, and say which moment that is', async () => {
+  it('read from a date, interpret it as UTC in any time zone, and print the resulting time', async () => {
     const topic = await createTopic('dated')
     await cli(['topic', 'alter', topic, '-c', 'retention.ms=unlimited'])
     const tm = await node().connect()
@@ -170,7 +170,7 @@ describe('produce and consume', () => {
     expect(await read('@2024-11-31')).toMatchObject({ code: 2, stderr: expect.stringMatching(/"2024-11-31" does not exist.*\[USAGE\]/) })
   })
 
-  it('read only the partitions asked for, and say what is missing', async () => {
+  it('read only the requested partitions, and report unknown ones', async () => {
     const topic = await createTopic('parts', 3)
     for (const partition of ['0', '1', '2']) await cli(['produce', topic, '-p', partition], `in ${partition}\n`)
     expect((await cli(['consume', topic, '-p', '1,1', '-e'])).stdout).toBe('in 1\n')
@@ -187,7 +187,7 @@ describe('produce and consume', () => {
     })
   })
 
-  it('send what came before a line that is wrong, and say which', async () => {
+  it('send the lines before an invalid line, and report its number', async () => {
     const topic = await createTopic('half')
     expect(await cli(['produce', topic, '--key-separator', ':'], 'a:1\nb\n')).toMatchObject({
       code: 2,
@@ -196,7 +196,7 @@ describe('produce and consume', () => {
     expect((await cli(['consume', topic, '-e'])).stdout).toBe('1\n')
   })
 
-  it('end at the first record that is refused, though more input may come', async () => {
+  it('exit at the first rejected record, even if the input is still open', async () => {
     const topic = await createTopic('refusing')
     await cli(['produce', topic], 'before\n')
     await cli(['topic', 'alter', topic, '-c', 'cleanup.policy=compact'])
@@ -207,7 +207,7 @@ describe('produce and consume', () => {
     expect((await cli(['consume', topic, '-e'])).stdout).toBe('before\n')
   })
 
-  it('end with the code of what is wrong', async () => {
+  it('exit with the status that matches the error', async () => {
     const topic = await createTopic('small')
     await cli(['topic', 'alter', topic, '-c', 'max.message.bytes=2KiB'])
     expect(await cli(['produce', topic], `${'x'.repeat(5000)}\n`)).toMatchObject({
@@ -221,7 +221,7 @@ describe('produce and consume', () => {
     })
   })
 
-  it('follow new records until interrupted, then end with 130', async () => {
+  it('follow new records until interrupted, then exit with status 130', async () => {
     const topic = await createTopic('follow')
     await cli(['produce', topic], 'old\n')
     const consumer = startCli(['consume', topic, '--offset', 'start'], { env: env() })
@@ -234,7 +234,7 @@ describe('produce and consume', () => {
     expect(await ended).toEqual({ code: 130, stdout: 'old\nnew\n', stderr: '' })
   })
 
-  it('end quietly when the reader has had enough', async () => {
+  it('exit silently when standard output is closed', async () => {
     const topic = await createTopic('pipe')
     await cli(['produce', topic], `${'x'.repeat(1000)}\n`.repeat(5000))
     const consumer = startCli(['consume', topic, '--offset', 'start'], { env: env() })
@@ -244,7 +244,7 @@ describe('produce and consume', () => {
   })
 })
 
-it('produce and consume create topics where nodes do so for who begins to use them', async () => {
+it('produce and consume create topics when automatic topic creation is enabled', async () => {
   await using creating = await startTidemark({ config: { autoCreateTopics: true } })
   const options = { env: { ...env(), TIDEMARK_BOOTSTRAP: creating.address } }
   expect(await runCli(['produce', 'written'], { ...options, input: 'x\n' })).toMatchObject({ code: 0 })

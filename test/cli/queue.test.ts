@@ -15,13 +15,13 @@ async function filled(name: string, values: readonly string[]): Promise<string> 
   return name
 }
 
-/** A worker that prints what it gets, and fails for `bad`. */
+/** Arguments that run an inline script as the job command. `READ` prints the job's value, key and attempt. */
 const PROGRAM = ['--', process.execPath, '-e']
 const READ =
   "const value = require('node:fs').readFileSync(0, 'utf8'); console.log(value, process.env.TIDEMARK_JOB_KEY, process.env.TIDEMARK_JOB_ATTEMPT);"
 
 describe('queue work', () => {
-  it('runs a command for each job: 0 acknowledges, 65 gives up, anything else tries again', async () => {
+  it('runs a command for each job: status 0 acknowledges, 65 dead-letters, and any other status retries', async () => {
     const topic = await filled('worked', ['a', 'bad', 'never'])
     const program = `${READ} process.exit({ bad: 3, never: 65 }[value] ?? 0)`
     const { code, stdout, stderr } = await cli([
@@ -43,7 +43,7 @@ describe('queue work', () => {
     expect(stderr).toMatch(/^partition 0, offset 1, attempt 1: \S+ exited with status 3$/m)
   })
 
-  it('says that a command cannot be run, and ends', async () => {
+  it('exits with an error if the command cannot be run', async () => {
     const topic = await filled('unrunnable', ['a'])
     expect(await cli(['queue', 'work', topic, '-g', 'g', '--', '/nonexistent/program'])).toMatchObject({
       code: 2,
@@ -51,7 +51,7 @@ describe('queue work', () => {
     })
   })
 
-  it('jobs that would be tried again much later are tried at once when somebody says so, and a worker that waits gets them', async () => {
+  it('`queue retry` makes jobs in backoff ready immediately, and a waiting worker receives them', async () => {
     const topic = await filled('mended', ['a'])
     const work = ['queue', 'work', topic, '-g', 'g', '-n', '1', '--backoff', '1h', ...PROGRAM]
     expect(await cli([...work, 'process.exit(3)'])).toMatchObject({ code: 0 })
@@ -66,7 +66,7 @@ describe('queue work', () => {
     expect(await cli(['queue', 'retry', topic, '-g', 'nobody'])).toMatchObject({ code: 3 })
   })
 
-  it('after an interrupt the command at work finishes, and its job is done', async () => {
+  it('after an interrupt, lets the running command finish and acknowledges its job', async () => {
     const topic = await filled('interrupted', ['a', 'b'])
     const program = `${READ} process.on('SIGINT', () => {}); setTimeout(() => console.log('finished'), 1500)`
     const working = startCli(['queue', 'work', topic, '-g', 'g', ...PROGRAM, program], { env: env() })
@@ -79,7 +79,7 @@ describe('queue work', () => {
 })
 
 describe('queue', () => {
-  it('lists queues, shows the next jobs, and makes an end of them when it may', async () => {
+  it('lists queues, shows the next jobs, and purges them after confirmation', async () => {
     const topic = await filled('looked-at', ['a', 'b', 'c'])
     await cli(['queue', 'work', topic, '-g', 'lookers', '-n', '1', ...PROGRAM, READ])
     expect(await json('queue', 'list')).toContainEqual(
@@ -100,7 +100,7 @@ describe('queue', () => {
     expect(await json('queue', 'stats', topic, '-g', 'lookers')).toMatchObject([{ partition: 0, ready: 0, leased: 0 }])
   })
 
-  it('shows the warnings of a queue in its stats and in the health of the cluster', async () => {
+  it('shows the warnings of a queue in its stats and in cluster health', async () => {
     const topic = await filled('warned', ['a', 'b'])
     const tm = await node().connect()
     await tm.admin.queues.reset({ topic, group: 'g' }, 'earliest')
@@ -111,7 +111,7 @@ describe('queue', () => {
     expect(await cli(['cluster', 'health'])).toMatchObject({ code: 0, stderr })
   })
 
-  it('resets and deletes a queue, and asks first', async () => {
+  it('resets and deletes a queue after confirmation', async () => {
     const topic = await filled('reset', ['a', 'b', 'c'])
     const queue = [topic, '-g', 'g']
     expect(await json('queue', 'reset', ...queue, '--to', 'latest', '--dry-run')).toEqual([{ partition: 0, offset: 3 }])
@@ -125,14 +125,14 @@ describe('queue', () => {
     expect(await cli(['queue', 'delete', ...queue, '--yes'])).toMatchObject({ code: 3 })
   })
 
-  it('says that nobody has worked on it in the name of the group, as after a typo', async () => {
+  it('reports that the group has no queue on the topic, as after a typo', async () => {
     const topic = await filled('untouched', ['a'])
     const problem = expect.stringContaining(`group typo has no queue on topic ${topic}`) as unknown
     expect(await cli(['queue', 'stats', topic, '-g', 'typo'])).toMatchObject({ code: 0, stderr: problem })
     expect(await cli(['queue', 'purge', topic, '-g', 'typo', '--yes'])).toMatchObject({ code: 3, stderr: problem })
   })
 
-  it('prints binary dead letters in base64, reports skipped ones, and does not find a mistyped topic', async () => {
+  it('prints binary dead letters in base64, reports skipped ones, and fails for an unknown topic', async () => {
     await createTopic('binary')
     await createTopic('binary.g.dead')
     const { headers } = forgedLetter({ topic: 'binary', group: 'g' }, { partition: '9' })

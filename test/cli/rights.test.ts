@@ -1,4 +1,4 @@
-/** Users, tokens and rights as a person types them. */
+/** The CLI commands for users, tokens and ACLs. */
 import { mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -41,10 +41,10 @@ function as(login: readonly string[], args: string | readonly string[], { env, .
 describe('tidemark user', () => {
   it.each([
     ['a pipe', ['--password-stdin'], { input: 'p w\n' }],
-    ['a file with a mark and a line of Windows', ['--new-password-file', file('bom', '\uFEFFp w\r\n')], {}],
+    ['a file with a BOM and CRLF', ['--new-password-file', file('bom', '\uFEFFp w\r\n')], {}],
     ['a file in UTF-16', ['--new-password-file', file('utf16', Buffer.from('\uFEFFp w\r\n', 'utf16le'))], {}],
     ['the environment', [], { env: { TIDEMARK_NEW_PASSWORD: 'p w' } }],
-  ])('takes a password from %s', async (_, from, options: CliOptions) => {
+  ])('reads a password from %s', async (_, from, options: CliOptions) => {
     expect(await as(ADMIN, ['user', 'create', 'app', ...from], options)).toMatchObject({
       code: 0,
       stderr: 'user app created\n',
@@ -54,7 +54,7 @@ describe('tidemark user', () => {
     expect(await as(ADMIN, 'user delete app --yes')).toMatchObject({ code: 0 })
   })
 
-  it('takes --password-file for the new password where it cannot be the one to log in with', async () => {
+  it('uses --password-file as the new password when it cannot be the password for authentication', async () => {
     const env = { TIDEMARK_USER: 'admin', TIDEMARK_PASSWORD: 'of the admin' }
     const created = await as([], ['user', 'create', 'second', '--password-file', file('second.pw', 'second')], { env })
     expect(created).toMatchObject({ code: 0 })
@@ -70,13 +70,13 @@ describe('tidemark user', () => {
     ['', 'is empty'],
     [Buffer.from('caf\xe9', 'latin1'), 'is not UTF-8 in line 1'],
     ['x'.repeat(20_000), 'is too long'],
-  ])('refuses what is no password, and does not print it: %.10s', async (input, problem) => {
+  ])('rejects an invalid password without printing it: %.10s', async (input, problem) => {
     const { code, stderr } = await as(ADMIN, 'user create bad --password-stdin', { input })
     expect([code, stderr]).toEqual([2, expect.stringContaining(`standard input ${problem}`)])
     if (input !== '') expect(stderr).not.toContain(String(input).slice(0, 3))
   })
 
-  it('asks for a password on a terminal, and shows nothing of it', async (context) => {
+  it('prompts for a password on a terminal without echoing it', async (context) => {
     if (!canRun('script', '--version')) context.skip('there is no `script` here to make a terminal')
     const command = `"${process.execPath}" cli/tidemark.mjs topic list --bootstrap ${address} --user admin`
     const { spawn } = await import('node:child_process')
@@ -91,7 +91,7 @@ describe('tidemark user', () => {
 })
 
 describe('tidemark token', () => {
-  it('prints a token alone, which lets in until it is deleted', async () => {
+  it('prints only the token, which authenticates until it is deleted', async () => {
     const { stdout, stderr } = await as(ADMIN, 'token create ci --name deploy --expires 90d')
     expect(stdout).toMatch(/^tmk_[\w-]{43}\n$/)
     expect(stderr).toContain('it cannot be shown again')
@@ -106,7 +106,7 @@ describe('tidemark token', () => {
 })
 
 describe('tidemark acl', () => {
-  it('grants, shows, explains and takes back', async () => {
+  it('grants, lists, explains and revokes ACLs', async () => {
     await as(ADMIN, 'token create app --name t')
     const granted = await as(ADMIN, 'acl grant app --read --write --topic orders.* --group billing')
     expect(granted.stderr).toBe('app may read topic orders.*\napp may write topic orders.*\napp may read group billing\n')
@@ -124,7 +124,7 @@ describe('tidemark acl', () => {
     expect((await as(ADMIN, 'acl revoke app --deny --topic orders.secret')).stderr).toContain('removed: app may not write')
   })
 
-  it('asks whether a name is right that nobody can log in by, and takes names as Kafka writes them', async () => {
+  it('warns about a principal without credentials, and accepts the Kafka `User:` prefix', async () => {
     const granted = (user: string) => as(ADMIN, `acl grant ${user} --read --topic misspelt`)
     expect((await granted('User:ap')).stderr).toContain('ap has no password or token')
     expect(JSON.parse((await as(ADMIN, 'acl list ap -o jsonl')).stdout)).toMatchObject({ user: 'ap', topic: 'misspelt' })
@@ -142,13 +142,13 @@ describe('tidemark acl', () => {
     ['acl grant app --operation wirte --topic t', 'did you mean write?'],
     ['acl check app read', 'no resource specified: pass a topic'],
     ['acl grant app --read --topic *.eu', '* only at the end'],
-  ])('%s is refused', async (args, message) => {
+  ])('%s is rejected', async (args, message) => {
     expect(await as(ADMIN, args)).toMatchObject({ code: 2, stderr: expect.stringContaining(message) })
   })
 })
 
 describe('a context', () => {
-  it('keeps who logs in and the name of the file, for its owner alone, and gives them to no other cluster', async () => {
+  it('stores the user and password file path with mode 0600, and does not use them for other clusters', async () => {
     const env = { XDG_CONFIG_HOME: directory, APPDATA: directory }
     const run = (args: string, cwd = tmpdir()) => runCli(args.split(' '), { env, cwd })
     expect(await run(`context add here ${address} --user admin --password-file admin.pw`, directory)).toMatchObject({ code: 0 })

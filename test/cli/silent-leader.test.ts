@@ -1,13 +1,13 @@
-/** A leader that answers nothing, or is not there: Ctrl-C ends commands at once, and what other leaders tell is shown. */
+/** An unresponsive or missing leader: Ctrl-C stops commands immediately, and results from the other leaders are still shown. */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { FakeBroker } from '../client/fake-broker.ts'
 import { until } from '../client/support.ts'
 import { finished, NO_CONTEXTS, startCli } from './support.ts'
 
-/** Longer than any test may take. */
-const PATIENCE = ['--timeout', '1h']
+/** Longer than any test timeout. */
+const LONG_TIMEOUT = ['--timeout', '1h']
 
-/** What a time was taken for. */
+/** The notice that shows how a time argument was interpreted. */
 const TIME = /^reading from \S+Z\n$/
 
 let broker: FakeBroker
@@ -25,9 +25,9 @@ afterEach(async () => {
   await broker[Symbol.asyncDispose]()
 })
 
-/** Interrupts a command when `isWaiting`; what it ends with. */
+/** Sends SIGINT to a command once `isWaiting` returns true, and returns its exit status and output. */
 async function interrupted(args: readonly string[], isWaiting: () => boolean, input = ''): ReturnType<typeof finished> {
-  const child = startCli([...args, ...PATIENCE], { env: { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: broker.addresses[0] ?? '' } })
+  const child = startCli([...args, ...LONG_TIMEOUT], { env: { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: broker.addresses[0] ?? '' } })
   child.stdin?.end(input)
   const ended = finished(child)
   await until(isWaiting)
@@ -37,16 +37,16 @@ async function interrupted(args: readonly string[], isWaiting: () => boolean, in
 
 const isAsked = (name: string) => (): boolean => broker.calls.includes(name)
 
-describe('Ctrl-C while the leader of a partition answers nothing', () => {
+describe('Ctrl-C while a partition leader is unresponsive', () => {
   it.each([
-    ['looks where the partitions end', ['consume', 't', '--offset', '-5'], 'describeLogs', /^$/],
-    ['looks for a time', ['consume', 't', '--offset', '@-1h'], 'listOffsets', TIME],
-    ['looks where to begin', ['consume', 't', '-e'], 'listOffsets', /^$/],
-  ])('ends a consumer that %s', async (_, args, call, stderr) => {
+    ['is looking up end offsets', ['consume', 't', '--offset', '-5'], 'describeLogs', /^$/],
+    ['is looking up a timestamp', ['consume', 't', '--offset', '@-1h'], 'listOffsets', TIME],
+    ['is looking up its start position', ['consume', 't', '-e'], 'listOffsets', /^$/],
+  ])('stops a consumer that %s', async (_, args, call, stderr) => {
     expect(await interrupted(args, isAsked(call))).toEqual({ code: 130, stdout: '', stderr: expect.stringMatching(stderr) })
   })
 
-  it('ends a producer, which says that not everything came to its end', async () => {
+  it('stops a producer, which reports unfinished operations', async () => {
     const isSent = (): boolean => broker.produced.length > 0
     expect(await interrupted(['produce', 't', '-p', '1'], isSent, 'x\n')).toEqual({
       code: 130,
@@ -61,7 +61,7 @@ describe('a command that reads some partitions', () => {
     ['-5', /^$/],
     ['@-1h', TIME],
     ['start', /^$/],
-  ])('from %s asks no leader of another one', async (offset, stderr) => {
+  ])('from %s does not contact the leaders of other partitions', async (offset, stderr) => {
     const child = startCli(['consume', 't', '-p', '0', '-e', '--offset', offset], {
       env: { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: broker.addresses[0] ?? '' },
     })
@@ -70,7 +70,7 @@ describe('a command that reads some partitions', () => {
 })
 
 describe('tidemark offsets', () => {
-  it('shows the partitions that have a leader, names the others, and ends with 1', async () => {
+  it('shows the partitions that have a leader, reports the others, and exits with status 1', async () => {
     broker.hung.clear()
     broker.moveLeader('t', 1, -1)
     const env = { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: broker.addresses[0] ?? '' }

@@ -13,9 +13,9 @@ const windows1252 = (text: string) => Buffer.from(text, 'latin1')
 
 const SAVED: readonly (readonly [string, (text: string) => Buffer])[] = [
   ['UTF-8', (text) => Buffer.from(text)],
-  ['UTF-8 with its mark', (text) => Buffer.concat([utf8Mark, Buffer.from(text)])],
-  ['UTF-16 LE with its mark', (text) => littleEndian(`\uFEFF${text}`)],
-  ['UTF-16 BE with its mark', (text) => bigEndian(`\uFEFF${text}`)],
+  ['UTF-8 with a BOM', (text) => Buffer.concat([utf8Mark, Buffer.from(text)])],
+  ['UTF-16 LE with a BOM', (text) => littleEndian(`\uFEFF${text}`)],
+  ['UTF-16 BE with a BOM', (text) => bigEndian(`\uFEFF${text}`)],
 ]
 
 async function* inPieces(bytes: Buffer, size: number): AsyncGenerator<Buffer> {
@@ -29,7 +29,7 @@ async function decoded(bytes: Buffer, encoding?: string, size = 3): Promise<Buff
 describe('lines', () => {
   const text = 'kä1:größer €5\r\n键:值 😀\r\n'
 
-  it.each(SAVED)('in %s are the same, however they arrive', async (_, save) => {
+  it.each(SAVED)('in %s decode to the same text with any chunk size', async (_, save) => {
     for (const size of [1, 2, 5, 1000]) expect((await decoded(save(text), undefined, size)).toString()).toBe(text)
   })
 
@@ -37,14 +37,14 @@ describe('lines', () => {
     ['utf-16le', littleEndian(text)],
     ['utf-16be', bigEndian(text)],
     ['windows-1252', windows1252('grö\u00dfer')],
-  ])('in %s without a mark are read when that is said', async (encoding, bytes) => {
+  ])('in %s without a BOM are decoded when the encoding is given', async (encoding, bytes) => {
     expect((await decoded(bytes, encoding)).toString()).toBe(encoding === 'windows-1252' ? 'größer' : text)
   })
 
   it.each([
     ['utf-16le', littleEndian('c1:first\r\n')],
     ['utf-16be', bigEndian('c1:first\r\n')],
-  ])('that look like %s without a mark are refused, with what to say', async (encoding, bytes) => {
+  ])('that look like %s without a BOM are rejected with a hint to pass --encoding', async (encoding, bytes) => {
     await expect(decoded(bytes, undefined, 1000)).rejects.toMatchObject({
       code: 'USAGE',
       message: expect.stringMatching(`^orders.txt looks like ${encoding} .*--encoding ${encoding}, or --encoding bytes`),
@@ -52,20 +52,20 @@ describe('lines', () => {
   })
 
   it.each([
-    ['not UTF-8', Buffer.from([0xff, 0x00, 0x80, 0x0a, 0xc3, 0x28])],
-    ['numbers of two bytes', Buffer.from([0, 1, 0, 2, 0, 200, 1, 0, 0x0a])],
-    ['half a mark', utf8Mark.subarray(0, 2)],
-    ['a mark further on', Buffer.concat([Buffer.from('a\n'), utf8Mark])],
+    ['invalid UTF-8', Buffer.from([0xff, 0x00, 0x80, 0x0a, 0xc3, 0x28])],
+    ['16-bit integers', Buffer.from([0, 1, 0, 2, 0, 200, 1, 0, 0x0a])],
+    ['a partial BOM', utf8Mark.subarray(0, 2)],
+    ['a BOM after the start', Buffer.concat([Buffer.from('a\n'), utf8Mark])],
     ['nothing', Buffer.alloc(0)],
-  ])('that are %s pass as they are', async (_, bytes) => {
+  ])('that contain %s pass through unchanged', async (_, bytes) => {
     expect(await decoded(bytes)).toEqual(bytes)
   })
 
-  it('pass with their mark when they are said to be bytes', async () => {
+  it('keep their BOM with --encoding bytes', async () => {
     for (const [, save] of SAVED) expect(await decoded(save(text), 'bytes')).toEqual(save(text))
   })
 
-  it('do not wait for the next one', async () => {
+  it('are yielded without waiting for the next line', async () => {
     const stop = Promise.withResolvers<void>()
     async function* typed(): AsyncGenerator<Buffer> {
       yield Buffer.from('a\n')
@@ -76,7 +76,7 @@ describe('lines', () => {
     stop.resolve()
   })
 
-  it('that are not what their mark or the person says are refused', async () => {
+  it('that do not match their BOM or --encoding are rejected', async () => {
     await expect(decoded(Buffer.from([0xff, 0xfe, 0x00, 0xd8, 0x41, 0x00]))).rejects.toThrow(
       /orders.txt is not valid utf-16le: pass --encoding bytes/,
     )
@@ -87,10 +87,10 @@ describe('lines', () => {
   })
 })
 
-describe('a file of settings', () => {
+describe('a configuration file', () => {
   const text = 'rack: Zürich\r\n'
 
-  it.each(SAVED)('in %s is the same', (_, save) => {
+  it.each(SAVED)('in %s decodes to the same text', (_, save) => {
     for (const end of ['\n', '\r\n', '\r']) expect(decodeText(save(`rack: Zürich${end}`), 'tidemark.yaml')).toBe('rack: Zürich\n')
   })
 
@@ -102,14 +102,14 @@ describe('a file of settings', () => {
     [littleEndian(text), /^tidemark.yaml looks like utf-16le: .*`iconv -f UTF-16LE/],
     [bigEndian(text), /^tidemark.yaml looks like utf-16be: /],
     [Buffer.from([0xff, 0xfe, 0x00, 0xd8, 0x41, 0x00]), /has a utf-16le byte order mark but is not valid/],
-  ])('that is written in something else is refused, naming it: %#', (bytes, message) => {
+  ])('in another encoding is rejected with an error that names it: %#', (bytes, message) => {
     expect(() => decodeText(bytes, 'tidemark.yaml')).toThrow(
       expect.objectContaining({ code: 'INVALID_CONFIG', message: expect.stringMatching(message) }),
     )
   })
 })
 
-it('a node takes its settings from a file as Windows saves it', async () => {
+it('a node loads a configuration file with Windows encodings and line endings', async () => {
   const directory = mkdtempSync(join(tmpdir(), 'tidemark-settings-'))
   const config = join(directory, 'tidemark.yaml')
   try {

@@ -1,4 +1,4 @@
-/** TLS as a person types it: certificates, a node with them, commands that reach it, and a cluster by name. */
+/** TLS in the CLI: creating certificates, starting a node with them, connecting to it, and saving them in a context. */
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -40,7 +40,7 @@ afterAll(async () => {
 })
 
 describe('tidemark cert create', () => {
-  it('leaves keys that only their owner reads, and renews what the same authority has signed', async () => {
+  it('writes keys with mode 0600, and renews certificates with the same CA', async () => {
     const authority = readFileSync(file('ca.pem'), 'utf8')
     const before = readFileSync(file('admin.pem'), 'utf8')
     expect(await create('--days', '30')).toMatchObject({ code: 0 })
@@ -50,13 +50,13 @@ describe('tidemark cert create', () => {
     expect(readFileSync(file('admin.pem'), 'utf8')).not.toBe(before)
   })
 
-  it('makes certificates that OpenSSL takes, strictly', ({ skip }) => {
+  it('creates certificates that pass strict OpenSSL verification', ({ skip }) => {
     if (!canRun('openssl', 'version')) skip('there is no openssl here')
     for (const name of ['node', 'admin'])
       expect(canRun('openssl', 'verify', '-x509_strict', '-CAfile', file('ca.pem'), file(`${name}.pem`))).toBe(true)
   })
 
-  it('refuses what is no host', async () => {
+  it('rejects an invalid host', async () => {
     const { code, stderr } = await create('--host', 'db1:9092')
     expect([code, stderr]).toEqual([2, expect.stringContaining('expected a host name or an IP address without a port')])
   })
@@ -66,7 +66,7 @@ describe('a command', () => {
   const list = (args: readonly string[], env: Readonly<Record<string, string>> = {}) =>
     runCli(['topic', 'list', ...args], { env: { ...NO_CONTEXTS, TIDEMARK_BOOTSTRAP: address, ...env } })
 
-  it('reaches a node that requires a client certificate, by options or by the environment', async () => {
+  it('connects to a node that requires a client certificate, with flags or environment variables', async () => {
     const variables = { TIDEMARK_TLS_CA: file('ca.pem'), TIDEMARK_TLS_CERT: file('admin.pem'), TIDEMARK_TLS_KEY: file('admin.key') }
     expect(await Promise.all([list(filesOf('admin')), list([], variables)])).toMatchObject([{ code: 0 }, { code: 0 }])
   })
@@ -77,11 +77,11 @@ describe('a command', () => {
     [['--tls-ca', file('ca.pem')], 'requires a client certificate [UNAUTHENTICATED]'],
     [['--tls-ca', '/nowhere'], '--tls-ca: /nowhere cannot be read'],
     [['--tls-ca', file('ca.key')], 'tls.ca contains no certificate'],
-  ])('says what is missing: %j', async (args, message) => {
+  ])('reports the missing or invalid TLS setting: %j', async (args, message) => {
     expect((await list(args)).stderr).toContain(message)
   })
 
-  it('finds the files of a cluster by its name, from any directory', async () => {
+  it('finds the TLS files of a context from any directory', async () => {
     const env = { XDG_CONFIG_HOME: directory, APPDATA: directory }
     const relative = ['--tls-ca', 'ca.pem', '--tls-cert', 'admin.pem', '--tls-key', 'admin.key']
     expect(await runCli(['context', 'add', 'safe', address, ...relative], { env, cwd: certs })).toMatchObject({ code: 0 })
@@ -91,7 +91,7 @@ describe('a command', () => {
 })
 
 describe('tidemark quorum recover', () => {
-  it('takes no controller for lost that only wants TLS', async () => {
+  it('does not treat a controller that requires TLS as lost', async () => {
     const ports = [await freePort(), await freePort()]
     const env = { ...NO_CONTEXTS, TIDEMARK_VOTERS: ports.map((port, at) => `${at + 1}@127.0.0.1:${port}`).join() }
     const dataOf = (at: number): string => join(directory, `voter-${at + 1}`)

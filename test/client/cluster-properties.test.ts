@@ -38,19 +38,19 @@ const step: fc.Arbitrary<Step> = fc.oneof(
 )
 
 /** Applies one step per produce request. Each fault is healed shortly afterwards. */
-function play(broker: FakeBroker, steps: readonly Step[]): { mend(): void } {
+function injectFaults(broker: FakeBroker, steps: readonly Step[]): { mend(): void } {
   let at = 0
-  const mends = new Set<() => void>()
+  const pendingHeals = new Set<() => void>()
   const later = (mend: () => void): void => {
     const timer = setTimeout(() => {
-      mends.delete(run)
+      pendingHeals.delete(run)
       mend()
     }, 10)
     const run = (): void => {
       clearTimeout(timer)
       mend()
     }
-    mends.add(run)
+    pendingHeals.add(run)
   }
   const moveAll = (to: number): void => {
     for (let partition = 0; partition < PARTITIONS; partition++) broker.moveLeader('t', partition, to)
@@ -105,7 +105,7 @@ function play(broker: FakeBroker, steps: readonly Step[]): { mend(): void } {
   }
   return {
     mend() {
-      for (const mend of mends) mend()
+      for (const mend of pendingHeals) mend()
     },
   }
 }
@@ -135,7 +135,7 @@ it('delivers every record once and in order under random leader changes and node
     fc.asyncProperty(fc.integer({ min: 10, max: 60 }), fc.array(step, { maxLength: 12 }), async (count, steps) => {
       await using broker = await FakeBroker.start(NODES)
       broker.createTopic('t', PARTITIONS)
-      const faults = play(broker, steps)
+      const faults = injectFaults(broker, steps)
       await using tm = clientOf(broker, { speed: SPEED, requestTimeoutMs: 600_000 })
       const read = await sendAndRead(tm, count)
       faults.mend()

@@ -278,13 +278,13 @@ export class FakeBroker extends FakeState implements AsyncDisposable {
   #read(node: number, request: FetchRequestMessage): PartitionFetchResultMessage[] {
     let leftBytes = request.maxBytes === 0 ? Number.POSITIVE_INFINITY : request.maxBytes
     let isFirst = true
-    return request.partitions.map((wanted) => {
-      const { topic, partition, offset, maxBytes } = wanted
+    return request.partitions.map((requested) => {
+      const { topic, partition, offset, maxBytes } = requested
       const empty = { topic, partition, error: undefined, highWatermark: 0, logStartOffset: 0, batches: [] }
       try {
-        const refused = this.refuseFetch?.(fetchAttemptOf(node, request.maxWaitMs, wanted))
+        const refused = this.refuseFetch?.(fetchAttemptOf(node, request.maxWaitMs, requested))
         if (refused !== undefined) throw refused
-        const log = this.#led(node, wanted)
+        const log = this.#led(node, requested)
         if (offset < log.logStart || offset > log.end) throw new TidemarkError('OFFSET_OUT_OF_RANGE', `offset ${offset} is gone`)
         const batches: Buffer[] = []
         let ownBytes = maxBytes === 0 ? Number.POSITIVE_INFINITY : maxBytes
@@ -304,24 +304,24 @@ export class FakeBroker extends FakeState implements AsyncDisposable {
   }
 
   /** Returns the partition. Throws unless this node is its leader and the request's topic id and leader epoch match. */
-  #led(node: number, asked: PartitionAsked): FakePartition {
-    const topic = this.topics.get(asked.topic)
+  #led(node: number, requested: RequestedPartition): FakePartition {
+    const topic = this.topics.get(requested.topic)
     if (topic === undefined) throw new TidemarkError('UNKNOWN_TOPIC')
-    if (asked.topicId.length > 0 && !asked.topicId.equals(topic.topicId)) throw new TidemarkError('UNKNOWN_TOPIC_ID')
-    const partition = topic.partitions[asked.partition]
+    if (requested.topicId.length > 0 && !requested.topicId.equals(topic.topicId)) throw new TidemarkError('UNKNOWN_TOPIC_ID')
+    const partition = topic.partitions[requested.partition]
     if (partition === undefined) throw new TidemarkError('UNKNOWN_PARTITION')
     if (partition.leader !== node) throw this.notLeader(partition)
-    const epoch = asked.leaderEpochPlusOne - 1
+    const epoch = requested.leaderEpochPlusOne - 1
     if (epoch >= 0 && epoch < partition.leaderEpoch) throw new TidemarkError('FENCED_LEADER_EPOCH')
     if (epoch > partition.leaderEpoch) throw new TidemarkError('UNKNOWN_LEADER_EPOCH')
     return partition
   }
 }
 
-type PartitionAsked = Pick<PartitionProduceMessage, 'topic' | 'topicId' | 'partition' | 'leaderEpochPlusOne'>
+type RequestedPartition = Pick<PartitionProduceMessage, 'topic' | 'topicId' | 'partition' | 'leaderEpochPlusOne'>
 
-function fetchAttemptOf(node: number, maxWaitMs: number, asked: FetchRequestMessage['partitions'][number]): FetchAttempt {
-  const { topic, partition, offset, maxBytes, leaderEpochPlusOne } = asked
+function fetchAttemptOf(node: number, maxWaitMs: number, requested: FetchRequestMessage['partitions'][number]): FetchAttempt {
+  const { topic, partition, offset, maxBytes, leaderEpochPlusOne } = requested
   return { node, topic, partition, offset, maxBytes, maxWaitMs, leaderEpoch: leaderEpochPlusOne - 1 }
 }
 

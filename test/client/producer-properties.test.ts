@@ -42,7 +42,7 @@ interface Sent {
 }
 
 /** Applies one step per request. Later requests have no faults. */
-function play(broker: FakeBroker, steps: readonly Step[]): void {
+function injectFaults(broker: FakeBroker, steps: readonly Step[]): void {
   let at = 0
   let refusal: { readonly attempt: ProduceAttempt; readonly error: TidemarkError } | undefined
   /** Batches that were already attempted. A real node would not reject them as too large on a retry. */
@@ -120,11 +120,11 @@ async function expectKept(broker: FakeBroker, sent: readonly Sent[]): Promise<vo
     const own = sent.filter((one) => one.partition === partition)
     expect(records.map(({ offset }) => offset)).toEqual(records.map((_, index) => index))
     for (const { value, outcome } of own) {
-      const told = await outcome
+      const result = await outcome
       const copies = values.filter((one) => one === value).length
-      if (!TidemarkError.is(told)) expect([copies, values[Number(told.offset)]], 'acknowledged').toEqual([1, value])
-      else if (told.outcome === 'failed') expect(copies, `${value} failed with ${told.code}`).toBe(0)
-      else expect([told.outcome, copies <= 1]).toEqual(['indeterminate', true])
+      if (!TidemarkError.is(result)) expect([copies, values[Number(result.offset)]], 'acknowledged').toEqual([1, value])
+      else if (result.outcome === 'failed') expect(copies, `${value} failed with ${result.code}`).toBe(0)
+      else expect([result.outcome, copies <= 1]).toEqual(['indeterminate', true])
     }
     expect(values).toEqual(own.map(({ value }) => value).filter((value) => values.includes(value)))
   }
@@ -136,7 +136,7 @@ it('keeps its delivery guarantees under random faults', async () => {
     fc.asyncProperty(bursts, fc.array(step, { maxLength: 14 }), async (counts, steps) => {
       await using broker = await FakeBroker.start(2)
       broker.createTopic(TOPIC, PARTITIONS)
-      play(broker, steps)
+      injectFaults(broker, steps)
       await using tm = clientOf(broker, { speed: 40 })
       await expectKept(broker, await sendAll(tm, counts))
     }),

@@ -31,8 +31,8 @@ export function fastRuntime(speed: number): RetryRuntime {
   }
   const after = (delayMs: number, run: () => void): Timer => {
     const dueMs = monotonic() + delayMs
-    const wait = (): Timer => nodeTimers.after(Math.max(0, Math.min((dueMs - monotonic()) / speed, PAUSE_MAX_MS / 2)), look)
-    const look = (): void => {
+    const wait = (): Timer => nodeTimers.after(Math.max(0, Math.min((dueMs - monotonic()) / speed, PAUSE_MAX_MS / 2)), check)
+    const check = (): void => {
       if (monotonic() < dueMs) timer = wait()
       else run()
     }

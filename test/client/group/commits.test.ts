@@ -25,9 +25,9 @@ it('a partition that is lost before its commit is sent settles without waiting f
     isRevocation: () => false,
   })
   const [lost, kept] = [reading(0), reading(1)]
-  const wish = { offset: 5, leaderEpoch: -1, metadata: '', mayGoBack: false }
-  const refused = codeOf(commits.request(lost, wish))
-  const committed = commits.request(kept, wish)
+  const commit = { offset: 5, leaderEpoch: -1, metadata: '', mayGoBack: false }
+  const refused = codeOf(commits.request(lost, commit))
+  const committed = commits.request(kept, commit)
   lost.state = 'over'
   let isSettled = false
   const settled = commits.settled(lost).then(() => (isSettled = true))
@@ -59,10 +59,10 @@ it('an explicit commit of a lower offset stays in effect when an earlier commit 
   const assigned = reading(0)
   assigned.startAt(0)
   assigned.watermark.finish(assigned.plan(11, 1))
-  const wish: OffsetCommit = { offset: 11, leaderEpoch: -1, metadata: '', mayGoBack: false }
-  const failed = codeOf(commits.request(assigned, wish))
+  const commit: OffsetCommit = { offset: 11, leaderEpoch: -1, metadata: '', mayGoBack: false }
+  const failed = codeOf(commits.request(assigned, commit))
   await sent.promise
-  const wentBack = commits.request(assigned, { ...wish, offset: 5, mayGoBack: true })
+  const wentBack = commits.request(assigned, { ...commit, offset: 5, mayGoBack: true })
   answers[0]?.reject(new TidemarkError('REQUEST_TIMED_OUT'))
   expect(await failed).toBe('REQUEST_TIMED_OUT')
   answers[1]?.resolve({ partitions: [{}] })

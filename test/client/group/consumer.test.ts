@@ -42,7 +42,7 @@ describe('a group', () => {
     const seen: string[] = []
     const options = { group: 'billing', start: 'earliest' } as const
     const [a, b] = [tm.consumer('orders', options), tm.consumer('orders', options)]
-    const [toldA, toldB] = [notes(a), notes(b)]
+    const [eventsA, eventsB] = [notes(a), notes(b)]
     const read = (member: Member): Promise<void> => member.run(({ value }) => void seen.push(String(value)))
     const first = once(a, 'assigned')
     const runA = read(a)
@@ -62,8 +62,8 @@ describe('a group', () => {
     await a.close()
     await runA
     expect(seen.map(Number).sort((x, y) => x - y)).toEqual([...Array(100).keys()])
-    expect(toldA).toEqual(['assigned orders-0 orders-1 orders-2 orders-3', 'revoked orders-2 orders-3', 'assigned orders-2 orders-3'])
-    expect(toldB).toEqual(['assigned orders-2 orders-3'])
+    expect(eventsA).toEqual(['assigned orders-0 orders-1 orders-2 orders-3', 'revoked orders-2 orders-3', 'assigned orders-2 orders-3'])
+    expect(eventsB).toEqual(['assigned orders-2 orders-3'])
     expect(await committed(tm, 'billing')).toEqual({ 'orders-0': 25, 'orders-1': 25, 'orders-2': 25, 'orders-3': 25 })
   })
 
@@ -75,7 +75,7 @@ describe('a group', () => {
     const first = once(a, 'assigned')
     const runA = a.run(() => {})
     await first
-    const told = notes(b)
+    const events = notes(b)
     const idle = once(b, 'idle')
     const runB = b.run(() => {})
     expect(await idle).toEqual({ isIdle: true })
@@ -84,7 +84,7 @@ describe('a group', () => {
     await needed
     await b.close()
     await Promise.all([runA, runB])
-    expect([...told].sort()).toEqual(['assigned orders-0', 'idle', 'needed'])
+    expect([...events].sort()).toEqual(['assigned orders-0', 'idle', 'needed'])
   })
 
   it('emits one waiting event for a duplicate instance id, and admits that member when the first one leaves', async () => {
@@ -95,7 +95,7 @@ describe('a group', () => {
     const first = once(a, 'assigned')
     const runA = a.run(() => {})
     await first
-    const told = notes(b)
+    const events = notes(b)
     const waiting = once(b, 'waiting')
     const runB = b.run(() => {})
     expect((await waiting).error).toMatchObject({
@@ -107,7 +107,7 @@ describe('a group', () => {
     await assigned
     await b.close()
     await Promise.all([runA, runB])
-    expect(told).toEqual(['waiting: UNRELEASED_INSTANCE_ID', 'assigned orders-0'])
+    expect(events).toEqual(['waiting: UNRELEASED_INSTANCE_ID', 'assigned orders-0'])
   })
 
   it('names the duplicate instance id when a waiting member fails with STALLED', async () => {
@@ -377,7 +377,7 @@ describe('while consuming', () => {
     await tm.admin.createTopic('orders')
     await fill(tm, 'orders', 0, 10)
     const member = tm.consumer('orders', { group: 'billing', start: 'earliest' })
-    const told = notes(member)
+    const events = notes(member)
     const values: string[] = []
     for await (const message of member) {
       values.push(String(message.value))
@@ -389,7 +389,7 @@ describe('while consuming', () => {
       if (values.length === 11) break
     }
     expect(values).toEqual([...numbers(8), '7', '8', '9'])
-    expect(told).toEqual(['assigned orders-0', 'lost orders-0', 'assigned orders-0'])
+    expect(events).toEqual(['assigned orders-0', 'lost orders-0', 'assigned orders-0'])
   })
 
   it.each(['run', 'iterator', 'batches'] as const)(
@@ -435,7 +435,7 @@ describe('while consuming', () => {
     await tm.admin.createTopic('orders', { partitions: 4 })
     const options = { group: 'billing', start: 'earliest' } as const
     const other = tm.consumer('orders', options)
-    const told = notes(other)
+    const events = notes(other)
     const runs = [other.run(() => {})]
     const one = tm.consumer('orders', { ...options, instanceId: 'one' })
     const had = once(one, 'assigned')
@@ -450,7 +450,7 @@ describe('while consuming', () => {
     await again.close()
     await other.close()
     await Promise.all(runs)
-    expect(told.filter((note) => note.startsWith('assigned')).length).toBeLessThanOrEqual(2)
+    expect(events.filter((note) => note.startsWith('assigned')).length).toBeLessThanOrEqual(2)
   })
 })
 

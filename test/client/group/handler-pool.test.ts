@@ -10,22 +10,22 @@ it('runs handlers in order per key and concurrently across keys, up to the concu
       fc.scheduler(),
       async (lanes, concurrency, scheduler) => {
         const begun = new Map<number, number[]>()
-        const atWork = new Set<number>()
+        const running = new Set<number>()
         let most = 0
         let freedCount = 0
         const pool = new HandlerPool(concurrency, () => freedCount++)
         for (const [index, lane] of lanes.entries()) {
           pool.add(`lane ${lane}`, async () => {
-            expect(atWork.has(lane)).toBe(false)
-            atWork.add(lane)
-            most = Math.max(most, atWork.size)
+            expect(running.has(lane)).toBe(false)
+            running.add(lane)
+            most = Math.max(most, running.size)
             begun.set(lane, [...(begun.get(lane) ?? []), index])
             await scheduler.schedule(Promise.resolve())
-            atWork.delete(lane)
+            running.delete(lane)
           })
         }
         // Every handler that can start has started.
-        expect(atWork.size).toBe(Math.min(concurrency, new Set(lanes).size))
+        expect(running.size).toBe(Math.min(concurrency, new Set(lanes).size))
         const idle = pool.idle()
         await scheduler.waitIdle()
         await idle

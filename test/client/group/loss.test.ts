@@ -14,7 +14,7 @@ describe('a handler that sleeps for ten minutes', () => {
     const w = await world()
     await send(w, 2)
     const { member } = join(w, 'slow')
-    const told = notes(member)
+    const events = notes(member)
     const values: string[] = []
     const run = outcomeOf(
       member.run(async ({ value }) => {
@@ -27,27 +27,27 @@ describe('a handler that sleeps for ten minutes', () => {
     const { members } = await w.cluster.run(w.outside.tm.admin.groups.describe('billing'))
     expect(members).toMatchObject([{ memberId: member.memberId }])
     expect(members[0]?.silentMs).toBeLessThan(4000)
-    expect([await committedOf(w), told, run.isOver]).toEqual([1, ['assigned orders-0'], false])
+    expect([await committedOf(w), events, run.isOver]).toEqual([1, ['assigned orders-0'], false])
   })
 
   it('keeps its partition during a rebalance until the handler is done', async () => {
     const w = await world(2)
     await send(w, 1, 0)
     await send(w, 1, 1)
-    const atWork = new Set<number>()
+    const running = new Set<number>()
     const handled: string[] = []
     const handler =
       (name: string, ms: number) =>
       async ({ partition }: Received): Promise<void> => {
-        expect(atWork.has(partition)).toBe(false)
-        atWork.add(partition)
+        expect(running.has(partition)).toBe(false)
+        running.add(partition)
         await sleep(w, ms)
-        atWork.delete(partition)
+        running.delete(partition)
         handled.push(`${name} ${partition}`)
       }
     const slow = join(w, 'slow').member
     void slow.run(handler('slow', 2 * MINUTE), { concurrency: 2 })
-    await w.cluster.until(() => atWork.size === 2, 5000)
+    await w.cluster.until(() => running.size === 2, 5000)
     const quick = join(w, 'quick').member
     void quick.run(handler('quick', 10))
     await w.cluster.advance(MINUTE)
@@ -62,7 +62,7 @@ describe('a handler that sleeps for ten minutes', () => {
     await send(w, 1, 0)
     await send(w, 1, 1)
     const slow = join(w, 'slow', { rebalanceTimeout: '30s', stallTimeout: false }).member
-    const told = notes(slow)
+    const events = notes(slow)
     const late: { isAborted?: boolean; code?: unknown } = {}
     const run = outcomeOf(
       slow.run(
@@ -81,7 +81,7 @@ describe('a handler that sleeps for ten minutes', () => {
     await w.cluster.advance(MINUTE)
     expect(handled).toEqual(['1: 0'])
     await w.cluster.advance(2 * MINUTE)
-    expect([late, run.isOver, told]).toEqual([
+    expect([late, run.isOver, events]).toEqual([
       { isAborted: true, code: 'STALE_MEMBER_EPOCH' },
       false,
       ['assigned orders-0 orders-1', 'revoked orders-1'],
@@ -94,7 +94,7 @@ describe('a process that is suspended for longer than the session timeout', () =
     const w = await world()
     await send(w, 10)
     const { client, member } = join(w, 'stopped')
-    const told = notes(member)
+    const events = notes(member)
     const seen: string[] = []
     let late: unknown
     void member.run(async (message) => {
@@ -117,7 +117,7 @@ describe('a process that is suspended for longer than the session timeout', () =
     await w.cluster.advance(2 * MINUTE)
     expect(late).toBe('STALE_MEMBER_EPOCH')
     expect([seen, await committedOf(w)]).toEqual([['0', '1', '2'], 10])
-    expect(told.slice(0, 2)).toEqual(['assigned orders-0', 'lost orders-0'])
+    expect(events.slice(0, 2)).toEqual(['assigned orders-0', 'lost orders-0'])
     // The member has rejoined.
     const { members } = await w.cluster.run(w.outside.tm.admin.groups.describe('billing'))
     expect(members).toHaveLength(2)
@@ -167,7 +167,7 @@ describe('a member that is cut off from its coordinator', () => {
     const w = await world()
     await send(w, 2)
     const { client, member } = join(w, 'cut')
-    const told = notes(member)
+    const events = notes(member)
     const steps: string[] = []
     let count = 0
     void member.run(async ({ value }) => {
@@ -181,7 +181,7 @@ describe('a member that is cut off from its coordinator', () => {
     await w.cluster.advance(MINUTE)
     w.cluster.network.heal()
     await w.cluster.advance(MINUTE)
-    expect([told, steps]).toEqual([['assigned orders-0', 'lost orders-0'], ['begins 0 (0)']])
+    expect([events, steps]).toEqual([['assigned orders-0', 'lost orders-0'], ['begins 0 (0)']])
     await w.cluster.advance(2 * MINUTE)
     expect(steps).toEqual(['begins 0 (0)', 'ends 0 (0)', 'begins 0 (1)', 'ends 0 (1)', 'begins 1 (2)', 'ends 1 (2)'])
   })
@@ -189,7 +189,7 @@ describe('a member that is cut off from its coordinator', () => {
   it('stops before another member starts, and rejoins when it can', async () => {
     const w = await world()
     const { client, member } = join(w, 'cut')
-    const told = notes(member)
+    const events = notes(member)
     const seen: string[] = []
     void member.run(({ value }) => void seen.push(String(value)))
     await send(w, 2)
@@ -207,7 +207,7 @@ describe('a member that is cut off from its coordinator', () => {
     expect(ended[0]).toBeLessThan(begun[0] as number)
     w.cluster.network.heal()
     await w.cluster.advance(MINUTE)
-    expect(told).toContain('idle')
+    expect(events).toContain('idle')
   })
 
   it('and could not commit does not stall once the partition is reassigned', async () => {
@@ -252,14 +252,14 @@ describe('a handler that never returns', () => {
     const w = await world()
     await send(w, 5)
     const { member } = join(w, 'stuck', { stallTimeout: '2m' })
-    const told = notes(member)
+    const events = notes(member)
     const run = outcomeOf(member.run(({ value }) => (String(value) === '3' ? new Promise(() => {}) : undefined)))
     await w.cluster.advance(3 * MINUTE)
     expect(run.error).toMatchObject({
       code: 'STALLED',
       message: 'records of orders-0 up to offset 3 have been in flight for more than 2m',
     })
-    expect(told[1]).toBe(`stalled: ${(run.error as Error).message}`)
+    expect(events[1]).toBe(`stalled: ${(run.error as Error).message}`)
     const others: string[] = []
     void join(w, 'other').member.run(({ value }) => void others.push(String(value)))
     await w.cluster.advance(5000)

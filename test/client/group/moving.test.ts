@@ -14,7 +14,7 @@ const STEPS = 25
 const DELIVERIES = ['at-least-once', 'at-least-once', 'effectively-once', 'at-most-once'] as const
 const STYLES = ['run', 'run', 'iterator', 'batches'] as const
 
-interface Life {
+interface Scenario {
   readonly delivery: (typeof DELIVERIES)[number]
   readonly style: (typeof STYLES)[number]
   readonly ordering: 'partition' | 'key'
@@ -22,7 +22,7 @@ interface Life {
 }
 
 /** The application's view of one partition. */
-class Known {
+class PartitionProgress {
   readonly done = new Set<number>()
   readonly inHand = new Set<number>()
   /** Offsets that a seek skipped and that were never processed. */
@@ -34,14 +34,14 @@ class Known {
 class Run {
   readonly #world: World
   readonly #chance: Chance
-  readonly #life: Life
-  readonly #known = Array.from({ length: PARTITIONS }, () => new Known())
+  readonly #life: Scenario
+  readonly #known = Array.from({ length: PARTITIONS }, () => new PartitionProgress())
   readonly problems: string[] = []
   readonly #member: Member
   readonly #reading: ReturnType<typeof outcomeOf>
   #movesLeft = MOVES
 
-  constructor(w: World, chance: Chance, life: Life) {
+  constructor(w: World, chance: Chance, life: Scenario) {
     this.#world = w
     this.#chance = chance
     this.#life = life
@@ -71,7 +71,7 @@ class Run {
     for (let partition = 0; partition < PARTITIONS; partition++) {
       const committed = await committedOf(this.#world, partition)
       // At-most-once commits only delivered records, so a seek to the end does not commit the end offset.
-      const expected = this.#life.delivery === 'at-most-once' ? 1 + Math.max(...(this.#known[partition] as Known).done) : COUNT
+      const expected = this.#life.delivery === 'at-most-once' ? 1 + Math.max(...(this.#known[partition] as PartitionProgress).done) : COUNT
       if (committed === undefined || committed < expected)
         this.problems.push(`${committed} of ${expected} committed in partition ${partition} at the end`)
     }
@@ -84,7 +84,7 @@ class Run {
   #check(partition: number, committed: number): void {
     const { delivery, style } = this.#life
     if (delivery === 'at-most-once' && style === 'batches') return
-    const { done, passed } = this.#known[partition] as Known
+    const { done, passed } = this.#known[partition] as PartitionProgress
     const aheadCount = delivery === 'at-most-once' ? 1 : 0
     const isCovered = (offset: number): boolean => done.has(offset) || passed.has(offset) || offset >= committed - aheadCount
     const missing = Array.from({ length: committed }, (_, offset) => offset).find((offset) => !isCovered(offset))
@@ -102,7 +102,7 @@ class Run {
     }
     const offset = Math.floor(this.#chance() * (COUNT + 1))
     this.#member.seek({ ...place, offset: BigInt(offset) })
-    const known = this.#known[partition] as Known
+    const known = this.#known[partition] as PartitionProgress
     known.next = offset
     known.seekCount++
     for (let at = 0; at < offset; at++) if (!known.done.has(at) && !known.inHand.has(at)) known.passed.add(at)
@@ -110,7 +110,7 @@ class Run {
 
   /** Processes a record, and at random seeks or pauses, either immediately or after a delay. */
   async #work(partition: number, offset: number): Promise<void> {
-    const { done, inHand } = this.#known[partition] as Known
+    const { done, inHand } = this.#known[partition] as PartitionProgress
     inHand.add(offset)
     if (this.#chance() < 0.1) this.#move()
     const ms = this.#chance() < 0.5 ? 0 : between(this.#chance, 1, 200)
@@ -121,7 +121,7 @@ class Run {
   }
 
   #got(partition: number, offset: number): void {
-    const known = this.#known[partition] as Known
+    const known = this.#known[partition] as PartitionProgress
     if (offset !== known.next && this.#life.ordering === 'partition')
       this.problems.push(`partition ${partition} gives ${offset}, expected ${known.next}`)
     known.next = offset + 1
@@ -147,7 +147,7 @@ class Run {
 
   async #iterateBatches(): Promise<void> {
     for await (const { partition, messages } of this.#member.batches()) {
-      const known = this.#known[partition] as Known
+      const known = this.#known[partition] as PartitionProgress
       const { seekCount } = known
       for (const { offset } of messages) known.inHand.add(Number(offset))
       for (const { offset } of messages) {
@@ -169,7 +169,7 @@ it.each(Array.from({ length: 16 }, (_, n) => n + 1))('commits only finished reco
   for (let partition = 0; partition < PARTITIONS; partition++)
     for (let at = 0; at < COUNT; at += COUNT / 4) await send(w, COUNT / 4, partition, at)
   const delivery = pick(chance, DELIVERIES)
-  const life: Life = {
+  const life: Scenario = {
     delivery,
     style: pick(chance, STYLES),
     ordering: delivery === 'at-most-once' ? 'partition' : pick(chance, ['partition', 'key']),

@@ -15,9 +15,9 @@ async function begin(count: number, partitions = 1): Promise<Started & { readonl
 
 /** Pauses or resumes the group, and resolves when the member has been notified. */
 async function setPaused({ tm }: Started, isPaused: boolean, member: Member): Promise<void> {
-  const told = once(member, 'paused')
+  const event = once(member, 'paused')
   await (isPaused ? tm.admin.groups.pause('billing') : tm.admin.groups.resume('billing'))
-  expect(await told).toEqual({ isPaused })
+  expect(await event).toEqual({ isPaused })
 }
 
 async function committed({ tm }: Started): Promise<bigint | undefined> {
@@ -27,7 +27,7 @@ async function committed({ tm }: Started): Promise<bigint | undefined> {
 it('`for await` stops within a batch, keeps its partition, and resumes with the next record', async () => {
   const w = await begin(3)
   const member = w.member()
-  const told = notes(member)
+  const events = notes(member)
   const values: string[] = []
   for await (const message of member) {
     values.push(String(message.value))
@@ -43,7 +43,7 @@ it('`for await` stops within a batch, keeps its partition, and resumes with the 
     if (values.length === 3) break
   }
   expect(values).toEqual(['0', '1', '2'])
-  expect(told).toEqual(['assigned orders-0', 'paused', 'resumed'])
+  expect(events).toEqual(['assigned orders-0', 'paused', 'resumed'])
 })
 
 it('`run` finishes and commits in-flight records, and starts no more until the group is resumed', async () => {
@@ -119,26 +119,26 @@ it('a member of a group that is paused for hours neither stalls nor is evicted',
   await send(w, 3)
   const { groups } = w.outside.tm.admin
   const { member } = join(w, 'member', { stallTimeout: '1m' })
-  const told = notes(member)
+  const events = notes(member)
   const values: string[] = []
   const run = outcomeOf(member.run(({ value }) => void values.push(String(value))))
   await w.cluster.until(() => values.length === 3, 5000)
   await w.cluster.run(groups.pause('billing'))
-  await w.cluster.until(() => told.includes('paused'), 1000)
+  await w.cluster.until(() => events.includes('paused'), 1000)
   await send(w, 2, 0, 3)
   await w.cluster.advance(2 * 3_600_000)
   expect([values.length, await committedOf(w), run.isOver]).toEqual([3, 3, false])
   await w.cluster.run(groups.resume('billing'))
   await w.cluster.until(() => values.length === 5, 1000)
   expect(values).toEqual(['0', '1', '2', '3', '4'])
-  expect(told).toEqual(['assigned orders-0', 'paused', 'resumed'])
+  expect(events).toEqual(['assigned orders-0', 'paused', 'resumed'])
 })
 
 it('closing waits up to `closeTimeout` for the handlers of a paused group', async () => {
   const w = await world()
   await send(w, 2)
   const { member } = join(w, 'member', { closeTimeout: '5s' })
-  const told = notes(member)
+  const events = notes(member)
   let begun = 0
   const run = outcomeOf(
     member.run(() => {
@@ -148,7 +148,7 @@ it('closing waits up to `closeTimeout` for the handlers of a paused group', asyn
   )
   await w.cluster.until(() => begun === 1, 5000)
   await w.cluster.run(w.outside.tm.admin.groups.pause('billing'))
-  await w.cluster.until(() => told.includes('paused'), 1000)
+  await w.cluster.until(() => events.includes('paused'), 1000)
   const closed = outcomeOf(member.close())
   await w.cluster.advance(4500)
   expect([closed.isOver, run.isOver]).toEqual([false, false])

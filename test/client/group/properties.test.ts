@@ -10,14 +10,14 @@ import { committedOf, join, type Member, send, type World, world } from './sim-s
 const PARTITIONS = 4
 const STEPS = 25
 
-interface Life {
+interface SimMember {
   readonly client: SimClient
   readonly member: Member
   isClosing: boolean
 }
 
-interface Held {
-  readonly life: Life
+interface RunningHandler {
+  readonly life: SimMember
   readonly signal: AbortSignal
   readonly beganMs: number
   /** The member has emitted `lost` for the partition. */
@@ -27,16 +27,16 @@ interface Held {
 /**
  * A member may abandon an in-flight handler after this time. It equals the close timeout, which is the shortest of the applicable timeouts.
  */
-const PATIENCE_MS = 10_000
+const ABANDON_AFTER_MS = 10_000
 
 class Run {
   readonly #world: World
   readonly #chance: Chance
-  readonly lives: Life[] = []
+  readonly lives: SimMember[] = []
   readonly sent: number[] = Array<number>(PARTITIONS).fill(0)
   readonly handled: Set<number>[] = Array.from({ length: PARTITIONS }, () => new Set())
   /** Running handlers, by partition. */
-  readonly #held = new Map<number, Held[]>()
+  readonly #held = new Map<number, RunningHandler[]>()
   readonly #owners = new Map<string, string>()
   /** The last delivered offset, by member, partition and epoch. */
   readonly #last = new Map<string, bigint>()
@@ -89,7 +89,7 @@ class Run {
 
   #join(): void {
     const { client, member } = join(this.#world, `m${this.#count++}`, { rebalanceTimeout: '20s' })
-    const life: Life = { client, member, isClosing: false }
+    const life: SimMember = { client, member, isClosing: false }
     this.lives.push(life)
     // After `lost`, the member restarts from the committed offset, even if the coordinator never expired its session.
     member.on('lost', () => {
@@ -115,7 +115,7 @@ class Run {
       .catch((error: unknown) => void this.problems.push(`${member.memberId} ended with ${String(error)}`))
   }
 
-  #close(life: Life): void {
+  #close(life: SimMember): void {
     life.isClosing = true
     void life.member.close()
   }
@@ -124,8 +124,8 @@ class Run {
    * Registers a handler and checks that no other is running on the partition. Ignores handlers whose process is dead or suspended, whose
    * partition was lost, or that were aborted and may have been abandoned.
    */
-  #take(partition: number, held: Held): void {
-    const isAbandoned = ({ signal, beganMs }: Held): boolean => signal.aborted && held.beganMs - beganMs >= PATIENCE_MS
+  #take(partition: number, held: RunningHandler): void {
+    const isAbandoned = ({ signal, beganMs }: RunningHandler): boolean => signal.aborted && held.beganMs - beganMs >= ABANDON_AFTER_MS
     const others = (this.#held.get(partition) ?? []).filter(
       (one) => one.life.client.process.isAlive && !one.life.client.process.isPaused && !one.isLost && !isAbandoned(one),
     )
@@ -136,7 +136,7 @@ class Run {
     this.#held.set(partition, [...others, held])
   }
 
-  #note(partition: number, epoch: number, offset: bigint, { client }: Life): void {
+  #note(partition: number, epoch: number, offset: bigint, { client }: SimMember): void {
     const owner = this.#owners.get(`${partition} ${epoch}`) ?? client.process.host
     if (owner !== client.process.host)
       this.problems.push(`${owner} and ${client.process.host} have partition ${partition} in epoch ${epoch}`)

@@ -32,20 +32,20 @@ export async function fill(tm: Tidemark, topic: string, partition: number, count
 
 /** Records a member's events in order, as `event topic-partition…`. */
 export function notes(member: GroupConsumer<Buffer, Buffer>): string[] {
-  const told: string[] = []
+  const events: string[] = []
   const names = (partitions: readonly { readonly topic: string; readonly partition: number }[]): string =>
     partitions
       .map(({ topic, partition }) => `${topic}-${partition}`)
       .sort()
       .join(' ')
-  member.on('assigned', ({ partitions }) => void told.push(`assigned ${names(partitions)}`))
-  member.on('revoked', ({ partitions }) => void told.push(`revoked ${names(partitions)}`))
-  member.on('lost', ({ partitions }) => void told.push(`lost ${names(partitions)}`))
-  member.on('idle', ({ isIdle }) => void told.push(isIdle ? 'idle' : 'needed'))
-  member.on('paused', ({ isPaused }) => void told.push(isPaused ? 'paused' : 'resumed'))
-  member.on('waiting', ({ error }) => void told.push(`waiting: ${error.code}`))
-  member.on('stalled', ({ error }) => void told.push(`stalled: ${error.message}`))
-  return told
+  member.on('assigned', ({ partitions }) => void events.push(`assigned ${names(partitions)}`))
+  member.on('revoked', ({ partitions }) => void events.push(`revoked ${names(partitions)}`))
+  member.on('lost', ({ partitions }) => void events.push(`lost ${names(partitions)}`))
+  member.on('idle', ({ isIdle }) => void events.push(isIdle ? 'idle' : 'needed'))
+  member.on('paused', ({ isPaused }) => void events.push(isPaused ? 'paused' : 'resumed'))
+  member.on('waiting', ({ error }) => void events.push(`waiting: ${error.code}`))
+  member.on('stalled', ({ error }) => void events.push(`stalled: ${error.message}`))
+  return events
 }
 
 /** Resolves with the next event of that name. */

@@ -42,12 +42,12 @@ it('finished but uncommitted records are a stall, unless an earlier record is st
   const [first, second] = [partition.plan(1, 0), partition.plan(2, 0)]
   first.state = 'inFlight'
   partition.finish(second)
-  const look = (nowMs: number): string | undefined => findUncommitted([partition], nowMs, 1000)?.message
-  expect([look(0), look(5000)]).toEqual([undefined, undefined])
+  const check = (nowMs: number): string | undefined => findUncommitted([partition], nowMs, 1000)?.message
+  expect([check(0), check(5000)]).toEqual([undefined, undefined])
   // The first record is abandoned and will never finish.
   first.state = 'over'
-  expect([look(5500), look(6000)]).toEqual([undefined, undefined])
-  expect(look(6001)).toBe('the committed offset of orders-0 has stayed at -1 for more than 1s, although later records are finished')
+  expect([check(5500), check(6000)]).toEqual([undefined, undefined])
+  expect(check(6001)).toBe('the committed offset of orders-0 has stayed at -1 for more than 1s, although later records are finished')
 })
 
 it('a committed offset that advances, or that the application rewound, is not a stall', () => {

@@ -1,10 +1,10 @@
-/** What is asked of a queue is checked before anything is sent. */
+/** Queue options are validated before any request is sent. */
 import { describe, expect, it } from 'vitest'
 import { ClusterClient } from '../../../client/cluster-client.ts'
 import { type QueueOptions, Tidemark } from '../../../client/index.ts'
 import { nodeClock, nodeRandom, nodeTimers } from '../../../runtime/node.ts'
 
-/** It has nobody to talk to. */
+/** A client that throws on any attempt to connect. */
 const tm = new Tidemark(
   new ClusterClient({
     runtime: { clock: nodeClock, timers: nodeTimers, random: nodeRandom },
@@ -20,7 +20,7 @@ const tm = new Tidemark(
 )
 const queue = tm.queue('jobs', { group: 'g' })
 
-describe('a queue refuses', () => {
+describe('a queue rejects', () => {
   it.each([
     [{ group: '' }, /group id "" is empty/],
     [{}, /requires the group option/],
@@ -31,8 +31,8 @@ describe('a queue refuses', () => {
   })
 })
 
-describe('work refuses', () => {
-  it('to begin without a handler, which would fail every job', async () => {
+describe('work rejects', () => {
+  it('a missing handler, which would fail every job', async () => {
     await expect(queue.work(undefined as never)).rejects.toMatchObject({ code: 'USAGE' })
   })
 
@@ -52,7 +52,7 @@ describe('work refuses', () => {
   })
 })
 
-it('receive refuses what makes no sense', async () => {
+it('receive rejects invalid options', async () => {
   await expect(queue.receive({ max: 0 }).next()).rejects.toThrow(/max is 0, expected 1 to 10000/)
   await expect(queue.receive({ lease: '1y' }).next()).rejects.toThrow(/lease is "1y"/)
 })

@@ -14,9 +14,9 @@ let time: VirtualTime
 let requests: RequestStream<SentRequest, Message, Message>
 /** Every stream that was opened. */
 let opened: { readonly events: StreamEvents<Message>; readonly sent: number[]; isClosed: boolean }[]
-const answered = vi.fn<(request: SentRequest, response: Message) => void>()
-const lost = vi.fn<(requests: readonly SentRequest[], error: TidemarkError) => void>()
-const look = vi.fn<() => void>()
+const onResponse = vi.fn<(request: SentRequest, response: Message) => void>()
+const onLost = vi.fn<(requests: readonly SentRequest[], error: TidemarkError) => void>()
+const checkTimeouts = vi.fn<() => void>()
 
 function open(_connection: Connection, events: StreamEvents<Message>): MessageStream<Message> {
   const stream = { events, sent: new Array<number>(), isClosed: false }
@@ -31,7 +31,7 @@ function send(): SentRequest {
 }
 
 beforeEach(() => {
-  for (const mock of [answered, lost, look]) mock.mockReset()
+  for (const mock of [onResponse, onLost, checkTimeouts]) mock.mockReset()
   opened = []
   time = new VirtualTime()
   const client = new ClusterClient({
@@ -40,7 +40,7 @@ beforeEach(() => {
     bootstrap: ['node:1'],
     requestTimeoutMs: 1000,
   })
-  requests = new RequestStream(client, 'node:1', open, { onResponse: answered, onLost: lost, nextCheckMs: () => 100, checkTimeouts: look })
+  requests = new RequestStream(client, 'node:1', open, { onResponse, onLost, nextCheckMs: () => 100, checkTimeouts })
 })
 
 describe('a request stream', () => {
@@ -48,7 +48,7 @@ describe('a request stream', () => {
     const [first, second] = [send(), send()]
     expect(opened.map(({ sent }) => sent)).toEqual([[1, 2]])
     for (const correlationId of [2, 7, 1, 1]) opened[0]?.events.message({ correlationId })
-    expect(answered.mock.calls.map(([request]) => request)).toEqual([second, first])
+    expect(onResponse.mock.calls.map(([request]) => request)).toEqual([second, first])
     expect(requests.pendingRequests.size).toBe(0)
   })
 
@@ -56,8 +56,8 @@ describe('a request stream', () => {
     const [first, second] = [send(), send()]
     opened[0]?.events.message({ correlationId: 1 })
     opened[0]?.events.closed(new TidemarkError('INTERNAL', 'broken'))
-    expect(answered).toHaveBeenCalledExactlyOnceWith(first, { correlationId: 1 })
-    expect(lost).toHaveBeenCalledExactlyOnceWith([second], expect.objectContaining({ code: 'INTERNAL', retriable: true }))
+    expect(onResponse).toHaveBeenCalledExactlyOnceWith(first, { correlationId: 1 })
+    expect(onLost).toHaveBeenCalledExactlyOnceWith([second], expect.objectContaining({ code: 'INTERNAL', retriable: true }))
     send()
     expect(opened.map(({ sent }) => sent)).toEqual([[1, 2], [3]])
   })
@@ -65,13 +65,13 @@ describe('a request stream', () => {
   it('calls checkTimeouts while requests are pending, and fails them on timeOut', async () => {
     const request = send()
     await time.advance(100)
-    expect(look).toHaveBeenCalledOnce()
-    look.mockImplementation(() => requests.timeOut())
+    expect(checkTimeouts).toHaveBeenCalledOnce()
+    checkTimeouts.mockImplementation(() => requests.timeOut())
     await time.advance(100)
     expect(opened[0]?.isClosed).toBe(true)
-    expect(lost).toHaveBeenCalledExactlyOnceWith([request], expect.objectContaining({ code: 'REQUEST_TIMED_OUT' }))
+    expect(onLost).toHaveBeenCalledExactlyOnceWith([request], expect.objectContaining({ code: 'REQUEST_TIMED_OUT' }))
     await time.advance(1000)
-    expect(look).toHaveBeenCalledTimes(2)
+    expect(checkTimeouts).toHaveBeenCalledTimes(2)
   })
 
   it('is idle when no request is pending and none was sent for minutes', () => {
